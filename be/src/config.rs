@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 /// Upper bound for size and rate options, in MiB.
-const MOST_MIB: u64 = 1 << 24;
+const MAX_MIB: u64 = 1 << 24;
 
 /// Upper bound for duration options, in seconds (about 30 years).
-const MOST_SECONDS: u64 = 1_000_000_000;
+const MAX_SECONDS: u64 = 1_000_000_000;
 
 /// Separates a data directory's path from its capacity in GiB.
 const CAPACITY: &str = ",capacity:";
@@ -36,7 +36,7 @@ impl DataDir {
         let Some((path, gib)) = entry.to_str().and_then(|text| text.rsplit_once(CAPACITY)) else {
             return Ok(DataDir::from(entry));
         };
-        let gib = gib.trim().parse().ok().filter(|gib| (1..=MOST_MIB).contains(gib));
+        let gib = gib.trim().parse().ok().filter(|gib| (1..=MAX_MIB).contains(gib));
         let gib: u64 = gib.ok_or_else(|| {
             let example = "/disk2/coffer,capacity:500";
             Error::invalid(format!(
@@ -177,13 +177,13 @@ impl Config {
             return Err(Error::invalid("config: load_memory_mib is below 16"));
         }
         for (key, most, value) in [
-            ("compaction_mib_s", MOST_MIB, &self.compaction_mib_s),
-            ("scrub_mib_s", MOST_MIB, &self.scrub_mib_s),
-            ("stream_load_max_mib", MOST_MIB, &self.stream_load_max_mib),
-            ("replaced_keep_s", MOST_SECONDS, &self.replaced_keep_s),
-            ("scrub_every_s", MOST_SECONDS, &self.scrub_every_s),
-            ("stop_wait_s", MOST_SECONDS, &self.stop_wait_s),
-            ("trash_keep_s", MOST_SECONDS, &self.trash_keep_s),
+            ("compaction_mib_s", MAX_MIB, &self.compaction_mib_s),
+            ("scrub_mib_s", MAX_MIB, &self.scrub_mib_s),
+            ("stream_load_max_mib", MAX_MIB, &self.stream_load_max_mib),
+            ("replaced_keep_s", MAX_SECONDS, &self.replaced_keep_s),
+            ("scrub_every_s", MAX_SECONDS, &self.scrub_every_s),
+            ("stop_wait_s", MAX_SECONDS, &self.stop_wait_s),
+            ("trash_keep_s", MAX_SECONDS, &self.trash_keep_s),
         ] {
             if value.get() > most {
                 return Err(Error::invalid(format!("config: {key} is above {most}")));
@@ -218,7 +218,7 @@ mod tests {
             Config { data_dirs: vec!["/d,capacity:much".into()], ..Config::default() },
             Config { load_memory_mib: 1, ..Config::default() },
             Config { upload_workers: 0, ..Config::default() },
-            Config { trash_keep_s: Live::new(MOST_SECONDS + 1), ..Config::default() },
+            Config { trash_keep_s: Live::new(MAX_SECONDS + 1), ..Config::default() },
             Config { stream_load_max_mib: Live::new(u64::MAX), ..Config::default() },
         ] {
             assert!(broken.check().is_err());

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 #[derive(Debug, Clone)]
-struct Seen {
+struct HttpState {
     store: Arc<TabletStore>,
     metrics: Arc<Metrics>,
     shutdown: Shutdown,
@@ -25,7 +25,7 @@ struct Seen {
 /// Builds the router. With `metrics_public`, `/metrics` needs no authentication.
 pub fn routes(loads: StreamDeps, metrics_public: bool) -> Router {
     let (store, figures) = (loads.load.store.clone(), loads.load.metrics.clone());
-    let seen = Seen { store, metrics: figures, shutdown: loads.shutdown.clone() };
+    let seen = HttpState { store, metrics: figures, shutdown: loads.shutdown.clone() };
     let users = loads.clone();
     let need_login = from_fn(move |client: ConnectInfo<SocketAddr>, request: Request, next: Next| {
         let users = users.clone();
@@ -39,7 +39,7 @@ pub fn routes(loads: StreamDeps, metrics_public: bool) -> Router {
     own.merge(http::routes(loads))
 }
 
-async fn health(State(seen): State<Seen>) -> Response {
+async fn health(State(seen): State<HttpState>) -> Response {
     let usable = seen.store.disks().iter().any(|disk| disk.usable());
     let (code, text) =
         if usable { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, "no data directory works") };
@@ -48,7 +48,7 @@ async fn health(State(seen): State<Seen>) -> Response {
 }
 
 /// Reports ready if a data directory is usable and the process is not shutting down.
-async fn ready(State(seen): State<Seen>) -> Response {
+async fn ready(State(seen): State<HttpState>) -> Response {
     let usable = seen.store.disks().iter().any(|disk| disk.usable());
     let (code, status) = match (usable, seen.shutdown.is_begun()) {
         (_, true) => (StatusCode::SERVICE_UNAVAILABLE, "stopping"),
@@ -58,7 +58,7 @@ async fn ready(State(seen): State<Seen>) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], format!("{{\"status\":\"{status}\"}}\n")).into_response()
 }
 
-async fn metrics(State(seen): State<Seen>) -> Response {
+async fn metrics(State(seen): State<HttpState>) -> Response {
     let text = blocking(move || {
         seen.metrics.tablets.set(seen.store.count() as i64);
         seen.metrics.bad_tablets.set(seen.store.bad_tablets().len() as i64);

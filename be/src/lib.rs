@@ -7,6 +7,7 @@ pub mod agent;
 pub mod allocator;
 pub mod cluster;
 pub mod compact;
+mod compat;
 pub mod config;
 pub mod http;
 pub mod limits;

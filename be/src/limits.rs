@@ -1,5 +1,6 @@
 //! The backend's fixed limits, with their units.
 
+pub use crate::compat::in_limits::*;
 pub use coffer_rowset::limits::{MERGE_BYTES, PAGE_BYTES, ROW_GROUP_BYTES, ROW_GROUP_ROWS, SCAN_BATCH_ROWS};
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub const KEPT_ERROR_LOGS: usize = 200;
 /// Number of unmerged rowsets at which a tablet rejects loads until compaction catches up.
 pub const MAX_ROWSETS: usize = 1_000;
 /// Interval between scans of all tablets for rowsets to merge and replaced rowsets to delete.
-pub const COMPACTION_LOOK_EVERY: Duration = Duration::from_secs(30);
+pub const COMPACTION_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum batches queued for a scan's reader.
 pub const SCAN_QUEUE: usize = 4;
 /// Maximum scans that read files concurrently; others wait.
@@ -40,18 +41,18 @@ pub const CONTROL_QUEUE: usize = 64;
 /// Maximum tablets per report message.
 pub const REPORT_TABLETS: usize = 2_000;
 /// Time between progress messages of one task.
-pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest time without a full tablet report.
-pub const REPORT_EVERY: Duration = Duration::from_secs(60);
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Tablet changes within this delay are combined into one report.
-pub const REPORT_AFTER: Duration = Duration::from_millis(500);
+pub const REPORT_DELAY: Duration = Duration::from_millis(500);
 /// Interval between trash sweeps.
-pub const SWEEP_EVERY: Duration = Duration::from_secs(60);
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between disk health checks.
-pub const DISK_LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failed task waits for the disk health check, which may hang.
-pub const DISK_ANSWER_WITHIN: Duration = Duration::from_secs(30);
+pub const DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upper bound for the free space that loads, repairs and restores leave on a disk, in bytes.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// Timeout for a call to the leading frontend, in addition to any wait that the call requests.
-pub const FRONTEND_CALL: Duration = Duration::from_secs(30);
+pub const FRONTEND_CALL_TIMEOUT: Duration = Duration::from_secs(30);

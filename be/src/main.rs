@@ -70,6 +70,6 @@ fn code_of(error: &Error) -> u8 {
 }
 
 fn failed(error: &Error, code: u8) -> ExitCode {
-    telemetry::last_words(&format!("coffer-be: {error}"));
+    telemetry::print_fatal(&format!("coffer-be: {error}"));
     ExitCode::from(code)
 }

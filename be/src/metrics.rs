@@ -49,7 +49,7 @@ pub struct Metrics {
 impl Metrics {
     /// Create all metrics with a value of zero.
     pub fn new() -> Metrics {
-        let make = Maker { registry: Registry::new() };
+        let make = MetricFactory { registry: Registry::new() };
         let metrics = Metrics {
             tablets: make.gauge("tablets", "Tablets that are served"),
             bad_tablets: make.gauge("bad_tablets", "Tablets that are not served because their bytes are wrong"),
@@ -100,11 +100,11 @@ impl Default for Metrics {
     }
 }
 
-struct Maker {
+struct MetricFactory {
     registry: Registry,
 }
 
-impl Maker {
+impl MetricFactory {
     fn register<T: prometheus::core::Collector + Clone + 'static>(&self, made: prometheus::Result<T>) -> T {
         // The names are literals in this file, and a test creates all metrics.
         let metric = made.expect("metric names and labels are valid");
@@ -117,19 +117,19 @@ impl Maker {
     }
 
     fn gauge(&self, name: &str, help: &str) -> IntGauge {
-        self.register(IntGauge::with_opts(Maker::options(name, help)))
+        self.register(IntGauge::with_opts(MetricFactory::options(name, help)))
     }
 
     fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
-        self.register(IntGaugeVec::new(Maker::options(name, help), labels))
+        self.register(IntGaugeVec::new(MetricFactory::options(name, help), labels))
     }
 
     fn counter(&self, name: &str, help: &str) -> IntCounter {
-        self.register(IntCounter::with_opts(Maker::options(name, help)))
+        self.register(IntCounter::with_opts(MetricFactory::options(name, help)))
     }
 
     fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-        self.register(IntCounterVec::new(Maker::options(name, help), labels))
+        self.register(IntCounterVec::new(MetricFactory::options(name, help), labels))
     }
 }
 

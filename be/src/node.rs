@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::compact::Compaction;
 use crate::config::Config;
 use crate::http;
-use crate::limits::{DISK_LOOK_EVERY, SWEEP_EVERY};
+use crate::limits::{DISK_CHECK_INTERVAL, SWEEP_INTERVAL};
 use crate::load::rejects::ErrorLogs;
 use crate::load::service::TabletsService;
 use crate::load::stream::StreamDeps;
@@ -119,22 +119,17 @@ impl Node {
         );
         notify::ready(&shutdown);
         let replicas = ReplicasService::new(store.clone());
-        let options = options::service(config.clone(), follow);
+        let options = options::service(config.clone(), apply_changed_options);
         let routes = http::routes(streams.clone(), config.metrics_public);
         let scrubber = shutdown.spawn(scrub::run(store.clone(), config.clone(), shutdown.clone()));
         let compactor = shutdown.spawn(compaction.run());
         let sweeper = shutdown.spawn(sweep(store, config.clone(), shutdown.clone()));
+        let grpc_services =
+            GrpcServices { agent, tablets: TabletsService::new(load), replicas, options, scans, streams };
         // Shutdown also waits for the servers: their open connections keep the store alive, and with it the data
         // directory locks, which must be released before a backend can restart in this process.
         let services = [
-            shutdown.spawn(serve_grpc(
-                grpc,
-                agent,
-                (TabletsService::new(load), replicas, options),
-                scans,
-                streams,
-                shutdown.clone(),
-            )),
+            shutdown.spawn(serve_grpc(grpc, grpc_services, shutdown.clone())),
             shutdown.spawn(serve_http(http, routes, shutdown.clone())),
         ];
         let ended = until_end(services, &shutdown).await;
@@ -169,14 +164,17 @@ async fn listen(option: &str, address: &str) -> Result<TcpListener> {
     })
 }
 
-async fn serve_grpc(
-    listener: TcpListener,
+struct GrpcServices {
     agent: AgentService,
-    (tablets, replicas, options): (TabletsService, ReplicasService, OptionsServer<options::Service<Config>>),
+    tablets: TabletsService,
+    replicas: ReplicasService,
+    options: OptionsServer<options::Service<Config>>,
     scans: ScanService,
     streams: StreamDeps,
-    shutdown: Shutdown,
-) -> Result<()> {
+}
+
+async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
+    let GrpcServices { agent, tablets, replicas, options, scans, streams } = services;
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
         .layer(secret::guard())
@@ -198,13 +196,13 @@ async fn serve_http(listener: TcpListener, routes: axum::Router, shutdown: Shutd
 }
 
 /// Apply the changed options that are not re-read on each use.
-fn follow(config: &Config, changed: &Changes) -> Result<()> {
+fn apply_changed_options(config: &Config, changed: &Changes) -> Result<()> {
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }
 }
 
 /// Probe the disks and sweep the trash periodically until shutdown.
 async fn sweep(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown) {
-    let (mut looks, mut ticks) = (tokio::time::interval(DISK_LOOK_EVERY), tokio::time::interval(SWEEP_EVERY));
+    let (mut looks, mut ticks) = (tokio::time::interval(DISK_CHECK_INTERVAL), tokio::time::interval(SWEEP_INTERVAL));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

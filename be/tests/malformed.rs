@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 /// Memory limit of the process while it reads damaged files, in MiB.
 const MEMORY_MIB: u64 = 1_024;
-const WITHIN: Duration = Duration::from_secs(20);
+const FILE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn schema() -> Arc<Schema> {
     let id = Column { nullable: false, key: true, ..Column::new("id", ColumnType::Int) };
@@ -168,7 +168,7 @@ fn damaged_files_of_every_format_give_rows_or_a_clear_error() {
                     refused += 1;
                 }
             }
-            assert!(began.elapsed() < WITHIN, "{kind} {round}: {:?}", began.elapsed());
+            assert!(began.elapsed() < FILE_TIMEOUT, "{kind} {round}: {:?}", began.elapsed());
         }
         assert!(refused + loaded > 0 && peak_mib() < MEMORY_MIB, "{kind}: {} MiB", peak_mib());
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const MIB: u64 = 1 << 20;
-const USUAL_MIB: u64 = 4_096;
+const DEFAULT_MIB: u64 = 4_096;
 const DIRECTORY_MIB: u64 = 1_024;
 
 struct Broker {
@@ -121,6 +121,6 @@ async fn bench(mib: u64) -> Result<()> {
 
 fn main() -> Result<()> {
     // Skip cargo's `--bench` flag; a numeric argument is the size in MiB.
-    let mib = std::env::args().skip(1).find_map(|argument| argument.parse().ok()).unwrap_or(USUAL_MIB);
+    let mib = std::env::args().skip(1).find_map(|argument| argument.parse().ok()).unwrap_or(DEFAULT_MIB);
     tokio::runtime::Runtime::new()?.block_on(bench(mib))
 }

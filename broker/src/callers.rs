@@ -23,7 +23,7 @@ impl Callers {
     /// The tracing span for a request; empty if the request belongs to no job.
     pub fn span(&self, storage: Option<&StorageSpec>) -> Span {
         let Some(storage) = storage.filter(|storage| storage.job_id > 0) else { return Span::none() };
-        let (job, task) = (storage.job_id, plain(&storage.task_id));
+        let (job, task) = (storage.job_id, sanitize_task_id(&storage.task_id));
         // Use the error level, so that no level filter removes the span from the task's log lines.
         let span = tracing::error_span!("task", job, task);
         if self.is_new(job, &task) {
@@ -44,7 +44,7 @@ impl Callers {
 }
 
 /// Strips characters from a task id that could be misinterpreted in a log line or a shell.
-fn plain(task: &str) -> String {
+fn sanitize_task_id(task: &str) -> String {
     let harmless = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '/' | '-' | '_');
     task.chars().filter(harmless).take(TASK_CHARS).collect()
 }
@@ -55,9 +55,9 @@ mod tests {
 
     #[test]
     fn task_ids_are_truncated_and_sanitized() {
-        assert_eq!(plain("upload/17/3"), "upload/17/3");
-        assert_eq!(plain("a\"b\n\u{1b}[1m =c\u{fc}"), "ab1mc");
-        assert_eq!(plain(&"x".repeat(5_000)).len(), TASK_CHARS);
+        assert_eq!(sanitize_task_id("upload/17/3"), "upload/17/3");
+        assert_eq!(sanitize_task_id("a\"b\n\u{1b}[1m =c\u{fc}"), "ab1mc");
+        assert_eq!(sanitize_task_id(&"x".repeat(5_000)).len(), TASK_CHARS);
     }
 
     #[test]

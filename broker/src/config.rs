@@ -91,9 +91,9 @@ impl Options for Config {
 }
 
 /// Upper bound for duration options, in seconds (about 30 years).
-const MOST_SECONDS: u64 = 1_000_000_000;
-const SMALLEST_BUDGET_MIB: u64 = 16;
-const LARGEST_BUDGET_MIB: u64 = 1 << 20;
+const MAX_SECONDS: u64 = 1_000_000_000;
+const MIN_BUDGET_MIB: u64 = 16;
+const MAX_BUDGET_MIB: u64 = 1 << 20;
 
 impl Config {
     /// Validates the options. The error names the invalid one.
@@ -104,17 +104,17 @@ impl Config {
                 return Err(Error::invalid(format!("option {option} = '{address}' must be host:port")));
             }
         }
-        if !(SMALLEST_BUDGET_MIB..=LARGEST_BUDGET_MIB).contains(&self.memory_budget_mib) {
+        if !(MIN_BUDGET_MIB..=MAX_BUDGET_MIB).contains(&self.memory_budget_mib) {
             return Err(Error::invalid(format!(
-                "option memory_budget_mib = {} must be from {SMALLEST_BUDGET_MIB} to {LARGEST_BUDGET_MIB}",
+                "option memory_budget_mib = {} must be from {MIN_BUDGET_MIB} to {MAX_BUDGET_MIB}",
                 self.memory_budget_mib
             )));
         }
         for (option, seconds) in
             [("drain_seconds", &self.drain_seconds), ("store_idle_seconds", &self.store_idle_seconds)]
         {
-            if seconds.get() > MOST_SECONDS {
-                return Err(Error::invalid(format!("option {option} must be at most {MOST_SECONDS}")));
+            if seconds.get() > MAX_SECONDS {
+                return Err(Error::invalid(format!("option {option} must be at most {MAX_SECONDS}")));
             }
         }
         self.log.check()?;

@@ -4,24 +4,27 @@
 //! memory and counts them. Killing it loses only the streams in progress: an incomplete object is never visible, and
 //! its sender retries on this or another broker.
 //!
-//! Modules, bottom to top: `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`, `pace` |
+//! Modules, bottom to top: `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`, `rate_limits` |
 //! `receive` | `service`, `http`.
 
 pub mod admission;
 pub mod callers;
+mod compat;
 pub mod config;
 pub mod fence;
 pub mod http;
 pub mod limits;
 pub mod metrics;
-pub mod pace;
+pub mod rate_limits;
 pub mod receive;
 pub mod service;
 pub mod stores;
 
+pub use compat::*;
+
 use admission::Admission;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, incoming, server};
-use coffer_proto::door::Io;
+use coffer_proto::listener::Io;
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::broker_server::BrokerServer;
 use coffer_proto::{options, tls};
@@ -34,7 +37,7 @@ use config::Config;
 use futures::{Stream, StreamExt, stream};
 use limits::Shares;
 use metrics::Metrics;
-use pace::Pace;
+use rate_limits::BrokerLimits;
 use service::{Memory, Objects, Service};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -93,7 +96,8 @@ impl Bound {
             writes: Admission::new(writes.clone()),
             parts: parts.clone(),
         };
-        let pace = Pace::new(config.max_upload_bytes_per_second.get(), config.max_download_bytes_per_second.get());
+        let pace =
+            BrokerLimits::new(config.max_upload_bytes_per_second.get(), config.max_download_bytes_per_second.get());
         let pace = Arc::new(pace);
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
         let stores = Arc::new(Stores::new(access, config.allow_null, parts.clone(), metrics.clone()));
@@ -104,13 +108,14 @@ impl Bound {
             shutdown: shutdown.clone(),
         };
         tracing::info!(grpc = %self.grpc_address()?, http = %self.http_address()?, roots = ?config.local_roots, "broker serves");
-        look_at(&config.local_roots);
+        warn_about_read_only_roots(&config.local_roots);
         notify::ready(&shutdown);
 
         let sweep = sweep(Arc::clone(&stores), Arc::clone(config), shutdown.clone());
         let sweep = tokio::spawn(sweep);
         let changing = Arc::clone(&pace);
-        let options = options::service(Arc::clone(config), move |config, changed| follow(config, changed, &changing));
+        let options =
+            options::service(Arc::clone(config), move |config, changed| apply_changes(config, changed, &changing));
         let service = Service::new(stores, metrics, pace, memory);
         let objects = Objects(service.clone());
         let service = BrokerServer::new(service)
@@ -130,7 +135,7 @@ impl Bound {
         };
         let outcome = tokio::select! {
             outcome = both => outcome,
-            () = drained(&shutdown, config) => {
+            () = drain_deadline(&shutdown, config) => {
                 tracing::warn!(seconds = config.drain_seconds.get(), "aborting the requests that are still running");
                 Ok(())
             }
@@ -142,7 +147,7 @@ impl Bound {
 }
 
 /// Warns about read-only roots. They are not an error, because they may hold read-only repositories.
-fn look_at(roots: &[PathBuf]) {
+fn warn_about_read_only_roots(roots: &[PathBuf]) {
     for root in roots {
         let shown = root.display();
         match fsx::is_read_only(root) {
@@ -167,19 +172,19 @@ fn until_shutdown(listener: TcpListener, shutdown: &Shutdown) -> impl Stream<Ite
 }
 
 /// Completes `drain_seconds` after the shutdown begins.
-async fn drained(shutdown: &Shutdown, config: &Config) {
+async fn drain_deadline(shutdown: &Shutdown, config: &Config) {
     shutdown.begun().await;
     tokio::time::sleep(Duration::from_secs(config.drain_seconds.get())).await;
 }
 
 /// Applies changed options that are cached. The others are re-read on each use.
-fn follow(config: &Config, changed: &Changes, pace: &Pace) -> Result<()> {
+fn apply_changes(config: &Config, changed: &Changes, pace: &BrokerLimits) -> Result<()> {
     pace.configure(config.max_upload_bytes_per_second.get(), config.max_download_bytes_per_second.get());
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }
 }
 
 async fn sweep(stores: Arc<Stores>, config: Arc<Config>, shutdown: Shutdown) {
-    let mut ticks = tokio::time::interval(limits::SWEEP_EVERY);
+    let mut ticks = tokio::time::interval(limits::SWEEP_INTERVAL);
     while !shutdown.is_begun() {
         ticks.tick().await;
         stores.sweep(Instant::now(), Duration::from_secs(config.store_idle_seconds.get()));

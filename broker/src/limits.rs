@@ -1,5 +1,6 @@
 //! The broker's fixed limits.
 
+pub use crate::compat::in_limits::*;
 use std::time::Duration;
 
 /// Memory per read stream: two read-ahead pieces, one message, and the connection's unsent data.
@@ -13,9 +14,9 @@ pub const RESERVE_BYTES: u64 = 4 << 20;
 /// Maximum number of stores kept open.
 pub const OPEN_STORES: usize = 256;
 /// Interval between checks for idle stores.
-pub const SWEEP_EVERY: Duration = Duration::from_secs(30);
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// A client that sends nothing for this long during a write is considered dead.
-pub const SILENCE: Duration = Duration::from_secs(300);
+pub const WRITE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The division of the memory budget. Reads and writes have separate shares, so that a client copying from one stream
 /// to another cannot deadlock. S3 uploads also need a share for whole parts.

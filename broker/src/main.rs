@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long the runtime waits for remaining work at exit.
-const END_WITHIN: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Coffer broker: an object store proxy over gRPC.
 #[derive(Debug, Parser)]
@@ -58,7 +58,7 @@ fn serve(config: Config) -> Result<()> {
         coffer_broker::run(config, shutdown).await
     });
     // A thread blocked on a dead mount never finishes, so bound the wait.
-    runtime.shutdown_timeout(END_WITHIN);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
 }
 
@@ -68,6 +68,6 @@ fn code_of(error: &Error) -> u8 {
 }
 
 fn failed(error: &Error, code: u8) -> ExitCode {
-    telemetry::last_words(&format!("coffer-broker: {error}"));
+    telemetry::print_fatal(&format!("coffer-broker: {error}"));
     ExitCode::from(code)
 }

@@ -11,7 +11,7 @@
 //! A checksum mismatch means corruption between the two processes, not in the sender's files or the storage. It is
 //! therefore `Unavailable` and not `Corrupt`.
 
-use crate::limits::SILENCE;
+use crate::limits::WRITE_IDLE_TIMEOUT;
 use bytes::Bytes;
 use coffer_proto::channel::SMALL_OBJECT_BYTES;
 use coffer_proto::status::from_status;
@@ -84,9 +84,9 @@ async fn next<S>(messages: &mut S) -> Result<Option<(Kind, Bytes)>>
 where
     S: Stream<Item = Result<WriteObject, Status>> + Send + Unpin,
 {
-    let message = tokio::time::timeout(SILENCE, messages.next())
+    let message = tokio::time::timeout(WRITE_IDLE_TIMEOUT, messages.next())
         .await
-        .map_err(|_| Error::timeout(format!("the peer sent nothing for {} s", SILENCE.as_secs())))?;
+        .map_err(|_| Error::timeout(format!("the peer sent nothing for {} s", WRITE_IDLE_TIMEOUT.as_secs())))?;
     match message {
         None => Ok(None),
         Some(Err(status)) => Err(from_status(&status, "the peer of this put")),

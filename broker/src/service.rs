@@ -16,7 +16,7 @@ use crate::callers::Callers;
 use crate::fence::Fences;
 use crate::limits::SMALLEST_WRITE_BYTES;
 use crate::metrics::{InFlight, Metrics};
-use crate::pace::Pace;
+use crate::rate_limits::BrokerLimits;
 use crate::receive;
 use crate::stores::Stores;
 use coffer_proto::status::{busy, to_status};
@@ -40,7 +40,7 @@ type Answer<T> = Result<Response<T>, Status>;
 pub struct Service {
     stores: Arc<Stores>,
     metrics: Metrics,
-    pace: Arc<Pace>,
+    pace: Arc<BrokerLimits>,
     reads: Admission,
     writes: Admission,
     parts: Budget,
@@ -62,7 +62,7 @@ pub struct Memory {
 
 impl Service {
     /// Creates a service for `stores`, limited by `memory` and the rate limits in `pace`.
-    pub fn new(stores: Arc<Stores>, metrics: Metrics, pace: Arc<Pace>, memory: Memory) -> Service {
+    pub fn new(stores: Arc<Stores>, metrics: Metrics, pace: Arc<BrokerLimits>, memory: Memory) -> Service {
         let Memory { reads, writes, parts } = memory;
         let (fences, callers) = (Fences::default(), Callers::default());
         Service { stores, metrics, pace, reads, writes, parts, fences, callers, started_ms: now_ms() }
@@ -71,18 +71,18 @@ impl Service {
     async fn store(&self, spec: Option<v1::StorageSpec>) -> Result<Arc<dyn Store>> {
         self.fences.admit(spec.as_ref())?;
         let limits = self.pace.of(spec.as_ref().and_then(|spec| spec.limit.as_ref()));
-        let is_awaited = patience(&spec).is_some();
+        let is_awaited = client_timeout(&spec).is_some();
         let store = self.stores.get(spec, Instant::now()).await?;
         Ok(if is_awaited { store } else { Arc::new(Limited::new(store, limits)) })
     }
 
-    fn begin(&self, operation: &'static str, storage: &Option<v1::StorageSpec>, path: &str) -> Running {
-        Running {
+    fn begin(&self, operation: &'static str, storage: &Option<v1::StorageSpec>, path: &str) -> ActiveRequest {
+        ActiveRequest {
             operation,
             location: storage.as_ref().map(|spec| spec.location.clone()).unwrap_or_default(),
             path: path.to_owned(),
             span: self.callers.span(storage.as_ref()),
-            patience: patience(storage),
+            timeout: client_timeout(storage),
             started: Instant::now(),
             metrics: self.metrics.clone(),
             _in_flight: self.metrics.begin(operation),
@@ -101,13 +101,13 @@ impl Service {
 }
 
 /// The client's timeout for a request, if it set one.
-fn patience(storage: &Option<v1::StorageSpec>) -> Option<Duration> {
+fn client_timeout(storage: &Option<v1::StorageSpec>) -> Option<Duration> {
     let ms = storage.as_ref().map_or(0, |storage| storage.patience_ms);
     (ms > 0).then(|| Duration::from_millis(u64::from(ms)))
 }
 
-async fn patiently<T>(patience: Option<Duration>, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let Some(limit) = patience else { return work.await };
+async fn with_timeout<T>(timeout: Option<Duration>, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let Some(limit) = timeout else { return work.await };
     let late = || {
         Error::timeout(format!(
             "the storage did not answer within {} s; check its address, and that a firewall lets this broker reach it",
@@ -119,20 +119,20 @@ async fn patiently<T>(patience: Option<Duration>, work: impl Future<Output = Res
 
 /// A request in progress. Logs and counts its outcome exactly once.
 #[derive(Debug)]
-struct Running {
+struct ActiveRequest {
     operation: &'static str,
     location: String,
     path: String,
     /// The span that adds the job and task to each log line.
     span: Span,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     started: Instant,
     metrics: Metrics,
     _in_flight: InFlight,
     ended: bool,
 }
 
-impl Running {
+impl ActiveRequest {
     fn end(&mut self, error: Option<&Error>) {
         if std::mem::replace(&mut self.ended, true) {
             return;
@@ -152,8 +152,8 @@ impl Running {
     }
 
     /// Runs `work` in this request's span, with the client's timeout.
-    fn patiently<T, W: Future<Output = Result<T>>>(&self, work: W) -> impl Future<Output = Result<T>> + use<T, W> {
-        patiently(self.patience, work).instrument(self.span.clone())
+    fn run<T, W: Future<Output = Result<T>>>(&self, work: W) -> impl Future<Output = Result<T>> + use<T, W> {
+        with_timeout(self.timeout, work).instrument(self.span.clone())
     }
 
     /// Ends the request with a busy status, because no memory is available.
@@ -182,7 +182,7 @@ impl Running {
             let first = entries.try_next().await?;
             Ok(stream::iter(first.map(Ok)).chain(entries))
         };
-        match self.patiently(started).await {
+        match self.run(started).await {
             Ok(entries) => Ok(Response::new(self.answers(entries))),
             Err(error) => Err(self.fail(&error)),
         }
@@ -208,7 +208,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
         // A request that is dropped before it ends was cancelled by the client.
         self.end(Some(&Error::cancelled("the peer gave up")));
@@ -237,7 +237,7 @@ impl Broker for Service {
             let mark = v1::LeaderMark { cluster_id: ping.cluster_id.clone(), term: ping.term };
             self.fences.check(&mark).map_err(|error| to_status(&error))?;
         }
-        self.pace.hear(ping);
+        self.pace.apply_ping(ping);
         let budgets = [self.reads.budget(), self.writes.budget(), &self.parts];
         Ok(Response::new(v1::PingReply {
             start_time_ms: self.started_ms,
@@ -254,7 +254,7 @@ impl Broker for Service {
     async fn stat(&self, request: Request<v1::PathRequest>) -> Answer<v1::ObjectInfo> {
         let request = request.into_inner();
         let running = self.begin("stat", &request.storage, &request.path);
-        let outcome = running.patiently(async { self.store(request.storage).await?.stat(&request.path).await }).await;
+        let outcome = running.run(async { self.store(request.storage).await?.stat(&request.path).await }).await;
         running.answer(outcome.map(info))
     }
 
@@ -284,11 +284,11 @@ impl Broker for Service {
     async fn put(&self, request: Request<v1::PutObject>) -> Answer<v1::ObjectInfo> {
         let request = request.into_inner();
         let running = self.begin("write", &request.storage, &request.path);
-        let permit = match self.writes.enter(SMALLEST_WRITE_BYTES, request.wait_ms, running.patience.is_some()).await {
+        let permit = match self.writes.enter(SMALLEST_WRITE_BYTES, request.wait_ms, running.timeout.is_some()).await {
             Ok(permit) => permit,
             Err(why) => return Err(running.refuse(&why)),
         };
-        let stored = running.patiently(self.put_whole(request)).await;
+        let stored = running.run(self.put_whole(request)).await;
         drop(permit);
         running.answer(stored.map(info))
     }
@@ -297,7 +297,7 @@ impl Broker for Service {
         let request = request.into_inner();
         let running = self.begin("rename", &request.storage, &request.from);
         let rename = async { self.store(request.storage).await?.rename(&request.from, &request.to).await };
-        let done = running.patiently(rename).await.map(|()| v1::RenameReply {});
+        let done = running.run(rename).await.map(|()| v1::RenameReply {});
         running.answer(done)
     }
 
@@ -305,7 +305,7 @@ impl Broker for Service {
         let request = request.into_inner();
         let running = self.begin("delete", &request.storage, &request.path);
         let delete = async { self.store(request.storage).await?.delete(&request.path, request.recursive).await };
-        let done = running.patiently(delete).await.map(|()| v1::DeleteReply {});
+        let done = running.run(delete).await.map(|()| v1::DeleteReply {});
         running.answer(done)
     }
 
@@ -313,7 +313,7 @@ impl Broker for Service {
         let request = request.into_inner();
         let running = self.begin("get_locks", &request.storage, &request.path);
         let read = async { self.store(request.storage).await?.lock_state(&request.path).await };
-        let state = running.patiently(read).await.map(Into::into);
+        let state = running.run(read).await.map(Into::into);
         running.answer(state)
     }
 
@@ -321,7 +321,7 @@ impl Broker for Service {
         let request = request.into_inner();
         let running = self.begin("get_locks", &request.storage, &request.path);
         let read = async { self.store(request.storage).await?.lock_support(&request.path).await };
-        let support = running.patiently(read).await.map(Into::into);
+        let support = running.run(read).await.map(Into::into);
         running.answer(support)
     }
 
@@ -332,7 +332,7 @@ impl Broker for Service {
             let retention = request.retention.ok_or_else(|| Error::invalid("the request names no retention"))?;
             self.store(request.storage).await?.lock(&request.path, retention.into()).await
         };
-        let done = running.patiently(lock).await.map(|()| v1::LockReply {});
+        let done = running.run(lock).await.map(|()| v1::LockReply {});
         running.answer(done)
     }
 
@@ -340,7 +340,7 @@ impl Broker for Service {
         let request = request.into_inner();
         let running = self.begin("purge", &request.storage, &request.path);
         let purge = async { self.store(request.storage).await?.purge(&request.path, request.recursive).await };
-        let done = running.patiently(purge).await.map(|locked| v1::PurgeReply { locked });
+        let done = running.run(purge).await.map(|locked| v1::PurgeReply { locked });
         running.answer(done)
     }
 }

@@ -11,7 +11,7 @@ use coffer_stdx::{Error, Result};
 use coffer_store::hdfs::{Stamp, stamp};
 use coffer_store::memory::MemoryStore;
 use coffer_store::null::NullStore;
-use coffer_store::{Budget, LocalAccess, Store, open_aside, open_within_aside};
+use coffer_store::{Budget, LocalAccess, Store, open_nonblocking, open_nonblocking_with_budget};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -89,9 +89,9 @@ impl Stores {
         // A broker never forwards to another broker, and rate limits apply per request, not per store.
         let spec = StorageSpec { brokers: Vec::new(), limit: None, ..spec };
         match spec.patience_ms {
-            0 => open_within_aside(&spec, &self.access, &self.parts).await,
+            0 => open_nonblocking_with_budget(&spec, &self.access, &self.parts).await,
             // A statement's writes fit in their stream's memory, so they do not wait for the part budget that jobs use.
-            _ => open_aside(&spec, &self.access).await,
+            _ => open_nonblocking(&spec, &self.access).await,
         }
     }
 

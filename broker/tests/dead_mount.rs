@@ -15,17 +15,17 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const AT_ONCE: usize = 160;
+const CONCURRENT_CALLS: usize = 160;
 
 /// A FUSE file system that never responds. Unmounted when dropped.
-struct Dead {
+struct DeadMount {
     at: PathBuf,
     // Closing the device unblocks all waiting calls.
     _device: File,
 }
 
-impl Dead {
-    fn mount(at: &Path) -> Option<Dead> {
+impl DeadMount {
+    fn mount(at: &Path) -> Option<DeadMount> {
         std::fs::create_dir_all(at).ok()?;
         let device = File::options().read(true).write(true).open("/dev/fuse").ok()?;
         let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
@@ -33,11 +33,11 @@ impl Dead {
         fcntl_setfd(&device, FdFlags::empty()).ok()?;
         let status = Command::new("mount").args(["-i", "-t", "fuse", "-o", &options, "none"]).arg(at).status();
         fcntl_setfd(&device, FdFlags::CLOEXEC).ok()?;
-        status.is_ok_and(|status| status.success()).then(|| Dead { at: at.to_owned(), _device: device })
+        status.is_ok_and(|status| status.success()).then(|| DeadMount { at: at.to_owned(), _device: device })
     }
 }
 
-impl Drop for Dead {
+impl Drop for DeadMount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(&self.at).status();
     }
@@ -46,7 +46,7 @@ impl Drop for Dead {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_mount_does_not_block_other_requests() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let Some(_dead) = Dead::mount(&dir.path().join("dead")) else {
+    let Some(_dead) = DeadMount::mount(&dir.path().join("dead")) else {
         testing::skip(
             "broker dead_mount::a_dead_mount_does_not_block_other_requests",
             "this user may not mount a FUSE file system",
@@ -62,7 +62,7 @@ async fn a_dead_mount_does_not_block_other_requests() -> Result<()> {
         ..StorageSpec::default()
     };
     // Each call uses its own location and is retried, so together they need more threads than the process has.
-    let looks = (0..AT_ONCE).map(|at| {
+    let looks = (0..CONCURRENT_CALLS).map(|at| {
         let spec = spec(format!("file://{}/dead/{at}", dir.path().display()));
         async move { open(&spec, &LocalAccess::default())?.stat("a").await }
     });

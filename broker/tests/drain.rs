@@ -28,7 +28,7 @@ fn broker(dir: &Path, drain_seconds: u32) -> std::io::Result<Broker> {
 }
 
 /// A body that pauses after 3 MiB, signals that it got there, and waits for a signal to finish.
-fn halting() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
+fn pausing_body() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, waits) = oneshot::channel();
     let (go, gone) = oneshot::channel();
     let body = stream::once(async { Ok(Bytes::from(vec![7; 3 << 20])) }).chain(stream::once(async move {
@@ -77,7 +77,7 @@ async fn running_streams_complete_after_sigterm() -> Result<()> {
     store.put("old", from_bytes(vec![5; LARGE]), ANY).await?;
     let mut read = store.get("old", None).await?;
     let mut bytes = within(read.try_next()).await?.unwrap().len();
-    let (body, reached, go) = halting();
+    let (body, reached, go) = pausing_body();
     let writer = Arc::clone(&store);
     let put = tokio::spawn(async move { writer.put("new", body, ANY).await });
     within(reached).await.unwrap();
@@ -107,7 +107,7 @@ async fn streams_that_exceed_the_drain_time_are_aborted_cleanly() -> Result<()> 
     let dir = tempfile::tempdir()?;
     let mut broker = broker(dir.path(), 1)?;
     let store = broker.store(location(dir.path()), &[])?;
-    let (body, reached, go) = halting();
+    let (body, reached, go) = pausing_body();
     let put = tokio::spawn(async move { store.put("new", body, ANY).await });
     within(reached).await.unwrap();
     broker.terminate();

@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 const STREAMS: usize = 200;
 const BUDGET_MIB: u64 = 64;
 /// Allowed overhead: code, threads, connection buffers and memory retained by the allocator.
-const BESIDES_MIB: u64 = 64;
+const OVERHEAD_MIB: u64 = 64;
 const OBJECT: usize = 5 << 20;
 const CHUNK: usize = 256 << 10;
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -101,9 +101,9 @@ async fn stays_within_the_budget(storage: StorageSpec) -> Result<()> {
     let peak = peak_mib(&broker)?;
     println!(
         "{STREAMS} streams at once, budget {BUDGET_MIB} MiB: the broker peaked at {peak} MiB ({before} MiB before), limit {} MiB",
-        BUDGET_MIB + BESIDES_MIB
+        BUDGET_MIB + OVERHEAD_MIB
     );
-    assert!(peak < BUDGET_MIB + BESIDES_MIB, "{peak} MiB");
+    assert!(peak < BUDGET_MIB + OVERHEAD_MIB, "{peak} MiB");
     Ok(())
 }
 

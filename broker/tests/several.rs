@@ -76,7 +76,7 @@ fn remote(spec: &v1::StorageSpec) -> Result<Arc<dyn Store>> {
 }
 
 /// A body that pauses after its first chunk, signals that it got there, and waits for a signal to finish.
-fn halting() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
+fn pausing_body() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, waits) = oneshot::channel();
     let (go, gone) = oneshot::channel();
     let body = stream::once(async { Ok(Bytes::from(vec![7; 1 << 20])) }).chain(stream::once(async move {
@@ -96,7 +96,7 @@ async fn a_broker_without_memory_sends_its_clients_to_another() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (one, two) = (start(dir.path()).await?, start(dir.path()).await?);
     let store = remote(&spec(&dir, &[&one, &two]))?;
-    let (body, reached, go) = halting();
+    let (body, reached, go) = pausing_body();
     let holder = remote(&spec(&dir, &[&one]))?;
     let held = tokio::spawn(async move { holder.put("held", body, PutOptions::default()).await });
     within(reached).await.unwrap();
@@ -105,7 +105,7 @@ async fn a_broker_without_memory_sends_its_clients_to_another() -> Result<()> {
     assert_eq!((one.metric(PUTS).await?, two.metric(PUTS).await?), (0, 1));
 
     // With both brokers full, the put waits and succeeds once memory is freed.
-    let (body, reached, go_two) = halting();
+    let (body, reached, go_two) = pausing_body();
     let holder = remote(&spec(&dir, &[&two]))?;
     let held_two = tokio::spawn(async move { holder.put("held2", body, PutOptions::default()).await });
     within(reached).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_stopping_broker_finishes_what_runs_and_new_calls_go_elsewhere() -> Re
     let dir = tempfile::tempdir()?;
     let (one, two) = (start_with(dir.path(), 64).await?, start(dir.path()).await?);
     let store = remote(&spec(&dir, &[&one, &two]))?;
-    let (body, reached, go) = halting();
+    let (body, reached, go) = pausing_body();
     let running = Arc::clone(&store);
     let put = tokio::spawn(async move { running.put("a", body, PutOptions::default()).await });
     within(reached).await.unwrap();
@@ -258,7 +258,7 @@ async fn statements_do_not_queue_behind_jobs_for_memory_or_rate() -> Result<()> 
     let (job, statement) = (remote(&of_job)?, remote(&v1::StorageSpec { patience_ms: 30_000, ..of_job })?);
     // At this rate limit, the first put uses up more than an hour's allowance.
     job.put("first", from_bytes(vec![7; 4_096]), PutOptions::default()).await?;
-    let (body, reached, _go) = halting();
+    let (body, reached, _go) = pausing_body();
     let held = tokio::spawn(async move { job.put("held", body, PutOptions::default()).await });
     within(reached).await.unwrap();
     within(statement.put("probe", from_bytes("x"), PutOptions::default())).await?;

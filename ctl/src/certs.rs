@@ -7,7 +7,7 @@
 
 use crate::cli::CertsArgs;
 use crate::screen;
-use crate::secret::private;
+use crate::secret::create_private_file;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use rcgen::{
@@ -20,7 +20,7 @@ use std::path::Path;
 /// Validity of the CA certificate, in days.
 const AUTHORITY_DAYS: i64 = 20 * 365;
 /// Certificates are backdated by this many days to allow for clock skew.
-const SINCE_DAYS: i64 = 1;
+const BACKDATE_DAYS: i64 = 1;
 const AUTHORITY: &str = "Coffer cluster authority";
 
 /// Create the CA and the certificates that are missing.
@@ -102,7 +102,7 @@ fn authority_params() -> Result<CertificateParams> {
     params.distinguished_name = named(AUTHORITY);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    valid(&mut params, AUTHORITY_DAYS)?;
+    set_validity(&mut params, AUTHORITY_DAYS)?;
     Ok(params)
 }
 
@@ -112,7 +112,7 @@ fn leaf(names: &[String], days: u32) -> Result<CertificateParams> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
-    valid(&mut params, i64::from(days))?;
+    set_validity(&mut params, i64::from(days))?;
     Ok(params)
 }
 
@@ -122,19 +122,19 @@ fn named(name: &str) -> DistinguishedName {
     distinguished
 }
 
-fn valid(params: &mut CertificateParams, days: i64) -> Result<()> {
+fn set_validity(params: &mut CertificateParams, days: i64) -> Result<()> {
     let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
     let at = |offset: i64| {
         let date = jiff::Span::new().try_days(offset).and_then(|span| today.checked_add(span));
         let date = date.map_err(|error| Error::invalid(format!("{days} days: {error}")))?;
         Ok::<_, Error>(date_time_ymd(i32::from(date.year()), date.month().unsigned_abs(), date.day().unsigned_abs()))
     };
-    (params.not_before, params.not_after) = (at(-SINCE_DAYS)?, at(days)?);
+    (params.not_before, params.not_after) = (at(-BACKDATE_DAYS)?, at(days)?);
     Ok(())
 }
 
 fn write_private(path: &Path, text: &str) -> Result<()> {
-    let mut file = private(path)?;
+    let mut file = create_private_file(path)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.context(|| format!("write {}", path.display()))
 }

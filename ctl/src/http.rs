@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const HEALTH_LIMIT: Duration = Duration::from_secs(2);
-const MAX_ANSWER_BYTES: u64 = 16 << 10;
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_RESPONSE_BYTES: u64 = 16 << 10;
 
 /// A client for `/api/health` and `/api/ready`.
 pub fn probe() -> Result<reqwest::Client> {
     reqwest::Client::builder()
-        .timeout(HEALTH_LIMIT)
+        .timeout(HEALTH_TIMEOUT)
         .no_proxy()
         .build()
         .map_err(|error| Error::bug(format!("build the HTTP client: {error}")))
@@ -23,7 +23,7 @@ pub fn probe() -> Result<reqwest::Client> {
 /// Whether the process at `address` (`host:port`) reports ready. Uses TLS if its configuration file enables HTTPS.
 pub(crate) async fn is_healthy(client: &reqwest::Client, address: &str, config: &Path) -> bool {
     if let Some(tls) = tls_of(config).filter(|tls| tls.https) {
-        let secure = tokio::time::timeout(HEALTH_LIMIT, secure(&tls, address)).await;
+        let secure = tokio::time::timeout(HEALTH_TIMEOUT, get_ready_over_tls(&tls, address)).await;
         return secure.ok().flatten().is_some_and(|answer| answer.starts_with(b"HTTP/1.1 200 "));
     }
     let asked = client.get(format!("http://{address}/api/ready")).send().await;
@@ -47,24 +47,28 @@ fn tls_of(config: &Path) -> Option<TlsConfig> {
 }
 
 /// The raw response to `/api/ready` over TLS.
-async fn secure(tls: &TlsConfig, address: &str) -> Option<Vec<u8>> {
+async fn get_ready_over_tls(tls: &TlsConfig, address: &str) -> Option<Vec<u8>> {
     let trusted = Authority::read(authority(tls)).ok()?;
     let (host, _) = address.rsplit_once(':')?;
-    let stream = trusted.greet(host, TcpStream::connect(address).await.ok()?).await.ok()?;
-    ask(stream, address, "/api/ready").await
+    let stream = trusted.handshake(host, TcpStream::connect(address).await.ok()?).await.ok()?;
+    raw_get(stream, address, "/api/ready").await
 }
 
 /// Sends a GET on an open connection. Returns the raw response, truncated if long, or `None` on a timeout.
-pub(crate) async fn ask<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, host: &str, path: &str) -> Option<Vec<u8>> {
+pub(crate) async fn raw_get<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    host: &str,
+    path: &str,
+) -> Option<Vec<u8>> {
     let question = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     let answered = async {
         stream.write_all(question.as_bytes()).await.ok()?;
         let mut answer = Vec::new();
         // Ignore errors: the response is still valid if the peer closes TLS without close_notify.
-        let _ = stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer).await;
+        let _ = stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut answer).await;
         (!answer.is_empty()).then_some(answer)
     };
-    tokio::time::timeout(HEALTH_LIMIT, answered).await.ok().flatten()
+    tokio::time::timeout(HEALTH_TIMEOUT, answered).await.ok().flatten()
 }
 
 #[cfg(test)]
@@ -80,11 +84,11 @@ mod tests {
                 let mut question = [0; 64];
                 let _ = far.read(&mut question).await;
             }));
-            assert_eq!(ask(near, "h:1", "/api/health").await.map(|answer| answer.len()), bytes);
+            assert_eq!(raw_get(near, "h:1", "/api/health").await.map(|answer| answer.len()), bytes);
         }
         let (near, far) = tokio::io::duplex(64);
         drop(far);
-        assert_eq!(ask(near, "h:1", "/api/health").await, None);
+        assert_eq!(raw_get(near, "h:1", "/api/health").await, None);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use coffer_stdx::{Error, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Run `work`. On SIGINT or SIGTERM, drop it and return a cancellation error.
-pub async fn unless<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn run_until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let mut terminated = signal(SignalKind::terminate()).context(|| "listen for signals")?;
     let mut interrupted = signal(SignalKind::interrupt()).context(|| "listen for signals")?;
     tokio::select! {

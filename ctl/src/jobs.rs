@@ -15,7 +15,7 @@ const DAMAGED: u8 = 4;
 /// Passes on a command's outcome. With `--output json`, an error is printed in place of the job's row.
 pub(crate) fn with_json_error(args: &JobArgs, outcome: Result<ExitCode>) -> Result<ExitCode> {
     if let (Err(error), Output::Json) = (&outcome, args.output) {
-        screen::answer_error(error);
+        screen::json_error(error);
     }
     outcome
 }
@@ -33,7 +33,7 @@ pub(crate) async fn backup(args: &BackupJobArgs) -> Result<ExitCode> {
     let mut session = connect(&args.job);
     submit(&mut session, &statement).await?;
     let show = client::show_backup(&args.database, &label);
-    let row = job::follow_aloud(&mut session, &show, "backup").await?.row;
+    let row = job::follow_with_progress(&mut session, &show, "backup").await?.row;
     print(&args.job, &row, &["SnapshotName", "State", "Type", "NewBytes", "ReusedBytes", "Warnings"]);
     Ok(ExitCode::SUCCESS)
 }
@@ -52,7 +52,7 @@ pub(crate) async fn restore(args: &RestoreJobArgs) -> Result<ExitCode> {
     }
     submit(&mut session, &statement).await?;
     let show = format!("SHOW RESTORE FROM {}", name(args.into.as_ref().unwrap_or(&args.database)));
-    let row = job::follow_aloud(&mut session, &show, "restore").await?.row;
+    let row = job::follow_with_progress(&mut session, &show, "restore").await?.row;
     let columns = ["Label", "Timestamp", "State", "DownloadedBytes", "PeerCopiedBytes", "ReusedBytes", "Warnings"];
     print(&args.job, &row, &columns);
     Ok(ExitCode::SUCCESS)
@@ -87,7 +87,7 @@ pub(crate) async fn verify(args: &VerifyJobArgs) -> Result<ExitCode> {
     // Several verifications may run at once, so identify this one by its job id.
     let id = reply.split(|letter: char| !letter.is_ascii_digit()).find(|digits| !digits.is_empty());
     let id = id.ok_or_else(|| Error::unavailable("the reply to VERIFY names no job; follow it with SHOW VERIFY"))?;
-    let row = job::follow_aloud(&mut session, &format!("SHOW VERIFY WHERE JobId = {id}"), "verify").await?.row;
+    let row = job::follow_with_progress(&mut session, &format!("SHOW VERIFY WHERE JobId = {id}"), "verify").await?.row;
     let is_intact = row.get("Status") == "[OK]";
     let columns = ["Status", "Snapshots", "Packs", "BytesTotal", "Warnings", "Damage"];
     print(&args.job, &row, if is_intact { &columns[..5] } else { &columns });
@@ -104,7 +104,7 @@ async fn submit(session: &mut Session, statement: &str) -> Result<String> {
     let reply = session.info();
     // The job runs whether or not its warnings can be read.
     for warning in session.query_now("SHOW WARNINGS").await.unwrap_or_default() {
-        screen::complain(&format!("warning: {}", warning.get("Message")));
+        screen::stderr_line(&format!("warning: {}", warning.get("Message")));
     }
     Ok(reply)
 }

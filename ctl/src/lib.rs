@@ -38,7 +38,7 @@ const BENCH_PROGRAM: &str = "coffer-bench";
 /// Runs cofferctl with the arguments of this process.
 pub fn run_cofferctl() -> ExitCode {
     match cli::Cli::parse().command {
-        cli::Command::Run { program } => report(cluster::detach::become_program(&program).map(|()| ExitCode::SUCCESS)),
+        cli::Command::Run { program } => report(cluster::detach::exec_detached(&program).map(|()| ExitCode::SUCCESS)),
         command => run_to_exit(run(command)),
     }
 }
@@ -60,7 +60,7 @@ pub fn run_internal_command(bench: fn() -> clap::Command) -> Option<ExitCode> {
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     match &arguments[..] {
         [command, _, program @ ..] if command == "__run" => {
-            Some(report(cluster::detach::become_program(program).map(|()| ExitCode::SUCCESS)))
+            Some(report(cluster::detach::exec_detached(program).map(|()| ExitCode::SUCCESS)))
         }
         [command, shell] if command == "__completion" => {
             screen::line(&completion::script(ValueEnum::from_str(shell, false).ok()?, Some(bench())));
@@ -94,7 +94,7 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         },
         cli::Command::Secret(command) => secret::run(&command)?,
         cli::Command::Certs(args) => certs::run(&args)?,
-        cli::Command::Run { program } => cluster::detach::become_program(&program)?,
+        cli::Command::Run { program } => cluster::detach::exec_detached(&program)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -104,7 +104,7 @@ fn report(outcome: Result<ExitCode>) -> ExitCode {
         Ok(code) => return code,
         Err(error) => error,
     };
-    screen::complain(&format!("cofferctl: {error}"));
+    screen::stderr_line(&format!("cofferctl: {error}"));
     match error.kind() {
         ErrorKind::Invalid | ErrorKind::NotSupported => ExitCode::from(2),
         _ => ExitCode::FAILURE,

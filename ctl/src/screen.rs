@@ -7,30 +7,30 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether standard output is reserved for the machine-readable result.
-static FOR_A_PROGRAM: AtomicBool = AtomicBool::new(false);
+static STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
 
 /// Reserve standard output for the machine-readable result; other lines then go to standard error.
-pub fn speak_to_a_program() {
-    FOR_A_PROGRAM.store(true, Ordering::Relaxed);
+pub fn reserve_stdout() {
+    STDOUT_RESERVED.store(true, Ordering::Relaxed);
 }
 
 /// Print a line to standard output, or to standard error if standard output is reserved.
 pub fn line(text: &str) {
-    if FOR_A_PROGRAM.load(Ordering::Relaxed) { complain(text) } else { answer(text) }
+    if STDOUT_RESERVED.load(Ordering::Relaxed) { stderr_line(text) } else { stdout_line(text) }
 }
 
 /// Print a line to standard output.
-pub fn answer(text: &str) {
+pub fn stdout_line(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
 }
 
 /// Print an error as one JSON object to standard output.
-pub(crate) fn answer_error(error: &Error) {
-    answer(&serde_json::json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string());
+pub(crate) fn json_error(error: &Error) {
+    stdout_line(&serde_json::json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string());
 }
 
 /// Print a line to standard error.
-pub fn complain(text: &str) {
+pub fn stderr_line(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 

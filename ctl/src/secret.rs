@@ -34,13 +34,13 @@ pub(crate) fn make(path: &Path) -> Result<()> {
     let read = std::fs::File::open("/dev/urandom").and_then(|mut source| source.read_exact(&mut random));
     read.context(|| "read random bytes from /dev/urandom")?;
     let text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
-    let mut file = private(path)?;
+    let mut file = create_private_file(path)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.context(|| format!("write {shown}"))
 }
 
 /// Create a new file that only its owner can read.
-pub(crate) fn private(path: &Path) -> Result<std::fs::File> {
+pub(crate) fn create_private_file(path: &Path) -> Result<std::fs::File> {
     let shown = path.display();
     std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(|error| {
         match error.kind() {

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Timeout for the TCP connection and the handshake.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before TCP keepalive probes, which end the wait for a host that has disappeared.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
@@ -165,13 +165,14 @@ impl Session {
 
     /// Run a query whose rows are read one at a time. The connection closes with the stream.
     pub(crate) async fn stream(mut self, statement: &str) -> Result<RowStream> {
-        let result = statement.to_owned().run(self.usable().await?).await.map_err(|error| failed(statement, &error))?;
-        Ok(RowStream { result, statement: beginning(statement) })
+        let result =
+            statement.to_owned().run(self.live_connection().await?).await.map_err(|error| failed(statement, &error))?;
+        Ok(RowStream { result, statement: statement_excerpt(statement) })
     }
 
     /// Run a statement and return its rows.
     pub async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
-        let mut conn = self.usable().await?;
+        let mut conn = self.live_connection().await?;
         match conn.query::<mysql_async::Row, _>(statement).await {
             Ok(rows) => {
                 self.conn = Some(conn);
@@ -205,7 +206,7 @@ impl Session {
     }
 
     /// The current connection if it responds to a ping, otherwise a new one.
-    async fn usable(&mut self) -> Result<Conn> {
+    async fn live_connection(&mut self) -> Result<Conn> {
         if let Some(mut conn) = self.conn.take()
             && conn.ping().await.is_ok()
         {
@@ -216,7 +217,7 @@ impl Session {
 
     async fn connect(&self) -> Result<Conn> {
         let address = &self.login.address;
-        let connecting = tokio::time::timeout(CONNECT_LIMIT, Conn::new(self.login.opts(&self.setup)?));
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.login.opts(&self.setup)?));
         match connecting.await {
             Ok(Ok(conn)) => Ok(conn),
             Ok(Err(error)) => Err(classify(&error, format!("connect to the frontend at {address}: {}", cause(&error)))),
@@ -226,7 +227,7 @@ impl Session {
 }
 
 /// The start of a statement, for an error message. Properties are omitted, because they may contain secrets.
-fn beginning(statement: &str) -> String {
+fn statement_excerpt(statement: &str) -> String {
     let words = statement.split_whitespace().take_while(|word| !word.to_ascii_uppercase().starts_with("PROPERTIES"));
     words.collect::<Vec<_>>().join(" ").chars().take(STATEMENT_CHARS).collect()
 }
@@ -240,7 +241,7 @@ fn cause(error: &mysql_async::Error) -> String {
 }
 
 fn failed(statement: &str, error: &mysql_async::Error) -> Error {
-    let shown = beginning(statement);
+    let shown = statement_excerpt(statement);
     match error {
         mysql_async::Error::Server(server) => {
             let text = format!("{shown}: ERROR {} ({}): {}", server.code, server.state, server.message);
@@ -293,9 +294,9 @@ mod tests {
     fn a_failed_statement_shows_no_property() {
         let create = "CREATE REPOSITORY r WITH S3 ON LOCATION \"s3://b\"";
         for properties in ["PROPERTIES (\"s3.secret_key\" = \"hidden\")", "properties(\"token\"=\"hidden\")"] {
-            assert_eq!(beginning(&format!("{create}\n  {properties}")), create);
+            assert_eq!(statement_excerpt(&format!("{create}\n  {properties}")), create);
         }
-        assert_eq!(beginning(&"x".repeat(500)).len(), STATEMENT_CHARS);
+        assert_eq!(statement_excerpt(&"x".repeat(500)).len(), STATEMENT_CHARS);
     }
 
     #[test]

@@ -31,7 +31,7 @@ const NAME_BYTES: usize = 256;
 /// Maximum failed logins logged per minute. Further ones are dropped and counted.
 const LOGINS_PER_MINUTE: u32 = 120;
 /// Minimum interval between warnings about write failures.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One audited action.
 #[derive(Debug, Clone, Copy, Default)]
@@ -61,21 +61,21 @@ pub struct Record<'a> {
 pub struct Audit {
     lines: Option<SyncSender<String>>,
     metrics: Option<Metrics>,
-    logins: Arc<Mutex<Ration>>,
+    logins: Arc<Mutex<LoginRateLimit>>,
 }
 
 /// Counts the failed logins of the current minute.
 #[derive(Debug, Default)]
-struct Ration {
+struct LoginRateLimit {
     minute: u64,
     taken: u32,
 }
 
-impl Ration {
+impl LoginRateLimit {
     fn take(&mut self, now_ms: u64) -> bool {
         let minute = now_ms / 60_000;
         let taken = if minute == self.minute { self.taken.saturating_add(1) } else { 1 };
-        *self = Ration { minute, taken };
+        *self = LoginRateLimit { minute, taken };
         taken <= LOGINS_PER_MINUTE
     }
 }
@@ -194,7 +194,7 @@ fn write_all(mut files: Files, lines: &Receiver<String>) {
     let mut complained: Option<Instant> = None;
     let mut note = |result: Result<()>| {
         if let Err(error) = result
-            && complained.is_none_or(|last| last.elapsed() > COMPLAIN_EVERY)
+            && complained.is_none_or(|last| last.elapsed() > WARNING_INTERVAL)
         {
             tracing::warn!(%error, "cannot write the audit log");
             complained = Some(Instant::now());
@@ -317,7 +317,7 @@ mod tests {
         // Allow for two windows, since the minute may roll over during the test.
         assert!(lines.len() <= 2 * LOGINS_PER_MINUTE as usize + 1 && lines.iter().all(|line| line.len() < 500));
         assert!(lines.last().unwrap().contains("SELECT 1"));
-        let mut used_up = Ration { minute: 0, taken: LOGINS_PER_MINUTE };
+        let mut used_up = LoginRateLimit { minute: 0, taken: LOGINS_PER_MINUTE };
         assert!(!used_up.take(59_999) && used_up.take(60_000));
     }
 }

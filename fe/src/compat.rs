@@ -65,3 +65,147 @@ pub(crate) mod in_repository {
         context.backup().open(repository).await
     }
 }
+
+/// Re-exported by `exec::backup`.
+pub(crate) mod in_exec_backup {
+    use crate::exec::answer::Answer;
+    use crate::exec::context::Context;
+    use crate::exec::session::Session;
+    use coffer_fe_meta::error::Result;
+
+    /// The former name of `show_snapshots`.
+    #[deprecated(note = "use `show_snapshots`")]
+    pub async fn show_snapshot(
+        context: &Context,
+        session: &Session,
+        repository: &str,
+        (label, timestamp): (Option<&str>, Option<&str>),
+    ) -> Result<Answer> {
+        crate::exec::backup::show_snapshots(context, session, repository, label, timestamp).await
+    }
+}
+
+/// Re-exported by `exec::ddl`.
+pub(crate) mod in_database {
+    use crate::exec::answer::Answer;
+    use crate::exec::context::Context;
+    use crate::exec::session::Session;
+    use coffer_fe_meta::error::Result;
+
+    /// The former name of `execute_drop_database`.
+    #[deprecated(note = "use `execute_drop_database`")]
+    pub async fn drop_database(
+        context: &Context,
+        session: &mut Session,
+        name: &str,
+        (if_exists, force): (bool, bool),
+    ) -> Result<Answer> {
+        crate::exec::ddl::execute_drop_database(context, session, name, if_exists, force).await
+    }
+}
+
+/// Re-exported by `exec::ddl`.
+pub(crate) mod in_ddl {
+    use crate::exec::answer::Answer;
+    use crate::exec::context::Context;
+    use crate::exec::session::Session;
+    use coffer_fe_meta::error::Result;
+    use coffer_fe_sql::ast::ObjectName;
+
+    /// The former name of `execute_drop_table`.
+    #[deprecated(note = "use `execute_drop_table`")]
+    pub async fn drop_table(
+        context: &Context,
+        session: &Session,
+        name: &ObjectName,
+        (if_exists, force): (bool, bool),
+    ) -> Result<Answer> {
+        crate::exec::ddl::execute_drop_table(context, session, name, if_exists, force).await
+    }
+}
+
+/// Re-exported by `exec::restore`.
+pub(crate) mod in_restore {
+    use crate::exec::answer::Answer;
+    use crate::exec::context::Context;
+    use crate::exec::session::Session;
+    use coffer_fe_meta::error::Result;
+    use coffer_fe_sql::ast::RowFilter;
+
+    /// The former name of `show_restores`.
+    #[deprecated(note = "use `show_restores`")]
+    pub fn show(
+        context: &Context,
+        session: &Session,
+        database: Option<&str>,
+        (brief, filter): (bool, &RowFilter),
+    ) -> Result<Answer> {
+        crate::exec::restore::show_restores(context, session, database, brief, filter)
+    }
+}
+
+mod in_delete {
+    use crate::load::Begin;
+    use crate::load::Loads;
+    use coffer_proto::ids::PartitionId;
+    use coffer_proto::ids::TransactionId;
+    use coffer_stdx::Result;
+    use coffer_table::Predicate;
+
+    impl Loads {
+        /// The former name of `delete_rows`.
+        #[deprecated(note = "use `delete_rows`")]
+        pub async fn delete(
+            &self,
+            begin: &Begin,
+            partitions: &[PartitionId],
+            (predicate, seen): (Predicate, (u32, u64)),
+        ) -> Result<(TransactionId, bool)> {
+            self.delete_rows(begin, partitions, predicate, seen).await
+        }
+    }
+}
+
+/// Re-exported by `load`.
+pub(crate) mod in_load {
+    use crate::audit::Audit;
+    use crate::load::Loads;
+    use crate::login::Login;
+    use coffer_fe_cluster::backends::Backends;
+    use coffer_fe_cluster::config::Config;
+    use coffer_fe_meta::account::Who;
+    use coffer_fe_raft::Meta;
+    use coffer_stdx::Result;
+    use coffer_stdx::shutdown::Shutdown;
+    use std::sync::Arc;
+
+    /// The former name of `spawn`.
+    #[deprecated(note = "use `spawn`")]
+    pub fn start(
+        meta: Meta,
+        backends: Backends,
+        config: Arc<Config>,
+        (login, audit): (Login, Audit),
+        shutdown: Shutdown,
+    ) -> Loads {
+        crate::load::spawn(meta, backends, config, login, audit, shutdown)
+    }
+
+    impl Loads {
+        /// The former name of `authorize`.
+        #[deprecated(note = "use `authorize`")]
+        pub async fn check_login(
+            &self,
+            (user, password, host): (&str, &str, &str),
+            (database, table): (&str, &str),
+        ) -> Result<Who> {
+            self.authorize(user, password, host, database, table).await
+        }
+    }
+}
+
+/// Re-exported by `metrics`.
+pub(crate) mod in_metrics {
+    #[deprecated(note = "renamed")]
+    pub use crate::metrics::ScrapeSample as Seen;
+}

@@ -5,7 +5,7 @@ use crate::exec::Context;
 use crate::load;
 use crate::load::http::unauthorized;
 use crate::login::{basic_credentials, host_of};
-use crate::metrics::{Metrics, Seen};
+use crate::metrics::{Metrics, ScrapeSample};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -88,7 +88,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
     }
 }
 
-fn seen(context: &Context) -> Seen {
+fn seen(context: &Context) -> ScrapeSample {
     let count = |number: usize| number as u64;
     // Count on a clone, so that a large catalog does not block changes.
     let state = context.meta.view(coffer_fe_meta::state::State::clone);
@@ -103,7 +103,7 @@ fn seen(context: &Context) -> Seen {
             .iter()
             .filter(|address| context.backends.broker_status(name, address).is_some_and(|status| status.alive))
     });
-    Seen {
+    ScrapeSample {
         applied: *context.meta.applied().borrow(),
         leading: context.meta.leadership().borrow().leading,
         objects: [

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_fe_meta::account::{Digests, Who};
 use coffer_fe_meta::error::{Error, Result, login_denied, number};
 use coffer_fe_raft::Meta;
-use coffer_proto::door::origin;
+use coffer_proto::listener::origin;
 use coffer_stdx::secret::Secret;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -30,7 +30,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Maximum delayed failures per user and address. Further logins are rejected without checking the password.
 const MAX_WAITING: usize = 16;
 /// Maximum number of tracked user and address pairs.
-const MAX_DOORS: usize = 16_384;
+const MAX_THROTTLE_KEYS: usize = 16_384;
 /// User names are truncated to this many characters. No account name is longer.
 const MAX_USER_CHARS: usize = 65;
 
@@ -52,7 +52,7 @@ impl Login {
     /// The matching account's identity (`User::ticket`) and password digests. Fails with error 1129 if the user is
     /// blocked from this host.
     pub fn account(&self, user: &str, host: &str) -> Result<Option<(String, Digests)>> {
-        if self.lock().is_blocked(&door(user, host), Instant::now()) {
+        if self.lock().is_blocked(&throttle_key(user, host), Instant::now()) {
             self.metrics.login("blocked");
             let user = bounded(user);
             let text = format!(
@@ -66,7 +66,7 @@ impl Login {
 
     /// Records a successful login as `account`.
     pub fn admitted(&self, user: &str, host: &str, account: String) -> Who {
-        self.lock().forget(&door(user, host), Instant::now());
+        self.lock().forget(&throttle_key(user, host), Instant::now());
         self.metrics.login("ok");
         Who { user: user.to_owned(), host: host.to_owned(), account: Some(account) }
     }
@@ -77,7 +77,7 @@ impl Login {
         let user = bounded(user);
         let error = login_denied(user, host, true);
         self.audit.write(&Record { kind: "login", user, host, error: Some(&error), ..Record::default() });
-        let delay = self.lock().failed(door(user, host), Instant::now());
+        let delay = self.lock().failed(throttle_key(user, host), Instant::now());
         tokio::time::sleep(delay).await;
     }
 
@@ -114,7 +114,7 @@ pub fn basic_credentials(headers: &HeaderMap) -> Option<(String, Secret)> {
 }
 
 /// The key under which failures are counted: the user and the [`origin`] of the host.
-fn door(user: &str, host: &str) -> Door {
+fn throttle_key(user: &str, host: &str) -> ThrottleKey {
     let from = host.parse().map_or_else(|_| host.to_owned(), |address| origin(address).to_string());
     (bounded(user).to_owned(), from)
 }
@@ -125,12 +125,12 @@ fn bounded(user: &str) -> &str {
 }
 
 /// User and origin.
-type Door = (String, String);
+type ThrottleKey = (String, String);
 
 /// Failed logins by user and origin.
 #[derive(Debug, Default)]
 struct Failures {
-    doors: HashMap<Door, Failure>,
+    by_key: HashMap<ThrottleKey, Failure>,
 }
 
 #[derive(Debug)]
@@ -142,17 +142,17 @@ struct Failure {
 }
 
 impl Failures {
-    fn is_blocked(&self, door: &Door, now: Instant) -> bool {
+    fn is_blocked(&self, key: &ThrottleKey, now: Instant) -> bool {
         let waiting = |failure: &Failure| failure.waiting.iter().filter(|answer| **answer > now).count();
-        self.doors.get(door).is_some_and(|failure| waiting(failure) >= MAX_WAITING)
+        self.by_key.get(key).is_some_and(|failure| waiting(failure) >= MAX_WAITING)
     }
 
     /// Records a failure and returns its delay.
-    fn failed(&mut self, door: Door, now: Instant) -> Duration {
-        if !self.doors.contains_key(&door) && self.doors.len() >= MAX_DOORS {
+    fn failed(&mut self, key: ThrottleKey, now: Instant) -> Duration {
+        if !self.by_key.contains_key(&key) && self.by_key.len() >= MAX_THROTTLE_KEYS {
             self.make_room(now);
         }
-        let failure = self.doors.entry(door).or_insert_with(|| Failure { count: 0, waiting: Vec::new(), last: now });
+        let failure = self.by_key.entry(key).or_insert_with(|| Failure { count: 0, waiting: Vec::new(), last: now });
         if now.saturating_duration_since(failure.last) >= FORGET_AFTER {
             failure.count = 0;
         }
@@ -164,23 +164,22 @@ impl Failures {
     }
 
     /// Resets the failure count after a successful login. Delayed replies still count.
-    fn forget(&mut self, door: &Door, now: Instant) {
-        if let Some(failure) = self.doors.get_mut(door) {
+    fn forget(&mut self, key: &ThrottleKey, now: Instant) {
+        if let Some(failure) = self.by_key.get_mut(key) {
             failure.count = 0;
             if failure.waiting.iter().all(|answer| *answer <= now) {
-                self.doors.remove(door);
+                self.by_key.remove(key);
             }
         }
     }
 
     /// Evicts the expired records or, if there are none, the oldest.
     fn make_room(&mut self, now: Instant) {
-        self.doors.retain(|_, failure| now.saturating_duration_since(failure.last) < FORGET_AFTER);
-        if self.doors.len() >= MAX_DOORS
-            && let Some(oldest) =
-                self.doors.iter().min_by_key(|(_, failure)| failure.last).map(|(door, _)| door.clone())
+        self.by_key.retain(|_, failure| now.saturating_duration_since(failure.last) < FORGET_AFTER);
+        if self.by_key.len() >= MAX_THROTTLE_KEYS
+            && let Some(oldest) = self.by_key.iter().min_by_key(|(_, failure)| failure.last).map(|(key, _)| key.clone())
         {
-            self.doors.remove(&oldest);
+            self.by_key.remove(&oldest);
         }
     }
 }
@@ -195,7 +194,7 @@ mod tests {
     #[test]
     fn failure_delays_grow_and_expire() {
         let mut failures = Failures::default();
-        let (one, other) = (|| door("eve", "10.0.0.1"), || door("eve", "10.0.0.2"));
+        let (one, other) = (|| throttle_key("eve", "10.0.0.1"), || throttle_key("eve", "10.0.0.2"));
         let start = Instant::now();
         let delays: Vec<u128> = (0..8).map(|_| failures.failed(one(), start).as_millis()).collect();
         assert_eq!(delays, [50, 100, 200, 400, 800, 1_600, 3_200, 3_200]);
@@ -209,32 +208,32 @@ mod tests {
     fn delayed_failures_are_limited_per_user_and_address() {
         let mut failures = Failures::default();
         let near = |last: u16| format!("2001:db8::7:{last:x}");
-        let eve = door("eve", &near(1));
+        let eve = throttle_key("eve", &near(1));
         let now = Instant::now();
         for n in 0..MAX_WAITING {
             assert!(!failures.is_blocked(&eve, now));
-            failures.failed(door("eve", &near(n as u16)), now);
+            failures.failed(throttle_key("eve", &near(n as u16)), now);
         }
-        assert!(failures.is_blocked(&eve, now) && !failures.is_blocked(&door("root", &near(1)), now));
-        assert!(!failures.is_blocked(&door("eve", "2001:db8:0:1::1"), now));
+        assert!(failures.is_blocked(&eve, now) && !failures.is_blocked(&throttle_key("root", &near(1)), now));
+        assert!(!failures.is_blocked(&throttle_key("eve", "2001:db8:0:1::1"), now));
         failures.forget(&eve, now);
         assert!(failures.is_blocked(&eve, now), "those that wait do");
         assert!(!failures.is_blocked(&eve, now + FIRST_DELAY), "one is answered");
         failures.forget(&eve, now + LONGEST_DELAY);
-        assert!(failures.doors.is_empty());
-        assert_eq!(door(&"é".repeat(70_000), "h").0.chars().count(), MAX_USER_CHARS);
+        assert!(failures.by_key.is_empty());
+        assert_eq!(throttle_key(&"é".repeat(70_000), "h").0.chars().count(), MAX_USER_CHARS);
     }
 
     #[test]
     fn memory_is_bounded() {
         let mut failures = Failures::default();
         let start = Instant::now();
-        for n in 0..=MAX_DOORS {
-            failures.failed(door(&n.to_string(), "h"), start + Duration::from_micros(n as u64));
+        for n in 0..=MAX_THROTTLE_KEYS {
+            failures.failed(throttle_key(&n.to_string(), "h"), start + Duration::from_micros(n as u64));
         }
-        assert!(failures.doors.len() == MAX_DOORS && !failures.doors.contains_key(&door("0", "h")));
-        failures.failed(door("late", "h"), start + FORGET_AFTER * 2);
-        assert_eq!(failures.doors.len(), 1);
+        assert!(failures.by_key.len() == MAX_THROTTLE_KEYS && !failures.by_key.contains_key(&throttle_key("0", "h")));
+        failures.failed(throttle_key("late", "h"), start + FORGET_AFTER * 2);
+        assert_eq!(failures.by_key.len(), 1);
     }
 
     #[test]

@@ -52,6 +52,6 @@ fn code_of(error: &Error) -> u8 {
 }
 
 fn failed(error: &Error, code: u8) -> ExitCode {
-    telemetry::last_words(&format!("coffer-fe: {error}"));
+    telemetry::print_fatal(&format!("coffer-fe: {error}"));
     ExitCode::from(code)
 }

@@ -1,5 +1,6 @@
 //! The frontend's Prometheus metrics.
 
+pub use crate::compat::in_metrics::*;
 use coffer_fe_backup::LastJobs;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::error::{Error, Result};
@@ -37,7 +38,7 @@ pub struct Metrics {
 
 /// Values sampled at scrape time.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct ScrapeSample {
     /// Index of the last entry applied.
     pub applied: u64,
     /// Whether this frontend is the leader.
@@ -141,7 +142,7 @@ impl Metrics {
     }
 
     /// Renders the metrics in the Prometheus text format.
-    pub fn render(&self, seen: &Seen) -> Result<String> {
+    pub fn render(&self, seen: &ScrapeSample) -> Result<String> {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         self.applied.set(number(seen.applied));
         self.leading.set(i64::from(seen.leading));
@@ -223,8 +224,15 @@ mod tests {
         let jobs = LastJobs { backed_up_ms: Some(7_999), backup_cancelled: Some(true), restore_cancelled: None };
         let last_jobs = BTreeMap::from([("d".to_owned(), jobs)]);
         let schedules_failed = BTreeMap::from([("s".to_owned(), true)]);
-        let seen =
-            Seen { applied: 7, leading: true, meta, last_jobs, schedules_failed, now_ms: 20_000, ..Seen::default() };
+        let seen = ScrapeSample {
+            applied: 7,
+            leading: true,
+            meta,
+            last_jobs,
+            schedules_failed,
+            now_ms: 20_000,
+            ..ScrapeSample::default()
+        };
         let page = metrics.render(&seen).unwrap();
         for line in [
             "coffer_fe_mysql_connections 1",
@@ -242,6 +250,6 @@ mod tests {
         ] {
             assert!(page.contains(line), "{line} in {page}");
         }
-        assert!(!metrics.render(&Seen::default()).unwrap().contains("database=\"d\""));
+        assert!(!metrics.render(&ScrapeSample::default()).unwrap().contains("database=\"d\""));
     }
 }

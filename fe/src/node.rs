@@ -96,7 +96,7 @@ impl Node {
             meta_dir = %config.meta_dir.display(),
             "frontend is up"
         );
-        let outcome = services(parts, (mysql, http, grpc), &meta, &shutdown).await;
+        let outcome = services(parts, mysql, http, grpc, &meta, &shutdown).await;
         if !shutdown.finish(limits::STOP_TIMEOUT).await {
             tracing::warn!(seconds = limits::STOP_TIMEOUT.as_secs(), "aborting the statements that are still running");
         }
@@ -119,7 +119,7 @@ fn opening(config: &Config) -> Opening {
 
 fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdown) -> Result<Parts> {
     let backends = backends::start(meta.clone(), Arc::clone(&config), shutdown.clone());
-    key_management::begin(&meta, backends.vault())?;
+    key_management::begin(&meta, backends.keyring())?;
     shutdown.spawn(key_management::follow(meta.clone(), backends.clone(), shutdown.clone()));
     let metrics = Metrics::new()?;
     let audit = match config.audit_log {
@@ -127,8 +127,14 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
         false => Audit::off(),
     };
     let login = Login::new(meta.clone(), metrics.clone(), audit.clone());
-    let front = (login.clone(), audit.clone());
-    let loads = load::start(meta.clone(), backends.clone(), Arc::clone(&config), front, shutdown.clone());
+    let loads = load::spawn(
+        meta.clone(),
+        backends.clone(),
+        Arc::clone(&config),
+        login.clone(),
+        audit.clone(),
+        shutdown.clone(),
+    );
     let new_engine = if query_workers { Engine::with_workers } else { Engine::new };
     let engine = new_engine(meta.clone(), backends.clone(), &config)?;
     let jobs = coffer_fe_backup::start(meta.clone(), backends.clone(), Arc::clone(&config), shutdown.clone());
@@ -147,14 +153,16 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
 /// Runs all listeners until shutdown, or until a listener or the Raft log fails.
 async fn services(
     parts: Parts,
-    (mysql, http_listener, grpc): (TcpListener, TcpListener, TcpListener),
+    mysql: TcpListener,
+    http_listener: TcpListener,
+    grpc: TcpListener,
     meta: &Meta,
     shutdown: &Shutdown,
 ) -> Result<()> {
     let Parts { context, metrics } = parts;
     let server = Server::new(context.clone(), metrics.clone(), shutdown.clone());
     shutdown.spawn(server.run(mysql));
-    shutdown.spawn(tell_ready(meta.clone(), shutdown.clone()));
+    shutdown.spawn(notify_ready(meta.clone(), shutdown.clone()));
     let grpc_stop = shutdown.token();
     let internal = channel::server()
         .layer(secret::guard())
@@ -184,13 +192,13 @@ async fn services(
 
 /// Notifies systemd once statements that need the leader can be served, or after a timeout: the first frontend of a
 /// cluster may start long before the others.
-async fn tell_ready(meta: Meta, shutdown: Shutdown) {
+async fn notify_ready(meta: Meta, shutdown: Shutdown) {
     let answered = async {
         while meta.unready().is_some() {
-            tokio::time::sleep(limits::LEADER_AGAIN).await;
+            tokio::time::sleep(limits::LEADER_RETRY_INTERVAL).await;
         }
     };
-    let _ = tokio::time::timeout(limits::READY_WITHIN, answered).await;
+    let _ = tokio::time::timeout(limits::READY_TIMEOUT, answered).await;
     notify::ready(&shutdown);
 }
 

@@ -28,7 +28,8 @@ pub(crate) fn place(
     database: &Database,
     table: &Table,
     made: Vec<(String, KeyRange)>,
-    (buckets, replicas): (u32, u32),
+    buckets: u32,
+    replicas: u32,
     places: &mut Places,
 ) -> Result<Vec<NewPartition>> {
     check_buckets(buckets)?;

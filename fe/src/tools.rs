@@ -91,7 +91,7 @@ fn init(config: &Config, out: &mut impl Write) -> Result<()> {
             dir.display()
         )));
     }
-    let cluster = offline::found(dir)?;
+    let cluster = offline::init_cluster(dir)?;
     writeln!(out, "{} begins cluster {cluster}", dir.display())?;
     Ok(writeln!(out, "start this frontend, then give the accounts root and admin passwords")?)
 }

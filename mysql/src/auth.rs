@@ -119,7 +119,7 @@ fn native_accepts(digest: &[u8; 20], nonce: &Nonce, answer: &[u8]) -> bool {
     let Ok(answer) = <[u8; 20]>::try_from(answer) else { return false };
     let mask: [u8; 20] = Sha1::new().chain_update(nonce.0).chain_update(digest).finalize().into();
     let found: [u8; 20] = Sha1::digest(xor(answer, mask)).into();
-    same(&found, digest)
+    constant_time_eq(&found, digest)
 }
 
 /// Verifies the response SHA256(password) XOR SHA256(digest + nonce).
@@ -127,7 +127,7 @@ fn sha2_accepts(digest: &[u8; 32], nonce: &Nonce, answer: &[u8]) -> bool {
     let Ok(answer) = <[u8; 32]>::try_from(answer) else { return false };
     let mask: [u8; 32] = Sha256::new().chain_update(digest).chain_update(nonce.0).finalize().into();
     let found: [u8; 32] = Sha256::digest(xor(answer, mask)).into();
-    same(&found, digest)
+    constant_time_eq(&found, digest)
 }
 
 fn xor<const N: usize>(left: [u8; N], right: [u8; N]) -> [u8; N] {
@@ -135,7 +135,7 @@ fn xor<const N: usize>(left: [u8; N], right: [u8; N]) -> [u8; N] {
 }
 
 /// Constant-time equality.
-fn same(left: &[u8], right: &[u8]) -> bool {
+fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len() && left.iter().zip(right).fold(0, |seen, (a, b)| seen | (a ^ b)) == 0
 }
 

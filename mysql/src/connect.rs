@@ -90,7 +90,7 @@ pub(crate) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     if plugin == Plugin::CachingSha2 && !account.credentials.is_empty() {
         wire.put(|out| out.extend_from_slice(&FAST_AUTH_SUCCESS));
     }
-    match open(peer, service, (&response, account.key), wire.tls()).await {
+    match open(peer, service, &response, account.key, wire.tls()).await {
         Ok(session) => {
             let form = Form { capabilities: response.capabilities, format: Format::Text, status: 0 };
             wire.put_ok(form, &Done::default());
@@ -130,7 +130,8 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 async fn open(
     peer: &Peer,
     service: &dyn Service,
-    (response, account): (&Response, String),
+    response: &Response,
+    account: String,
     tls: Option<(String, String)>,
 ) -> Result<Box<dyn Session>, ServerError> {
     let client = Client {

@@ -20,14 +20,14 @@ pub(crate) const MAX_PAYLOAD: usize = 0xff_ffff;
 pub(crate) const FLUSH_AT: usize = 64 * 1024;
 const READ_CHUNK: usize = 16 * 1024;
 /// Maximum bytes read ahead while a statement runs. Once that many are buffered, a disconnect goes unnoticed.
-const AHEAD: usize = 64 * 1024;
+const MAX_READ_AHEAD: usize = 64 * 1024;
 /// Buffers larger than this are freed after use.
-const KEEP: usize = 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 1024 * 1024;
 /// Write timeout once the server has been asked to stop the connection.
-const STOPPED_WITHIN: Duration = Duration::from_secs(3);
-const CLOSE_WITHIN: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size of each write. The write timeouts apply per chunk.
-const WRITE_AT_ONCE: usize = 64 * 1024;
+const WRITE_CHUNK: usize = 64 * 1024;
 const HEADER: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
@@ -52,16 +52,16 @@ pub(crate) struct Wire<S> {
     output: Vec<u8>,
     sequence: u8,
     limit: usize,
-    patience: Patience,
+    timeouts: WriteTimeouts,
 }
 
 /// Applies timeouts to writes, for clients that stop reading.
-struct Patience {
+struct WriteTimeouts {
     write_timeout: Duration,
     stop: watch::Receiver<bool>,
 }
 
-impl Patience {
+impl WriteTimeouts {
     async fn with<T>(&self, write: impl Future<Output = io::Result<T>>) -> Result<T, WireError> {
         let mut stop = self.stop.clone();
         let stopped = async {
@@ -69,7 +69,7 @@ impl Patience {
             if stop.wait_for(|stopped| *stopped).await.is_err() {
                 std::future::pending::<()>().await;
             }
-            tokio::time::sleep(STOPPED_WITHIN).await;
+            tokio::time::sleep(STOP_TIMEOUT).await;
         };
         tokio::select! {
             biased;
@@ -77,7 +77,7 @@ impl Patience {
                 Ok(done) => Ok(done?),
                 Err(_) => Err(WireError::Stuck(self.write_timeout)),
             },
-            () = stopped => Err(WireError::Stuck(STOPPED_WITHIN)),
+            () = stopped => Err(WireError::Stuck(STOP_TIMEOUT)),
         }
     }
 }
@@ -86,13 +86,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Wraps `stream`. Incoming payloads may have up to `limit` bytes.
     pub(crate) fn new(stream: S, limit: usize, write_timeout: Duration) -> Wire<S> {
         let stream = Link::Plain(stream);
-        let patience = Patience { write_timeout, stop: watch::channel(false).1 };
-        Wire { stream, input: BytesMut::new(), output: Vec::new(), sequence: 0, limit, patience }
+        let timeouts = WriteTimeouts { write_timeout, stop: watch::channel(false).1 };
+        Wire { stream, input: BytesMut::new(), output: Vec::new(), sequence: 0, limit, timeouts }
     }
 
     /// Sets the stop signal. Once it is true, blocked writes fail after [`STOP_TIMEOUT`].
     pub(crate) fn stop_with(&mut self, stop: watch::Receiver<bool>) {
-        self.patience.stop = stop;
+        self.timeouts.stop = stop;
     }
 
     pub(crate) fn set_limit(&mut self, limit: usize) {
@@ -113,10 +113,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Starts a new command: resets the sequence number and frees large buffers.
     pub(crate) fn begin(&mut self) {
         self.sequence = 0;
-        if self.output.capacity() > KEEP {
+        if self.output.capacity() > MAX_RETAINED_BYTES {
             self.output = Vec::new();
         }
-        if self.input.is_empty() && self.input.capacity() > KEEP {
+        if self.input.is_empty() && self.input.capacity() > MAX_RETAINED_BYTES {
             self.input = BytesMut::new();
         }
     }
@@ -160,20 +160,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// Awaits `work`. If `abandon` is set, cancels it when the client disconnects. Input received meanwhile is
     /// buffered.
-    pub(crate) async fn attend<T>(&mut self, abandon: bool, work: impl Future<Output = T>) -> Result<T, WireError> {
+    pub(crate) async fn while_connected<T>(
+        &mut self,
+        abandon: bool,
+        work: impl Future<Output = T>,
+    ) -> Result<T, WireError> {
         if !abandon {
             return Ok(work.await);
         }
         tokio::select! {
             biased;
             done = work => Ok(done),
-            gone = self.departure() => Err(gone),
+            gone = self.disconnected() => Err(gone),
         }
     }
 
     /// Waits until the client disconnects.
-    async fn departure(&mut self) -> WireError {
-        while self.input.len() < AHEAD {
+    async fn disconnected(&mut self) -> WireError {
+        while self.input.len() < MAX_READ_AHEAD {
             self.input.reserve(READ_CHUNK);
             match self.stream.read_buf(&mut self.input).await {
                 Ok(0) => return io::Error::from(io::ErrorKind::UnexpectedEof).into(),
@@ -247,22 +251,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Flushes if at least [`FLUSH_AT`] bytes are buffered.
-    pub(crate) async fn relieve(&mut self) -> Result<(), WireError> {
+    pub(crate) async fn flush_if_full(&mut self) -> Result<(), WireError> {
         if self.output.len() >= FLUSH_AT { self.flush().await } else { Ok(()) }
     }
 
     pub(crate) async fn flush(&mut self) -> Result<(), WireError> {
-        for part in self.output.chunks(WRITE_AT_ONCE) {
-            self.patience.with(self.stream.write_all(part)).await?;
+        for part in self.output.chunks(WRITE_CHUNK) {
+            self.timeouts.with(self.stream.write_all(part)).await?;
         }
         self.output.clear();
         // The TLS layer may still have buffered data.
-        self.patience.with(self.stream.flush()).await
+        self.timeouts.with(self.stream.flush()).await
     }
 
     pub(crate) async fn close(&mut self) {
         // Ignore errors, because the client may already have disconnected.
-        let _ = tokio::time::timeout(CLOSE_WITHIN, self.stream.shutdown()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.stream.shutdown()).await;
     }
 }
 
@@ -273,7 +277,7 @@ mod tests {
     use tokio::io::duplex;
 
     const LIMIT: usize = 64 * 1024 * 1024;
-    const SOON: Duration = Duration::from_secs(5);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
     fn run<T>(test: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test)
@@ -281,7 +285,7 @@ mod tests {
 
     async fn there_and_back(length: usize) -> Bytes {
         let (near, far) = duplex(FLUSH_AT);
-        let (mut near, mut far) = (Wire::new(near, LIMIT, SOON), Wire::new(far, LIMIT, SOON));
+        let (mut near, mut far) = (Wire::new(near, LIMIT, TEST_TIMEOUT), Wire::new(far, LIMIT, TEST_TIMEOUT));
         let send = async {
             near.put(|out| out.resize(out.len() + length, 7));
             near.flush().await.unwrap();
@@ -304,7 +308,7 @@ mod tests {
     fn a_payload_above_the_limit_is_refused_before_it_is_read() {
         run(async {
             let (near, mut far) = duplex(64);
-            let mut near = Wire::new(near, 10, SOON);
+            let mut near = Wire::new(near, 10, TEST_TIMEOUT);
             far.write_all(&[11, 0, 0, 0]).await.unwrap();
             assert!(matches!(near.read().await, Err(WireError::TooLarge(10))));
         });
@@ -314,12 +318,12 @@ mod tests {
     fn bad_sequence_numbers_and_truncation_are_detected() {
         run(async {
             let (near, mut far) = duplex(64);
-            let mut near = Wire::new(near, 10, SOON);
+            let mut near = Wire::new(near, 10, TEST_TIMEOUT);
             far.write_all(&[1, 0, 0, 3, 9]).await.unwrap();
             assert!(matches!(near.read().await, Err(WireError::OutOfOrder)));
 
             let (near, mut far) = duplex(64);
-            let mut near = Wire::new(near, 10, SOON);
+            let mut near = Wire::new(near, 10, TEST_TIMEOUT);
             far.write_all(&[1, 0, 0, 0, 9, 2, 0]).await.unwrap();
             drop(far);
             assert_eq!(near.read().await.unwrap().as_deref(), Some(&[9][..]));
@@ -327,7 +331,7 @@ mod tests {
 
             let (near, far) = duplex(64);
             drop(far);
-            assert!(Wire::new(near, 10, SOON).read().await.unwrap().is_none());
+            assert!(Wire::new(near, 10, TEST_TIMEOUT).read().await.unwrap().is_none());
         });
     }
 
@@ -344,7 +348,7 @@ mod tests {
     #[test]
     fn a_payload_that_fails_leaves_no_trace() {
         let (near, _far) = duplex(8);
-        let mut near = Wire::new(near, 10, SOON);
+        let mut near = Wire::new(near, 10, TEST_TIMEOUT);
         near.put(|out| out.push(1));
         let failed = near.try_put(|out| {
             out.push(2);
@@ -361,7 +365,7 @@ mod tests {
                 let (near, mut far) = duplex(FLUSH_AT);
                 far.write_all(&bytes).await.unwrap();
                 drop(far);
-                let mut near = Wire::new(near, 100, SOON);
+                let mut near = Wire::new(near, 100, TEST_TIMEOUT);
                 while let Ok(Some(_)) = near.read().await {
                     near.begin();
                 }

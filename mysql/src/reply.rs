@@ -129,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.put(|out| put_int(out, columns.len() as u64));
         self.put_columns(form, &columns);
         // Stop producing rows if the client disconnects.
-        while let Some(batch) = self.attend(true, batches.next()).await? {
+        while let Some(batch) = self.while_connected(true, batches.next()).await? {
             let batch = match batch {
                 Ok(batch) => batch,
                 Err(error) => return Ok(Err(error)),
@@ -138,7 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
                 if let Err(error) = self.try_put(|out| encode_row(out, form.format, &columns, &row)) {
                     return Ok(Err(error));
                 }
-                self.relieve().await?;
+                self.flush_if_full().await?;
             }
         }
         self.put_end(form);
@@ -157,7 +157,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Queues up to `count` rows of a cursor. Returns whether it may have more.
     pub(crate) async fn put_fetched(&mut self, form: Form, cursor: &mut Cursor, count: u32) -> Result<bool, WireError> {
         for _ in 0..count {
-            let row = match self.attend(true, cursor.next()).await? {
+            let row = match self.while_connected(true, cursor.next()).await? {
                 Ok(Some(row)) => row,
                 Ok(None) => {
                     self.put_end(form.with(STATUS_LAST_ROW_SENT));
@@ -172,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
                 self.put_error(&error);
                 return Ok(false);
             }
-            self.relieve().await?;
+            self.flush_if_full().await?;
         }
         self.put_end(form.with(STATUS_CURSOR_EXISTS));
         Ok(true)

@@ -52,20 +52,20 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let ended = match ended {
         Err(WireError::TooLarge(limit)) => {
-            farewell(
+            send_final_error(
                 &mut wire,
                 PACKET_TOO_LARGE,
                 &format!("Got a packet bigger than 'max_allowed_packet' bytes ({limit})"),
             )
             .await
         }
-        Err(WireError::OutOfOrder) => farewell(&mut wire, OUT_OF_ORDER, "Got packets out of order").await,
+        Err(WireError::OutOfOrder) => send_final_error(&mut wire, OUT_OF_ORDER, "Got packets out of order").await,
         other => other,
     };
     wire.close().await;
     match ended {
         Ok(()) => Ok(()),
-        Err(WireError::Io(error)) if is_departure(&error) => Ok(()),
+        Err(WireError::Io(error)) if is_disconnect(&error) => Ok(()),
         Err(WireError::Io(error)) => Err(error),
         Err(error @ WireError::Stuck(_)) => Err(io::Error::new(io::ErrorKind::TimedOut, error.to_string())),
         Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
@@ -73,13 +73,13 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Whether the error only means that the client disconnected.
-fn is_departure(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
 /// Sends a final error before the connection closes.
-async fn farewell<S: AsyncRead + AsyncWrite + Unpin>(
+async fn send_final_error<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     code: Code,
     message: &str,
@@ -118,16 +118,16 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         let packet = tokio::select! {
             biased;
             () = becomes_true(&mut stopped) => {
-                return farewell(connection.wire, SHUTDOWN, "Server shutdown in progress").await;
+                return send_final_error(connection.wire, SHUTDOWN, "Server shutdown in progress").await;
             }
             packet = timeout(idle_timeout, connection.wire.read()) => match packet {
                 Ok(packet) => packet?,
                 Err(_) => {
                     let message = "The client was disconnected by the server because of inactivity.";
-                    return farewell(connection.wire, INACTIVE, message).await;
+                    return send_final_error(connection.wire, INACTIVE, message).await;
                 }
             },
-            never = connection.statements.forget(options.write_timeout) => match never {},
+            never = connection.statements.close_idle_cursors(options.write_timeout) => match never {},
         };
         let Some(packet) = packet else { return Ok(()) };
         let next = connection.answer(&packet).await?;
@@ -241,7 +241,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let last = parts.len() - 1;
         for (at, part) in parts.into_iter().enumerate() {
             let abandon = self.session.may_abandon(part);
-            let reply = self.wire.attend(abandon, self.session.query(part)).await?;
+            let reply = self.wire.while_connected(abandon, self.session.query(part)).await?;
             let form = self.form(Format::Text, at < last);
             if !self.wire.put_reply(form, reply).await? {
                 break;
@@ -272,7 +272,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn prepare(&mut self, sql: &[u8]) -> Result<(), WireError> {
         let outcome = match single_statement(sql) {
             Ok(sql) => {
-                let prepared = self.wire.attend(self.session.may_abandon(sql), self.session.prepare(sql)).await?;
+                let prepared =
+                    self.wire.while_connected(self.session.may_abandon(sql), self.session.prepare(sql)).await?;
                 prepared.and_then(|prepared| self.put_prepared(sql, &prepared))
             }
             Err(error) => Err(error),
@@ -305,7 +306,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let reply = match self.statements.execute(statement, arguments) {
             Ok((sql, values)) => {
                 let abandon = self.session.may_abandon(&sql);
-                self.wire.attend(abandon, self.session.execute(&sql, values)).await?
+                self.wire.while_connected(abandon, self.session.execute(&sql, values)).await?
             }
             Err(error) => Err(error),
         };
@@ -346,7 +347,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             Ok(columns) => {
                 for column in columns {
                     self.wire.put(|out| column.encode(out, true));
-                    self.wire.relieve().await?;
+                    self.wire.flush_if_full().await?;
                 }
                 let form = self.form(Format::Text, false);
                 self.wire.put_end(form);

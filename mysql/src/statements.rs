@@ -124,7 +124,7 @@ impl Statements {
     }
 
     /// Closes cursors that have been idle for `after`. Runs for as long as the future is polled.
-    pub(crate) async fn forget(&mut self, after: Duration) -> Infallible {
+    pub(crate) async fn close_idle_cursors(&mut self, after: Duration) -> Infallible {
         loop {
             let Some((read, left)) = self.cursors().min() else { return std::future::pending().await };
             tokio::time::sleep_until(read + after).await;
@@ -217,7 +217,7 @@ mod tests {
         let last = left(&mut statements, Duration::ZERO);
         assert_eq!(statements.cursors().count(), MAX_CURSORS);
         assert!(statements.take_cursor(first).is_none(), "it was left longest ago");
-        let waited = tokio::time::timeout(Duration::from_millis(100), statements.forget(LONG)).await;
+        let waited = tokio::time::timeout(Duration::from_millis(100), statements.close_idle_cursors(LONG)).await;
         assert!(waited.is_err(), "one is left to wait for");
         assert!(others.into_iter().all(|id| statements.take_cursor(id).is_none()));
         assert!(statements.take_cursor(last).is_some());

@@ -20,7 +20,7 @@ use toy::Toy;
 const BASIC: u32 = (1 << 9) | (1 << 15) | (1 << 19);
 const TLS: u32 = 1 << 11;
 /// Reply timeout, generous for slow machines.
-const SOON: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Ends {
     server: Arc<ServerConfig>,
@@ -142,7 +142,7 @@ fn garbage_in_place_of_a_tls_handshake_does_not_crash_the_server() {
             let _ = stream.write_all(&bytes).await;
             let _ = stream.shutdown().await;
             let mut rest = Vec::new();
-            tokio::time::timeout(SOON, stream.read_to_end(&mut rest)).await.expect("it ends").unwrap();
+            tokio::time::timeout(REPLY_TIMEOUT, stream.read_to_end(&mut rest)).await.expect("it ends").unwrap();
             assert!(served.await.is_ok(), "the server panicked");
         });
         Ok(())

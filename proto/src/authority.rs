@@ -1,6 +1,7 @@
 //! Checks whether a port presents a certificate from a cluster's CA. For tools; cluster processes load their
 //! certificates with [`tls`](crate::tls).
 
+pub use crate::compat::in_authority::*;
 use crate::tls;
 use coffer_stdx::{Error, Result};
 use rustls::ClientConfig;
@@ -29,7 +30,7 @@ const SETTINGS: u8 = 4;
 pub struct Authority {
     connector: TlsConnector,
     /// Verifies certificates at an arbitrary time, without checking host names.
-    judge: Arc<dyn ClientCertVerifier>,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl std::fmt::Debug for Authority {
@@ -50,11 +51,11 @@ pub enum Refused {
 impl Authority {
     /// Reads a CA certificate in PEM format.
     pub fn read(file: &Path) -> Result<Authority> {
-        Authority::showing(file, None)
+        Authority::with_client_certificate(file, None)
     }
 
     /// Like [`Authority::read`], with an optional client certificate and key, which gRPC ports require.
-    pub fn showing(file: &Path, own: Option<(&Path, &Path)>) -> Result<Authority> {
+    pub fn with_client_certificate(file: &Path, own: Option<(&Path, &Path)>) -> Result<Authority> {
         let (provider, roots) = (Arc::new(ring::default_provider()), Arc::new(tls::roots(file)?));
         let judge = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
         let judge = judge.map_err(|error| Error::invalid(format!("authority {}: {error}", file.display())))?;
@@ -70,7 +71,7 @@ impl Authority {
                 })?
             }
         };
-        Ok(Authority { connector: TlsConnector::from(Arc::new(config)), judge })
+        Ok(Authority { connector: TlsConnector::from(Arc::new(config)), verifier: judge })
     }
 
     /// Whether the peer's certificate expires within `limit`.
@@ -86,22 +87,22 @@ impl Authority {
     fn end_within(&self, shown: &[CertificateDer<'_>], limit: Duration) -> bool {
         let then = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + limit);
         let Some((first, others)) = shown.split_first() else { return false };
-        let judged = self.judge.verify_client_cert(first, others, then);
+        let judged = self.verifier.verify_client_cert(first, others, then);
         use rustls::CertificateError::{Expired, ExpiredContext};
         matches!(judged, Err(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })))
     }
 
     /// Performs the TLS handshake with `host` over the connection `port`.
-    pub async fn greet(&self, host: &str, port: TcpStream) -> Result<TlsStream<TcpStream>, Refused> {
+    pub async fn handshake(&self, host: &str, port: TcpStream) -> Result<TlsStream<TcpStream>, Refused> {
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(name).map_err(|error| Refused::Other(format!("host {host}: {error}")))?;
-        self.connector.connect(name, port).await.map_err(|error| why(&error))
+        self.connector.connect(name, port).await.map_err(|error| classify_failure(&error))
     }
 }
 
 /// Checks that a gRPC port answers the HTTP/2 preface. With TLS 1.3, a rejected client certificate shows only at this
 /// point.
-pub async fn goes_on(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
+pub async fn check_http2(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
     stream.write_all(PREFACE).await?;
     stream.flush().await?;
     let mut header = [0; FRAME_HEADER];
@@ -112,7 +113,7 @@ pub async fn goes_on(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
     }
 }
 
-fn why(error: &io::Error) -> Refused {
+fn classify_failure(error: &io::Error) -> Refused {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => {
@@ -133,7 +134,7 @@ mod tests {
         std::fs::write(&file, "no certificate").unwrap();
         assert!(Authority::read(&file).unwrap_err().message().contains("ca.pem"));
         let wrong = rustls::Error::InvalidCertificate(rustls::CertificateError::Expired);
-        assert!(matches!(why(&io::Error::other(wrong)), Refused::Certificate(_)));
-        assert!(matches!(why(&io::Error::other("closed")), Refused::Other(_)));
+        assert!(matches!(classify_failure(&io::Error::other(wrong)), Refused::Certificate(_)));
+        assert!(matches!(classify_failure(&io::Error::other("closed")), Refused::Other(_)));
     }
 }

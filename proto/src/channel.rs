@@ -4,7 +4,8 @@
 //! frames give two to three times the default throughput. Accepted sockets without TCP_NODELAY are 5 to 20 times
 //! slower.
 
-use crate::door::{self, Greeting, Io};
+pub use crate::compat::in_channel::*;
+use crate::listener::{self, Handshake, Io};
 use crate::secret::user_agent;
 use crate::tls;
 use coffer_stdx::{Error, Result};
@@ -42,16 +43,16 @@ const FRAME_BYTES: u32 = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum locally reset streams over a connection's lifetime. Every put rejected before its body is read causes one,
 /// and connections live for days. The transport's default is 1,024.
-const RESETS: usize = 1 << 20;
+const MAX_LOCAL_RESETS: usize = 1 << 20;
 const MAX_STREAMS: u32 = 8_192;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// Maximum requests per connection that are reset before the server accepts them. A frontend that wakes from a pause
 /// finds hundreds from the leader, and the transport's default of 20 would close the connection.
-const RESETS_UNSEEN: usize = 4_096;
-const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
+const MAX_PENDING_RESETS: usize = 4_096;
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Keep-alive timeout for object transfers, which are expensive to repeat.
-const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
+const BULK_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A lazily connecting channel to "host:port".
 pub fn connect(address: &str) -> Result<Channel> {
@@ -59,8 +60,8 @@ pub fn connect(address: &str) -> Result<Channel> {
 }
 
 /// Like [`connect`], for object transfers. A longer keep-alive timeout lets them survive a briefly unresponsive peer.
-pub fn connect_patient(address: &str) -> Result<Channel> {
-    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PATIENT_KEEP_ALIVE_TIMEOUT)
+pub fn connect_bulk(address: &str) -> Result<Channel> {
+    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, BULK_KEEP_ALIVE_TIMEOUT)
 }
 
 /// Like [`connect`], for scans, where many streams are open but only some are being read.
@@ -83,11 +84,11 @@ fn open(address: &str, stream_window: u32, connection_window: u32, silence: Dura
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .max_frame_size(FRAME_BYTES)
-        .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(silence)
         .keep_alive_while_idle(true);
     Ok(match tls::loaded().between {
-        Some((_, opening)) => endpoint.connect_with_connector_lazy(Secured(opening)),
+        Some((_, opening)) => endpoint.connect_with_connector_lazy(MutualTlsConnector(opening)),
         None => endpoint.connect_lazy(),
     })
 }
@@ -96,14 +97,14 @@ fn open(address: &str, stream_window: u32, connection_window: u32, silence: Dura
 #[derive(Debug)]
 pub struct Channels {
     connect: fn(&str) -> Result<Channel>,
-    most: usize,
+    capacity: usize,
     open: Mutex<HashMap<String, Channel>>,
 }
 
 impl Channels {
     /// Creates a cache of at most `most` channels, which is cleared when full.
     pub fn new(connect: fn(&str) -> Result<Channel>, most: usize) -> Channels {
-        Channels { connect, most, open: Mutex::default() }
+        Channels { connect, capacity: most, open: Mutex::default() }
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, Channel>> {
@@ -116,7 +117,7 @@ impl Channels {
         if let Some(channel) = open.get(address) {
             return Ok(channel.clone());
         }
-        if open.len() >= self.most {
+        if open.len() >= self.capacity {
             open.clear();
         }
         let channel = (self.connect)(address)?;
@@ -132,9 +133,9 @@ impl Channels {
 
 /// A connector for mutual TLS.
 #[derive(Clone)]
-struct Secured(Arc<ClientConfig>);
+struct MutualTlsConnector(Arc<ClientConfig>);
 
-impl Secured {
+impl MutualTlsConnector {
     async fn open(self, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
         let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{what} in address {uri}"));
         let host = uri.host().ok_or_else(|| wrong("no host"))?.trim_matches(['[', ']']).to_owned();
@@ -150,7 +151,7 @@ impl Secured {
     }
 }
 
-impl tower_service::Service<Uri> for Secured {
+impl tower_service::Service<Uri> for MutualTlsConnector {
     type Response = TokioIo<TlsStream<TcpStream>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
@@ -172,16 +173,16 @@ pub fn server() -> Server {
         .max_frame_size(FRAME_BYTES)
         .max_concurrent_streams(MAX_STREAMS)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
-        .http2_max_local_error_reset_streams(Some(RESETS))
-        .http2_max_pending_accept_reset_streams(Some(RESETS_UNSEEN))
-        .http2_keepalive_interval(Some(KEEP_ALIVE_EVERY))
+        .http2_max_local_error_reset_streams(Some(MAX_LOCAL_RESETS))
+        .http2_max_pending_accept_reset_streams(Some(MAX_PENDING_RESETS))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }
 
 /// Accepts connections on `listener`, with TLS if the cluster uses certificates between processes.
 pub fn incoming(listener: tokio::net::TcpListener) -> impl Stream<Item = io::Result<Io>> {
-    let greeting = tls::loaded().between.map_or(Greeting::Http2, |(accepting, _)| Greeting::Tls(accepting));
-    ReceiverStream::new(door::open(listener, greeting)).map(Ok)
+    let greeting = tls::loaded().between.map_or(Handshake::Http2, |(accepting, _)| Handshake::Tls(accepting));
+    ReceiverStream::new(listener::open(listener, greeting)).map(Ok)
 }
 
 #[cfg(test)]

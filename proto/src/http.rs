@@ -1,6 +1,6 @@
 //! The HTTP server for pages and loads, plain or over TLS, with header size limits and timeouts.
 
-use crate::door::{self, Greeting, Io};
+use crate::listener::{self, Handshake, Io};
 use crate::{secret, tls};
 use axum::Router;
 use axum::body::Body;
@@ -25,29 +25,29 @@ const MAX_HEADERS: usize = 100;
 /// Maximum size of a request's headers, and of the read buffer.
 const MAX_HEAD_BYTES: usize = 256 << 10;
 /// Timeout for reading a request's headers, including the idle time before it on a kept-alive connection.
-const HEAD_WITHIN: Duration = Duration::from_secs(60);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Serves `routes` until shutdown begins and all requests in progress are answered.
 pub async fn serve(listener: TcpListener, routes: Router, shutdown: Shutdown) {
     let tls = tls::loaded();
-    let greeting = tls.front.filter(|_| tls.https).map_or(Greeting::None, Greeting::Https);
-    let mut door = door::open(listener, greeting);
+    let greeting = tls.front.filter(|_| tls.https).map_or(Handshake::None, Handshake::Https);
+    let mut port_of = listener::open(listener, greeting);
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             () = shutdown.begun() => break,
-            io = door.recv() => match io {
-                Some(io) => drop(connections.spawn(converse(io, routes.clone(), shutdown.clone()))),
+            io = port_of.recv() => match io {
+                Some(io) => drop(connections.spawn(serve_connection(io, routes.clone(), shutdown.clone()))),
                 None => break,
             },
             Some(_) = connections.join_next() => {}
         }
     }
-    drop(door);
+    drop(port_of);
     while connections.join_next().await.is_some() {}
 }
 
-async fn converse(io: Io, routes: Router, shutdown: Shutdown) {
+async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
     let peer: SocketAddr = io.peer();
     let routes = TowerToHyperService::new(routes);
     let answer = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
@@ -56,7 +56,7 @@ async fn converse(io: Io, routes: Router, shutdown: Shutdown) {
         routes.call(request)
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder.max_headers(MAX_HEADERS).max_buf_size(MAX_HEAD_BYTES);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), answer));
     let ended = tokio::select! {

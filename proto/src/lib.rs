@@ -4,15 +4,18 @@
 pub mod authority;
 pub mod bulk;
 pub mod channel;
-pub mod door;
+mod compat;
 pub mod http;
 pub mod ids;
+pub mod listener;
 pub mod messages;
 pub mod options;
 pub mod scan;
 pub mod secret;
 pub mod status;
 pub mod tls;
+
+pub use compat::*;
 
 /// The generated messages and services, one package.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines, reason = "generated code")]

@@ -48,7 +48,7 @@ impl KeySketch {
     pub fn new(hashes: impl IntoIterator<Item = u64>, count: usize) -> KeySketch {
         let mut words = vec![0; count.div_ceil(KEYS_PER_WORD).max(1)];
         for hash in hashes {
-            let place = place(hash, words.len());
+            let place = word_index(hash, words.len());
             words[place] |= bits(hash);
         }
         KeySketch { words }
@@ -57,7 +57,7 @@ impl KeySketch {
     /// Whether `hash` may be in the set.
     pub fn may_hold(&self, hash: u64) -> bool {
         let bits = bits(hash);
-        self.words[place(hash, self.words.len())] & bits == bits
+        self.words[word_index(hash, self.words.len())] & bits == bits
     }
 
     /// Serializes the sketch.
@@ -79,7 +79,7 @@ impl KeySketch {
 }
 
 /// The word index for a hash, derived from its upper 32 bits.
-fn place(hash: u64, words: usize) -> usize {
+fn word_index(hash: u64, words: usize) -> usize {
     (((hash >> 32) * words as u64) >> 32) as usize
 }
 

@@ -58,7 +58,7 @@ pub struct Trust<'a> {
 /// `trust_network`.
 pub fn establish(trust: Trust<'_>) -> Result<()> {
     if !trust.secret_file.as_os_str().is_empty() {
-        return keep(read(trust.secret_file)?, trust.network);
+        return install(read(trust.secret_file)?, trust.network);
     }
     if trust.network || trust.certificates || is_loopback(trust.listen) {
         return Ok(());
@@ -74,7 +74,7 @@ pub fn establish(trust: Trust<'_>) -> Result<()> {
 
 /// Loads the secret for this process's outgoing calls. The file must be readable only by its owner.
 pub fn load(path: &Path) -> Result<()> {
-    keep(read(path)?, false)
+    install(read(path)?, false)
 }
 
 /// Derives the `/metrics` token of backends and brokers from the secret in a file.
@@ -82,7 +82,7 @@ pub fn metrics_token_of(path: &Path) -> Result<String> {
     Ok(Keys::of(&read(path)?, false).metrics)
 }
 
-fn keep(secret: String, lenient: bool) -> Result<()> {
+fn install(secret: String, lenient: bool) -> Result<()> {
     // If tests initialise twice in one process, the first secret stays.
     let _ = KEYS.set(Keys::of(&secret, lenient));
     Ok(())
@@ -146,7 +146,7 @@ pub fn is_metrics_token(authorization: Option<&str>) -> bool {
 
 fn bears(authorization: &str, token: &str) -> bool {
     match authorization.split_once(' ') {
-        Some((scheme, given)) if scheme.eq_ignore_ascii_case("bearer") => same(given.trim(), token),
+        Some((scheme, given)) if scheme.eq_ignore_ascii_case("bearer") => constant_time_eq(given.trim(), token),
         _ => false,
     }
 }
@@ -174,11 +174,11 @@ impl Interceptor for Guard {
 /// Whether the first word of a user agent is the token.
 fn carries(agent: &str, token: &str) -> bool {
     let word = agent.split(' ').next().unwrap_or_default();
-    word.strip_prefix(PREFIX).is_some_and(|given| same(given, token))
+    word.strip_prefix(PREFIX).is_some_and(|given| constant_time_eq(given, token))
 }
 
 /// Constant-time equality: compares BLAKE3 hashes, whose `==` runs in constant time.
-fn same(given: &str, wanted: &str) -> bool {
+fn constant_time_eq(given: &str, wanted: &str) -> bool {
     blake3::hash(given.as_bytes()) == blake3::hash(wanted.as_bytes())
 }
 

@@ -125,7 +125,7 @@ async fn write(version: u32, store: Arc<dyn Store>) {
         sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await
     } else {
         let (meta, deletes) = content(version);
-        sample::write_with(&repository, dir.path(), sample::pack_id(), (&meta, &deletes)).await
+        sample::write_with(&repository, dir.path(), sample::pack_id(), &meta, &deletes).await
     };
     repository.write_info_as(&info, (version >= 3).then_some("nightly")).await.unwrap();
 }
@@ -137,7 +137,7 @@ async fn is_still_read(version: u32) {
         sample::check(&repository).await.unwrap();
     } else {
         let (meta, deletes) = content(version);
-        sample::check_with(&repository, (&meta, &deletes)).await.unwrap();
+        sample::check_with(&repository, &meta, &deletes).await.unwrap();
     }
 }
 

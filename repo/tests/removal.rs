@@ -242,7 +242,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let pack = PackId::random(PackPrefix::random(), 0);
         let meta = SnapshotMeta { pack_prefix: pack.prefix().to_string(), ..sample::meta() };
-        let theirs = sample::write_with(&repository, dir.path(), pack, (&meta, &[])).await;
+        let theirs = sample::write_with(&repository, dir.path(), pack, &meta, &[]).await;
         let before = paths(&*store).await;
         // A pack from an upload attempt that the info does not reference is deleted too.
         sample::write_all_but_info(&repository, dir.path(), PackId::random(sample::pack_id().prefix(), 1)).await;
@@ -256,7 +256,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
         remove(&repository, &sample::id()).await.unwrap();
         assert_eq!(paths(&*store).await, before);
         repository.write_info(&theirs).await.unwrap();
-        sample::check_with(&repository, (&meta, &[])).await.unwrap();
+        sample::check_with(&repository, &meta, &[]).await.unwrap();
     }
 }
 
@@ -265,7 +265,7 @@ async fn upload(repository: &Repository) -> (SnapshotInfo, SnapshotMeta) {
     let dir = tempfile::tempdir().unwrap();
     let pack = PackId::random(PackPrefix::random(), 0);
     let meta = SnapshotMeta { pack_prefix: pack.prefix().to_string(), ..sample::meta() };
-    (sample::write_with(repository, dir.path(), pack, (&meta, &[])).await, meta)
+    (sample::write_with(repository, dir.path(), pack, &meta, &[]).await, meta)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -328,7 +328,7 @@ async fn a_resumed_drop_spares_a_backup_committed_in_between() {
     let (theirs, meta) = upload(&repository).await;
     repository.write_info(&theirs).await.unwrap();
     remove(&repository, &sample::id()).await.unwrap();
-    sample::check_with(&repository, (&meta, &[])).await.unwrap();
+    sample::check_with(&repository, &meta, &[]).await.unwrap();
     assert_eq!(paths(&*store).await.len(), 5);
 }
 

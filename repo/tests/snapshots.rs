@@ -259,7 +259,7 @@ async fn a_cancelled_job_leaves_what_another_cluster_is_still_writing() {
     let prefix = PackPrefix::random();
     let mut meta = sample::meta();
     meta.tables[0].name = "ours".to_owned();
-    sample::write_with(&repository, dir.path(), PackId::random(prefix, 3), (&meta, &[])).await;
+    sample::write_with(&repository, dir.path(), PackId::random(prefix, 3), &meta, &[]).await;
     repository.delete_leftovers(&sample::id(), &prefix, &meta).await.unwrap();
     assert_eq!(paths(&*store).await, before);
     repository.write_info(&theirs).await.unwrap();
@@ -278,16 +278,16 @@ async fn every_bit_flip_and_truncation_of_any_object_is_detected() {
             bad[at] ^= 1 << (at % 8);
             for damaged in [bad, good[..at].to_vec()] {
                 overwrite(&*store, &path, damaged).await;
-                assert!(whole(store.clone()).await.is_err(), "{path} at {at}");
+                assert!(read_everything(store.clone()).await.is_err(), "{path} at {at}");
             }
         }
         overwrite(&*store, &path, good).await;
     }
-    whole(store).await.unwrap();
+    read_everything(store).await.unwrap();
 }
 
 /// Opens the repository and reads everything. Only the trailer check detects a bit flip in a pack header.
-async fn whole(store: Arc<dyn Store>) -> coffer_stdx::Result<()> {
+async fn read_everything(store: Arc<dyn Store>) -> coffer_stdx::Result<()> {
     sample::check(&Repository::open(store, "r").await?).await
 }
 
@@ -309,7 +309,7 @@ async fn a_snapshot_of_a_newer_format_is_refused_by_its_version() {
     let dir = tempfile::tempdir().unwrap();
     let format = coffer_repo::NEWEST_SNAPSHOT_VERSION + 1;
     let newer = SnapshotMeta { format, ..sample::meta() };
-    let info = sample::write_with(&repository, dir.path(), sample::pack_id(), (&newer, &[])).await;
+    let info = sample::write_with(&repository, dir.path(), sample::pack_id(), &newer, &[]).await;
     let refused = |error: Error| {
         assert_eq!(error.kind(), ErrorKind::NotSupported, "{error}");
         assert!(error.message().contains(&format!("has repository format version {format}")), "{error}");

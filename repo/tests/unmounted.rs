@@ -39,7 +39,7 @@ fn set_mounted(dir: &Path, mounted: bool) {
 }
 
 /// Opens the repository with its file system unmounted during the calls in `away`. Opening is call 1.
-async fn flickering(dir: &Path, store: Arc<dyn Store>, away: Range<u64>, writable: bool) -> Repository {
+async fn open_with_unmount(dir: &Path, store: Arc<dyn Store>, away: Range<u64>, writable: bool) -> Repository {
     let dir = dir.to_owned();
     let faulty = Faulty::new(store, move |call| {
         let is_away = away.contains(&call.number);
@@ -55,7 +55,8 @@ async fn a_commit_is_durable_or_succeeds_on_retry() {
         for (length, writable) in [(1, true), (2, true), (3, true), (CALLS, true), (CALLS, false)] {
             let dir = tempfile::tempdir().unwrap();
             let (store, repository, info) = prepared(dir.path()).await;
-            let outcome = flickering(dir.path(), store, from..from + length, writable).await.write_info(&info).await;
+            let outcome =
+                open_with_unmount(dir.path(), store, from..from + length, writable).await.write_info(&info).await;
             set_mounted(dir.path(), true);
             if let Err(error) = outcome {
                 assert!(matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Corrupt), "{from}: {error}");
@@ -82,7 +83,7 @@ async fn an_incomplete_removal_returns_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let (store, repository, info) = prepared(dir.path()).await;
         repository.write_info(&info).await.unwrap();
-        let flickering = flickering(dir.path(), store, from..u64::MAX, true).await;
+        let flickering = open_with_unmount(dir.path(), store, from..u64::MAX, true).await;
         let outcome = flickering.remove_snapshot(&sample::id(), 0, &|| Ok(())).await;
         set_mounted(dir.path(), true);
         assert!(outcome.is_err() || repository.snapshots().await.unwrap().is_empty(), "{from}");

@@ -174,8 +174,8 @@ fn value_of(value: &v1::ScanValue) -> Result<Value> {
 impl Node {
     fn evaluate(&self, columns: &[ArrayRef], rows: usize) -> Result<BooleanArray, ArrowError> {
         match self {
-            Node::All(nodes) => fold(nodes, columns, rows, (true, and_kleene)),
-            Node::Any(nodes) => fold(nodes, columns, rows, (false, or_kleene)),
+            Node::All(nodes) => fold(nodes, columns, rows, true, and_kleene),
+            Node::Any(nodes) => fold(nodes, columns, rows, false, or_kleene),
             Node::Not(node) => not(&node.evaluate(columns, rows)?),
             Node::Value(column, operator, value) => {
                 let column = &columns[*column];
@@ -220,7 +220,8 @@ fn fold(
     nodes: &[Node],
     columns: &[ArrayRef],
     rows: usize,
-    (empty, join): (bool, Join),
+    empty: bool,
+    join: Join,
 ) -> Result<BooleanArray, ArrowError> {
     let Some((first, others)) = nodes.split_first() else { return Ok(BooleanArray::from(vec![empty; rows])) };
     let mut all = first.evaluate(columns, rows)?;

@@ -2,6 +2,7 @@
 //! applied (section 7 of `repo/FORMAT.md`). Backends use it for scans, compaction and restores, and `cofferctl` for exports.
 
 mod columns;
+mod compat;
 pub mod condition;
 pub mod limits;
 pub mod meta;

@@ -73,10 +73,12 @@ enum Open {
 
 impl ReadPlan {
     /// Plan a read of `columns`, given as schema positions in output order; the list may be empty.
-    pub fn new(
+    pub fn build(
         origin: Arc<dyn Origin>,
-        (schema, deletes): (&Schema, &[Deletion]),
-        (columns, wanted): (&[usize], SchemaRef),
+        schema: &Schema,
+        deletes: &[Deletion],
+        columns: &[usize],
+        wanted: SchemaRef,
         condition: Option<Arc<Condition>>,
     ) -> Result<ReadPlan> {
         let keys = schema.key_count();
@@ -126,7 +128,7 @@ impl ReadPlan {
         let runs = pieces.into_iter().map(|(file, last)| {
             let filters = self.deletes.iter().filter(|(version, _)| *version > last);
             let filters = filters.map(|(_, filter)| filter.clone()).collect();
-            Run::new(&self.origin, file, (&self.table, self.shape.arrow().clone()), bounds)
+            Run::new(&self.origin, file, &self.table, self.shape.arrow().clone(), bounds)
                 .without(filters)
                 .splitting(self.sums.clone())
         });
@@ -144,7 +146,7 @@ impl ReadPlan {
             Part::File((file, last)) if self.is_plain(last) => {
                 let bounds = Bounds { rows: self.rows, batch_bytes: BATCH_BYTES };
                 let only = self.condition.as_ref().map(|(condition, _)| condition.clone());
-                let run = Run::new(&self.origin, file, (&self.table, self.wanted.clone()), bounds);
+                let run = Run::new(&self.origin, file, &self.table, self.wanted.clone(), bounds);
                 Ok(Open::Run(Box::new(run.only(only))))
             }
             Part::File(piece) => self.merged(vec![piece]).map(|merge| Open::Merge(Box::new(merge))),

@@ -107,7 +107,8 @@ impl Run {
     pub(crate) fn new(
         origin: &Arc<dyn Origin>,
         file: DataFile,
-        (table, schema): (&Arc<Schema>, SchemaRef),
+        table: &Arc<Schema>,
+        schema: SchemaRef,
         bounds: Bounds,
     ) -> Run {
         Run {
@@ -143,8 +144,9 @@ impl Run {
         let open = match &mut self.open {
             Some(open) => open,
             None => {
-                let wanted = (&*self.table, &self.schema, self.condition.as_ref());
-                let opened = OpenFile::new(&*self.origin, &self.file, wanted, self.bounds);
+                let condition = self.condition.as_ref();
+                let opened =
+                    OpenFile::new(&*self.origin, &self.file, &self.table, &self.schema, condition, self.bounds);
                 self.open.insert(opened.context(|| format!("file {}", self.file.name))?)
             }
         };
@@ -238,13 +240,15 @@ impl OpenFile {
     fn new(
         origin: &dyn Origin,
         data: &DataFile,
-        (table, schema, condition): (&Schema, &SchemaRef, Option<&Arc<Condition>>),
+        table: &Schema,
+        schema: &SchemaRef,
+        condition: Option<&Arc<Condition>>,
         bounds: Bounds,
     ) -> Result<OpenFile> {
         let file = origin.open(data)?;
         let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(from_parquet)?;
         let mut condition = condition.cloned();
-        let late = condition.take_if(|condition| !has_as_it_is(&metadata, table, condition));
+        let late = condition.take_if(|condition| !has_condition_columns(&metadata, table, condition));
         let metadata = narrowed(metadata, schema)?;
         let late = late.map(|condition| {
             let whole = table.arrow();
@@ -326,7 +330,7 @@ impl Columns {
 }
 
 /// Whether a file has all columns of a condition in their current types.
-fn has_as_it_is(metadata: &ArrowReaderMetadata, table: &Schema, condition: &Condition) -> bool {
+fn has_condition_columns(metadata: &ArrowReaderMetadata, table: &Schema, condition: &Condition) -> bool {
     let there = metadata.schema();
     condition.columns().iter().map(|column| &table.columns[*column]).all(|column| {
         position(there, table, &column.name).is_some_and(|at| *there.field(at).data_type() == column.kind.arrow())

@@ -4,6 +4,7 @@
 //! This crate imports no other Coffer code.
 
 pub mod active;
+mod compat;
 pub mod config;
 pub mod error;
 pub mod fsx;

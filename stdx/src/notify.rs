@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Reports readiness, and spawns a task that pings the watchdog and reports the shutdown. Returns immediately.
 pub fn ready(shutdown: &Shutdown) {
     let Some(socket) = Socket::from_environment() else { return };
-    socket.say("READY=1\nSTATUS=");
+    socket.send("READY=1\nSTATUS=");
     let shutdown = shutdown.clone();
     tokio::spawn(async move {
         let period = watchdog_period(std::env::var("WATCHDOG_USEC").ok().as_deref());
@@ -21,8 +21,8 @@ pub fn ready(shutdown: &Shutdown) {
                 }
             };
             tokio::select! {
-                () = shutdown.begun() => break socket.say("STOPPING=1"),
-                () = tick => socket.say("WATCHDOG=1"),
+                () = shutdown.begun() => break socket.send("STOPPING=1"),
+                () = tick => socket.send("WATCHDOG=1"),
             }
         }
     });
@@ -31,7 +31,7 @@ pub fn ready(shutdown: &Shutdown) {
 /// Sets the text that `systemctl status` shows until the process is ready.
 pub fn status(text: &str) {
     if let Some(socket) = Socket::from_environment() {
-        socket.say(&format!("STATUS={}", text.replace('\n', " ")));
+        socket.send(&format!("STATUS={}", text.replace('\n', " ")));
     }
 }
 
@@ -64,7 +64,7 @@ impl Socket {
         Some(Socket { socket })
     }
 
-    fn say(&self, text: &str) {
+    fn send(&self, text: &str) {
         if let Err(error) = self.socket.send(text.as_bytes()) {
             tracing::debug!(%error, "tell systemd {text}");
         }
@@ -80,7 +80,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let listener = UnixDatagram::bind(&path).unwrap();
-        Socket::at(path.to_str().unwrap()).unwrap().say("READY=1");
+        Socket::at(path.to_str().unwrap()).unwrap().send("READY=1");
         let mut buffer = [0; 32];
         let length = listener.recv(&mut buffer).unwrap();
         assert_eq!(&buffer[..length], b"READY=1");

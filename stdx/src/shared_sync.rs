@@ -54,19 +54,19 @@ impl SharedSync {
         state.running = true;
         let number = state.begun;
         drop(state);
-        let outcome = Ran { shared: self, number }.end(sync);
+        let outcome = RunningSync { shared: self, number }.end(sync);
         self.ended.notify_all();
         outcome
     }
 }
 
 /// A running sync. If it panics, all waiters get an error.
-struct Ran<'a> {
+struct RunningSync<'a> {
     shared: &'a SharedSync,
     number: u64,
 }
 
-impl Ran<'_> {
+impl RunningSync<'_> {
     fn end(self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(sync))
             .unwrap_or_else(|_| Err(Error::bug("a sync panicked; see the log")));

@@ -2,6 +2,7 @@
 //! which user data may contain, are escaped. Under systemd each line starts with its priority, so that `journalctl -p
 //! err` finds errors.
 
+pub use crate::compat::in_telemetry::*;
 use crate::options::Text;
 use crate::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -92,7 +93,7 @@ pub fn start(config: &LogConfig) {
 }
 
 /// Prints a fatal error to standard error, whether or not logging has started.
-pub fn last_words(text: &str) {
+pub fn print_fatal(text: &str) {
     let priority = if is_journal() { priority(Level::ERROR) } else { "" };
     // There is nowhere to report a failure to write to standard error.
     let _ = writeln!(io::stderr(), "{priority}{text}");

@@ -17,38 +17,38 @@ pub async fn read_all(store: &dyn Store, path: &str, limit: u64) -> Result<Bytes
     let mut body = store.get(path, None).await?;
     let first = body.try_next().await?.unwrap_or_default();
     let Some(second) = body.try_next().await? else {
-        return within(&first, limit, path).map(|()| first);
+        return check_size(&first, limit, path).map(|()| first);
     };
     let mut all = BytesMut::from(first);
     all.extend_from_slice(&second);
-    within(&all, limit, path)?;
+    check_size(&all, limit, path)?;
     while let Some(chunk) = body.try_next().await? {
         all.extend_from_slice(&chunk);
-        within(&all, limit, path)?;
+        check_size(&all, limit, path)?;
     }
     Ok(all.freeze())
 }
 
-pub(crate) enum Whole {
+pub(crate) enum Buffered {
     All(Bytes),
     /// The body exceeds the limit. The stream yields all of it, including the bytes already read.
     More(ByteStream),
 }
 
 /// Reads a body into memory if it has at most `limit` bytes.
-pub(crate) async fn whole(mut body: ByteStream, limit: usize) -> Result<Whole> {
-    let mut read = Gather::new();
+pub(crate) async fn buffer_up_to(mut body: ByteStream, limit: usize) -> Result<Buffered> {
+    let mut read = ChunkBuffer::new();
     while let Some(chunk) = body.try_next().await? {
         read.push(chunk);
         if read.bytes() > limit {
-            return Ok(Whole::More(stream::iter(read.take().into_iter().map(Ok)).chain(body).boxed()));
+            return Ok(Buffered::More(stream::iter(read.take().into_iter().map(Ok)).chain(body).boxed()));
         }
     }
     let mut chunks = read.take();
-    Ok(Whole::All(if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() }))
+    Ok(Buffered::All(if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() }))
 }
 
-fn within(bytes: &[u8], limit: u64, path: &str) -> Result<()> {
+fn check_size(bytes: &[u8], limit: u64, path: &str) -> Result<()> {
     if bytes.len() as u64 <= limit {
         return Ok(());
     }
@@ -62,7 +62,7 @@ pub fn rechunk(body: ByteStream, size: usize) -> ByteStream {
 }
 
 /// Chunks smaller than the target size divided by this value are joined.
-const SMALL: usize = 8;
+const SMALL_CHUNK_DIVISOR: usize = 8;
 
 struct Rechunk {
     // `None` once the input has ended.
@@ -84,7 +84,7 @@ impl Rechunk {
                 let chunk = self.ready.split_to(at);
                 return Ok(Some((chunk, self)));
             }
-            if !self.ready.is_empty() || self.body.is_none() || self.small.len() >= self.size / SMALL {
+            if !self.ready.is_empty() || self.body.is_none() || self.small.len() >= self.size / SMALL_CHUNK_DIVISOR {
                 if !self.small.is_empty() {
                     let chunk = self.small.split().freeze();
                     return Ok(Some((chunk, self)));
@@ -98,7 +98,7 @@ impl Rechunk {
     async fn pull(&mut self) {
         let Some(body) = &mut self.body else { return };
         match body.try_next().await {
-            Ok(Some(chunk)) if chunk.len() < self.size / SMALL => self.small.extend_from_slice(&chunk),
+            Ok(Some(chunk)) if chunk.len() < self.size / SMALL_CHUNK_DIVISOR => self.small.extend_from_slice(&chunk),
             Ok(Some(chunk)) => self.ready = chunk,
             Ok(None) => self.body = None,
             Err(error) => {
@@ -118,14 +118,14 @@ pub(crate) fn clamp(range: Option<Range<u64>>, length: u64) -> Range<u64> {
 
 /// Accumulates chunks without copying and counts their bytes, so that callers can process them in batches.
 #[derive(Debug)]
-pub(crate) struct Gather {
+pub(crate) struct ChunkBuffer {
     chunks: Vec<Bytes>,
     bytes: usize,
 }
 
-impl Gather {
-    pub(crate) fn new() -> Gather {
-        Gather { chunks: Vec::new(), bytes: 0 }
+impl ChunkBuffer {
+    pub(crate) fn new() -> ChunkBuffer {
+        ChunkBuffer { chunks: Vec::new(), bytes: 0 }
     }
 
     pub(crate) fn push(&mut self, chunk: Bytes) {
@@ -196,14 +196,17 @@ mod tests {
     async fn small_bodies_are_buffered_and_larger_ones_lose_no_bytes() {
         let parts = |parts: &'static [&'static str]| stream::iter(parts).map(|part| Ok(Bytes::from(*part))).boxed();
         for (chunks, wanted) in [(&["12345"][..], "12345"), (&["1", "", "2345"], "12345"), (&[], "")] {
-            assert!(matches!(whole(parts(chunks), 5).await.unwrap(), Whole::All(all) if all == wanted), "{chunks:?}");
+            assert!(
+                matches!(buffer_up_to(parts(chunks), 5).await.unwrap(), Buffered::All(all) if all == wanted),
+                "{chunks:?}"
+            );
         }
-        let Whole::More(body) = whole(parts(&["123", "456", "7"]), 5).await.unwrap() else {
+        let Buffered::More(body) = buffer_up_to(parts(&["123", "456", "7"]), 5).await.unwrap() else {
             panic!("7 bytes are more")
         };
         assert_eq!(body.try_collect::<Vec<_>>().await.unwrap().concat(), b"1234567");
         let failing = stream::iter([Ok(Bytes::from("1")), Err(Error::conflict("cause"))]).boxed();
-        assert_eq!(whole(failing, 5).await.err(), Some(Error::conflict("cause")));
+        assert_eq!(buffer_up_to(failing, 5).await.err(), Some(Error::conflict("cause")));
     }
 
     #[tokio::test]

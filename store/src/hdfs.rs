@@ -16,16 +16,17 @@ mod pool;
 mod put;
 mod replay;
 mod replica;
-mod rounds;
 mod settings;
 mod site;
 mod spelling;
 mod sweep;
+mod sweep_schedule;
 mod umask;
 mod walk;
 mod window;
 
 use crate::budget::Permit;
+pub use crate::compat::in_spelling::*;
 use crate::{
     Budget, ByteStream, ChildStream, Entry, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store,
     body, entry, path,
@@ -41,13 +42,13 @@ use futures::future::ready;
 use futures::{StreamExt, TryStreamExt, stream};
 use hdfs_native::client::FileStatus;
 use hdfs_native::file::FileReader;
-use pool::{ANSWER_WITHIN, Cluster, WORK_WITHIN};
+use pool::{BULK_CALL_TIMEOUT, CALL_TIMEOUT, Cluster};
 use put::Put;
 use replay::Replay;
 use settings::Settings;
 pub use settings::same_property;
 pub use site::{Stamp, stamp};
-pub use spelling::meant;
+pub use spelling::suggest_property;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -58,22 +59,22 @@ use walk::{Depth, Walk};
 
 /// Memory that hdfs-native uses to read ahead of a slow consumer: 100 packets. A whole range is requested at once only
 /// if this much can be reserved.
-const AHEAD_BYTES: u64 = 6 << 20;
+const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// Bytes requested from a DataNode at a time when read-ahead memory cannot be reserved.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
 /// HDFS packets of 64 KiB that are joined into one chunk. The copy costs less than a message and a write for each.
-const PACKETS_AT_ONCE: usize = 8;
+const PACKETS_PER_CHUNK: usize = 8;
 /// Number of joined chunks that may be queued for the consumer.
 const BATCHES_AHEAD: usize = 1;
 /// Stall timeout for a read. Long enough for hdfs-native to try every replica.
-const STALL: Duration = Duration::from_secs(90);
+const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Attempts to create the parent folders of a new name while another process removes them concurrently.
 const FOLDER_TRIES: u32 = 3;
 
 /// A store backed by an HDFS folder.
 #[derive(Debug, Clone)]
 pub struct HdfsStore {
-    place: Arc<Place>,
+    place: Arc<HdfsLocation>,
     pieces: Budget,
 }
 
@@ -92,7 +93,7 @@ impl HdfsStore {
         let settings = Settings::parse(&spec.location, &spec.properties, site)?;
         let cluster = pool::cluster(&settings.cluster)?;
         let Settings { folder, replication, block_bytes, umask, .. } = settings;
-        let place = Place { cluster, folder, replication, block_bytes, umask, made: OnceCell::new() };
+        let place = HdfsLocation { cluster, folder, replication, block_bytes, umask, made: OnceCell::new() };
         Ok(HdfsStore { place: Arc::new(place), pieces: pieces.clone() })
     }
 
@@ -122,7 +123,7 @@ impl HdfsStore {
 
 /// A store's folder in an HDFS cluster, with the settings for new files.
 #[derive(Debug)]
-struct Place {
+struct HdfsLocation {
     cluster: Arc<Cluster>,
     folder: String,
     replication: Option<u32>,
@@ -136,7 +137,7 @@ fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
 
-impl Place {
+impl HdfsLocation {
     /// The path of an object in HDFS.
     fn path(&self, object: &str) -> Result<String> {
         path::check(object)?;
@@ -149,38 +150,38 @@ impl Place {
     }
 
     /// The full URL of an HDFS path, for messages.
-    fn shown(&self, path: &str) -> String {
+    fn url_of(&self, path: &str) -> String {
         format!("{}{path}", self.cluster.settings.url)
     }
 
-    async fn look(&self, path: &str) -> Result<Option<FileStatus>> {
-        let doing = format!("look at {}", self.shown(path));
-        let asked = self.cluster.ask(&doing, ANSWER_WITHIN, |client| {
+    async fn file_status(&self, path: &str) -> Result<Option<FileStatus>> {
+        let doing = format!("look at {}", self.url_of(path));
+        let asked = self.cluster.call(&doing, CALL_TIMEOUT, |client| {
             let path = path.to_owned();
-            async move { walk::found(client.get_file_info(&path).await) }
+            async move { walk::none_if_missing(client.get_file_info(&path).await) }
         });
         asked.await
     }
 
     /// The status of `path`, if it is a file.
     async fn file(&self, path: &str) -> Result<Option<FileStatus>> {
-        Ok(self.look(path).await?.filter(|status| !status.isdir))
+        Ok(self.file_status(path).await?.filter(|status| !status.isdir))
     }
 
     /// The status of the object at `path`. `NotFound` if it is missing or a folder.
     async fn existing(&self, path: &str) -> Result<FileStatus> {
-        match self.look(path).await? {
+        match self.file_status(path).await? {
             Some(status) if status.isdir => {
-                Err(Error::not_found(format!("{} is a folder, not an object", self.shown(path))))
+                Err(Error::not_found(format!("{} is a folder, not an object", self.url_of(path))))
             }
             Some(status) => Ok(status),
-            None => Err(Error::not_found(format!("object {} does not exist", self.shown(path)))),
+            None => Err(Error::not_found(format!("object {} does not exist", self.url_of(path)))),
         }
     }
 
     async fn remove_file(&self, path: &str) -> Result<()> {
-        let doing = format!("delete {}", self.shown(path));
-        let asked = self.cluster.ask(&doing, ANSWER_WITHIN, |client| {
+        let doing = format!("delete {}", self.url_of(path));
+        let asked = self.cluster.call(&doing, CALL_TIMEOUT, |client| {
             let path = path.to_owned();
             async move { client.delete(&path, false).await }
         });
@@ -188,9 +189,9 @@ impl Place {
     }
 
     /// The topmost missing folder among the location and its ancestors.
-    async fn missing(&self) -> Result<Option<String>> {
+    async fn topmost_missing_folder(&self) -> Result<Option<String>> {
         let (mut folder, mut missing) = (self.folder.as_str(), None);
-        while !folder.is_empty() && self.look(folder).await?.is_none() {
+        while !folder.is_empty() && self.file_status(folder).await?.is_none() {
             missing = Some(folder.to_owned());
             folder = parent(folder);
         }
@@ -203,7 +204,7 @@ impl Place {
         let mut folder = parent(path);
         while folder.len() > stays.len() {
             // Not recursive, so the NameNode refuses to delete a non-empty folder.
-            let removed = self.cluster.ask_once("remove an empty folder", ANSWER_WITHIN, |client| {
+            let removed = self.cluster.call_once("remove an empty folder", CALL_TIMEOUT, |client| {
                 let folder = folder.to_owned();
                 async move { client.delete(&folder, false).await }
             });
@@ -215,8 +216,8 @@ impl Place {
     }
 
     async fn make_folder(&self, folder: &str) -> Result<()> {
-        let doing = format!("create folder {}", self.shown(folder));
-        let asked = self.cluster.ask(&doing, ANSWER_WITHIN, |client| {
+        let doing = format!("create folder {}", self.url_of(folder));
+        let asked = self.cluster.call(&doing, CALL_TIMEOUT, |client| {
             let (folder, mode) = (folder.to_owned(), self.umask.directory_mode());
             async move { client.mkdirs(&folder, mode, true).await }
         });
@@ -224,8 +225,8 @@ impl Place {
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
-        let doing = format!("rename {} to {}", self.shown(from), self.shown(to));
-        let asked = self.cluster.ask_once(&doing, ANSWER_WITHIN, |client| {
+        let doing = format!("rename {} to {}", self.url_of(from), self.url_of(to));
+        let asked = self.cluster.call_once(&doing, CALL_TIMEOUT, |client| {
             let (from, to) = (from.to_owned(), to.to_owned());
             async move { client.rename(&from, &to, true).await }
         });
@@ -235,8 +236,8 @@ impl Place {
 
 /// Reads a range piece by piece in its own task. An hdfs-native call that is no longer polled may hold a lock that
 /// other calls need.
-struct Reading {
-    place: Arc<Place>,
+struct RangeReader {
+    place: Arc<HdfsLocation>,
     path: String,
     reader: FileReader,
     rest: Range<u64>,
@@ -244,7 +245,7 @@ struct Reading {
     _memory: Option<Permit>,
 }
 
-impl Reading {
+impl RangeReader {
     /// Sends the range to `batches`. Stops early if the receiver is dropped.
     async fn run(mut self, batches: mpsc::Sender<Result<Bytes>>) {
         loop {
@@ -263,11 +264,11 @@ impl Reading {
     async fn next_piece(&mut self, batches: &mpsc::Sender<Result<Bytes>>) -> Result<(), Option<Error>> {
         let length = (self.rest.end - self.rest.start).min(self.piece_bytes);
         let piece = self.reader.read_range_stream(self.rest.start as usize, length as usize);
-        let piece = piece.ready_chunks(PACKETS_AT_ONCE);
+        let piece = piece.ready_chunks(PACKETS_PER_CHUNK);
         tokio::pin!(piece);
         loop {
-            let next = tokio::time::timeout(STALL, piece.next()).await;
-            let doing = |at: u64| format!("get {} at {at}", self.place.shown(&self.path));
+            let next = tokio::time::timeout(STALL_TIMEOUT, piece.next()).await;
+            let doing = |at: u64| format!("get {} at {at}", self.place.url_of(&self.path));
             let settings = &self.place.cluster.settings;
             match next {
                 Ok(Some(packets)) => {
@@ -301,7 +302,7 @@ impl Reading {
                 }
                 Ok(None) => return Ok(()),
                 Err(_) => {
-                    let (doing, name, seconds) = (doing(self.rest.start), settings.name(), STALL.as_secs());
+                    let (doing, name, seconds) = (doing(self.rest.start), settings.name(), STALL_TIMEOUT.as_secs());
                     let text = format!("{doing}: DataNodes of {name} sent no data for {seconds} s");
                     return Err(Some(Error::timeout(text)));
                 }
@@ -318,32 +319,32 @@ impl Store for HdfsStore {
 
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let target = self.place.path(path)?;
-        if options.create_new && self.place.look(&target).await?.is_some() {
+        if options.create_new && self.place.file_status(&target).await?.is_some() {
             return Err(put::exists(&self.place, &target));
         }
         let put = Put { place: Arc::clone(&self.place), target, options };
         let bytes = pool::on_io(put.run(Replay::new(body, &self.pieces))).await??;
-        self.place.sweep_at_times();
+        self.place.sweep_if_due();
         // Use this host's clock: a stat would add one more call to the few that a small put needs.
         Ok(ObjectInfo { path: path.to_owned(), bytes, modified_ms: now_ms() })
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
         let file = self.place.path(path)?;
-        let doing = format!("get {}", self.place.shown(&file));
-        let opened = self.place.cluster.ask(&doing, ANSWER_WITHIN, |client| {
+        let doing = format!("get {}", self.place.url_of(&file));
+        let opened = self.place.cluster.call(&doing, CALL_TIMEOUT, |client| {
             let file = file.clone();
             async move { client.read(&file).await }
         });
         let reader = opened.await?;
         let rest = body::clamp(range, reader.file_length() as u64);
-        let memory = self.pieces.try_take(AHEAD_BYTES).filter(|_| rest.end - rest.start > SMALL_PIECE_BYTES);
+        let memory = self.pieces.try_take(READ_AHEAD_BYTES).filter(|_| rest.end - rest.start > SMALL_PIECE_BYTES);
         let piece_bytes = if memory.is_some() { u64::MAX } else { SMALL_PIECE_BYTES };
         if rest.is_empty() {
             return Ok(stream::empty().boxed());
         }
         let place = Arc::clone(&self.place);
-        let reading = Reading { place, path: file, reader, rest, piece_bytes, _memory: memory };
+        let reading = RangeReader { place, path: file, reader, rest, piece_bytes, _memory: memory };
         let (send, batches) = mpsc::channel(BATCHES_AHEAD);
         let task = pool::spawn(reading.run(send))?;
         // Dropping the stream aborts the task. If the task fails, the stream ends with an error, not silently.
@@ -351,7 +352,7 @@ impl Store for HdfsStore {
             let (mut batches, mut task) = reading?;
             match batches.recv().await {
                 Some(batch) => Some((batch, Some((batches, task)))),
-                None => task.ended().await.err().map(|error| (Err(error), None)),
+                None => task.join().await.err().map(|error| (Err(error), None)),
             }
         });
         Ok(batches.boxed())
@@ -377,8 +378,8 @@ impl Store for HdfsStore {
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         let target = self.place.path(path)?;
         if recursive {
-            let doing = format!("delete {}", self.place.shown(&target));
-            let asked = self.place.cluster.ask(&doing, WORK_WITHIN, |client| {
+            let doing = format!("delete {}", self.place.url_of(&target));
+            let asked = self.place.cluster.call(&doing, BULK_CALL_TIMEOUT, |client| {
                 let target = target.clone();
                 async move { client.delete(&target, true).await }
             });

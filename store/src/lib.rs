@@ -10,7 +10,7 @@
 //! - memory use is bounded, regardless of object size and listing length.
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
-//! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`,
+//! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`,
 //! `null`, `remote` | `retrying`, `limited`, `faulty` | `open` | `suite`.
 
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use std::pin::Pin;
 
 pub mod body;
 pub mod budget;
+mod compat;
 mod entry;
 #[cfg(feature = "testing")]
 pub mod faulty;
@@ -37,20 +38,21 @@ pub mod memory;
 pub mod null;
 pub mod open;
 pub mod path;
-mod pulse;
 pub mod rate;
 pub mod remote;
 pub mod retrying;
 pub mod s3;
+mod stall_timer;
 #[cfg(feature = "testing")]
 pub mod suite;
 mod threads;
 
 pub use body::{from_bytes, read_all, rechunk};
 pub use budget::Budget;
+pub use compat::in_open::*;
 pub use entry::{Entry, EntryStream};
 pub use limited::Limited;
-pub use open::{open, open_aside, open_within, open_within_aside};
+pub use open::{open, open_nonblocking, open_nonblocking_with_budget, open_with_budget};
 
 /// An object's bytes, in order, in chunks of any size. The stream ends after an error.
 pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;

@@ -3,18 +3,18 @@
 //! A put writes `.coffer-tmp-<writer>-<random>` beside the target, syncs it, renames it (or hard-links it for
 //! `create_new`) and syncs the directory. A crash leaves the old object or the new one, and possibly a temporary file,
 //! which listings hide. The first put into that directory, or the deletion of its last object, removes the file if its
-//! writer is known to be dead (see `writer`) or it is a day old. Reads never write. Directories are created on demand
+//! writer is known to be dead (see `temp_owner`) or it is a day old. Reads never write. Directories are created on demand
 //! and removed with their last object, so the location behaves like an object store.
 //!
 //! File I/O runs on blocking threads, one piece at a time, so a slow peer never holds a thread. An unresponsive mount
 //! causes a timeout (`threads`).
 
 mod dirs;
+mod temp_owner;
 mod walk;
 mod write;
-mod writer;
 
-use crate::threads::{Kept, Threads};
+use crate::threads::{DropOnThread, Threads};
 use crate::{
     ByteStream, ChildStream, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, body, entry, path,
 };
@@ -31,7 +31,7 @@ use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
-use walk::{Depth, Reach, Walk};
+use walk::{Depth, Walk, WalkMode};
 use write::Pending;
 
 /// Bytes per read, equal to the payload of one message to a peer.
@@ -41,7 +41,7 @@ const READS_AHEAD: usize = 2;
 /// Bytes gathered before they are handed to a writing thread.
 const WRITE_BYTES: usize = 1 << 20;
 /// Timeout for deleting a folder, which is a single blocking call regardless of its size.
-const REMOVE_WITHIN: Duration = Duration::from_secs(600);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A store backed by a local directory.
 #[derive(Debug, Clone)]
@@ -59,8 +59,8 @@ impl LocalStore {
     }
 
     /// Sets the timeout for stalled file operations.
-    pub fn within(self, standstill: Duration) -> LocalStore {
-        LocalStore { threads: self.threads.within(standstill), ..self }
+    pub fn with_stall_timeout(self, stall_timeout: Duration) -> LocalStore {
+        LocalStore { threads: self.threads.with_stall_timeout(stall_timeout), ..self }
     }
 
     fn file_path(&self, path: &str) -> Result<PathBuf> {
@@ -68,7 +68,7 @@ impl LocalStore {
         Ok(self.dirs.root().join(path))
     }
 
-    async fn walk(&self, prefix: &str, depth: Depth, reach: Reach) -> Result<EntryStream> {
+    async fn walk(&self, prefix: &str, depth: Depth, reach: WalkMode) -> Result<EntryStream> {
         path::check_prefix(prefix)?;
         let (dirs, prefix) = (Arc::clone(&self.dirs), prefix.to_owned());
         let start = self.threads.run(move || {
@@ -137,13 +137,13 @@ fn info(path: &str, meta: &Metadata) -> ObjectInfo {
 /// Opens an object's file. Fails for a directory.
 fn open_object(file: &Path) -> Result<(File, Metadata)> {
     let doing = || format!("open {}", file.display());
-    let opened = File::open(file).map_err(absent).context(doing)?;
+    let opened = File::open(file).map_err(not_a_directory_as_not_found).context(doing)?;
     let meta = opened.metadata().context(doing)?;
     if meta.is_file() { Ok((opened, meta)) } else { Err(no_object(file)) }
 }
 
 /// Maps `NotADirectory` to `NotFound`, to match object stores.
-fn absent(error: io::Error) -> io::Error {
+fn not_a_directory_as_not_found(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotADirectory => io::Error::new(io::ErrorKind::NotFound, error),
         _ => error,
@@ -155,8 +155,8 @@ fn no_object(file: &Path) -> Error {
 }
 
 /// Collects the next batch of chunks to write, which is empty at the end of the body.
-async fn piece(body: &mut Fuse<ByteStream>) -> Result<Vec<Bytes>> {
-    let mut gather = body::Gather::new();
+async fn next_batch(body: &mut Fuse<ByteStream>) -> Result<Vec<Bytes>> {
+    let mut gather = body::ChunkBuffer::new();
     while gather.bytes() < WRITE_BYTES {
         let Some(chunk) = body.try_next().await? else { break };
         gather.push(chunk);
@@ -165,9 +165,13 @@ async fn piece(body: &mut Fuse<ByteStream>) -> Result<Vec<Bytes>> {
 }
 
 /// Writes `body` to the pending object, reading the next batch while the previous one is written.
-async fn feed(body: ByteStream, mut pending: Kept<Pending>, threads: &Threads) -> Result<Kept<Pending>> {
+async fn feed(
+    body: ByteStream,
+    mut pending: DropOnThread<Pending>,
+    threads: &Threads,
+) -> Result<DropOnThread<Pending>> {
     let mut body = body.fuse();
-    let mut next = piece(&mut body).await;
+    let mut next = next_batch(&mut body).await;
     loop {
         let chunks = match next {
             Ok(chunks) if chunks.is_empty() => return Ok(pending),
@@ -180,7 +184,7 @@ async fn feed(body: ByteStream, mut pending: Kept<Pending>, threads: &Threads) -
         };
         let keeper = threads.clone();
         let write = threads.run(move || Ok(keeper.keep(pending.take()?.write(&chunks)?)));
-        (pending, next) = tokio::try_join!(write, async { Ok(piece(&mut body).await) })?;
+        (pending, next) = tokio::try_join!(write, async { Ok(next_batch(&mut body).await) })?;
     }
 }
 
@@ -223,29 +227,31 @@ impl Store for LocalStore {
         let file = self.file_path(path)?;
         let path = path.to_owned();
         let look = move || {
-            let meta = fs::metadata(&file).map_err(absent).context(|| format!("look at {}", file.display()))?;
+            let meta = fs::metadata(&file)
+                .map_err(not_a_directory_as_not_found)
+                .context(|| format!("look at {}", file.display()))?;
             if meta.is_file() { Ok(info(&path, &meta)) } else { Err(no_object(&file)) }
         };
         self.threads.run(look).await
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
-        self.walk(prefix, Depth::All, Reach::Plain).await.map(entry::objects)
+        self.walk(prefix, Depth::All, WalkMode::Plain).await.map(entry::objects)
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
-        self.walk(prefix, Depth::One, Reach::Plain).await.map(entry::children)
+        self.walk(prefix, Depth::One, WalkMode::Plain).await.map(entry::children)
     }
 
     async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
-        self.walk(prefix, if recursive { Depth::All } else { Depth::One }, Reach::Complete).await
+        self.walk(prefix, if recursive { Depth::All } else { Depth::One }, WalkMode::Complete).await
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         let file = self.file_path(path)?;
         let dirs = Arc::clone(&self.dirs);
         let threads = self.threads.clone();
-        let threads = if recursive { threads.within(REMOVE_WITHIN) } else { threads };
+        let threads = if recursive { threads.with_stall_timeout(REMOVE_TIMEOUT) } else { threads };
         threads.run(move || dirs.remove(&file, recursive)).await
     }
 
@@ -310,7 +316,8 @@ mod tests {
         let pipe = dir.path().join("a");
         // Opening a FIFO without a writer blocks, like a call on a dead network mount.
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-        let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap().within(Duration::from_millis(50));
+        let store =
+            LocalStore::open(dir.path(), &access(dir.path())).unwrap().with_stall_timeout(Duration::from_millis(50));
         let error = store.get("a", None).await.err().unwrap();
         assert_eq!(error.kind(), ErrorKind::Timeout);
         assert!(error.message().contains(&dir.path().display().to_string()), "{error}");
@@ -358,9 +365,9 @@ mod tests {
             fs::write(&path, "half").unwrap();
             path
         };
-        let left = |folder: &str| leave(folder, &writer::tests::name_of_a_dead_writer());
+        let left = |folder: &str| leave(folder, &temp_owner::tests::name_of_a_dead_writer());
         // A put removes the dead writer's file and keeps this process's own.
-        let (dead, own) = (left("a"), leave("a", &writer::name()));
+        let (dead, own) = (left("a"), leave("a", &temp_owner::name()));
         store.put("a/x", body::from_bytes("x"), PutOptions::default()).await.unwrap();
         assert!(!dead.exists() && own.exists());
         // Deleting the last object of an already cached folder removes the abandoned file and the folder.
@@ -369,7 +376,7 @@ mod tests {
         store.delete("b/x", false).await.unwrap();
         assert!(!dead.exists() && !dir.path().join("b").exists());
         // A listing removes nothing, because the repository may be read-only.
-        let (deep, kept) = (left("c/d"), leave("e", &writer::name()));
+        let (deep, kept) = (left("c/d"), leave("e", &temp_owner::name()));
         let listed: Vec<_> = store.list("").await.unwrap().try_collect().await.unwrap();
         assert_eq!(listed.iter().map(|object| object.path.as_str()).collect::<Vec<_>>(), ["a/x"]);
         assert!(deep.exists() && kept.exists() && own.exists());

@@ -1,5 +1,6 @@
 //! Opens a store from a storage spec. This is the only module that selects a backend.
 
+pub use crate::compat::in_open::*;
 use crate::hdfs::HdfsStore;
 use crate::limited::Limited;
 use crate::local::LocalStore;
@@ -21,11 +22,11 @@ const PARTS_BYTES: u64 = 64 << 20;
 /// Opens the store that `spec` describes, without connecting. An invalid spec fails here; a wrong address fails on
 /// first use. Must be called within a tokio runtime.
 pub fn open(spec: &StorageSpec, access: &LocalAccess) -> Result<Arc<dyn Store>> {
-    open_within(spec, access, &Budget::new(PARTS_BYTES))
+    open_with_budget(spec, access, &Budget::new(PARTS_BYTES))
 }
 
 /// Like [`open`], but reserves memory for upload parts from the shared budget `parts`.
-pub fn open_within(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
+pub fn open_with_budget(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
     if !spec.master_key.is_empty() {
         return Err(Error::bug("a storage description was opened with its master key still in it"));
     }
@@ -43,19 +44,23 @@ pub fn open_within(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> 
 
 /// Like [`open`], but opens local directories on a blocking thread, because a dead network mount would hang the
 /// runtime.
-pub async fn open_aside(spec: &StorageSpec, access: &LocalAccess) -> Result<Arc<dyn Store>> {
-    open_within_aside(spec, access, &Budget::new(PARTS_BYTES)).await
+pub async fn open_nonblocking(spec: &StorageSpec, access: &LocalAccess) -> Result<Arc<dyn Store>> {
+    open_nonblocking_with_budget(spec, access, &Budget::new(PARTS_BYTES)).await
 }
 
 /// Like [`open_nonblocking`], with a shared budget as in [`open_with_budget`].
-pub async fn open_within_aside(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
+pub async fn open_nonblocking_with_budget(
+    spec: &StorageSpec,
+    access: &LocalAccess,
+    parts: &Budget,
+) -> Result<Arc<dyn Store>> {
     let directory = spec.location.strip_prefix("file://").unwrap_or(&spec.location);
     if !directory.starts_with('/') || !spec.brokers.is_empty() {
-        return open_within(spec, access, parts);
+        return open_with_budget(spec, access, parts);
     }
     let threads = Threads::of(Path::new(directory));
     let (spec, access, parts) = (spec.clone(), access.clone(), parts.clone());
-    threads.run(move || open_within(&spec, &access, &parts)).await
+    threads.run(move || open_with_budget(&spec, &access, &parts)).await
 }
 
 fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {

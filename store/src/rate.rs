@@ -20,22 +20,22 @@ const MAX_KEYS: usize = 4_096;
 /// The burst allowed after an idle period, in seconds' worth of the rate.
 const BURST_SECONDS: f64 = 0.1;
 /// A limit counts as unused after this long without traffic. Longer than the pauses between a job's objects.
-const IN_USE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Cap on a single sleep, so that a limit of a few bytes per second cannot overflow the clock.
-const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
 /// A rate limit in bytes per second, shared by all its users.
 #[derive(Debug)]
 pub struct Rate {
     limited: AtomicBool,
-    meter: Mutex<Meter>,
+    meter: Mutex<TokenBucket>,
     turn: tokio::sync::Mutex<()>,
     changed: Notify,
 }
 
 /// The token bucket behind a `Rate`. The caller supplies the time.
 #[derive(Debug, Clone, Copy)]
-struct Meter {
+struct TokenBucket {
     per_second: u64,
     /// Bytes that may pass now; negative while earlier chunks are not yet paid for.
     balance: f64,
@@ -44,12 +44,12 @@ struct Meter {
     used: Option<Instant>,
 }
 
-impl Meter {
-    fn new(now: Instant) -> Meter {
-        Meter { per_second: 0, balance: 0.0, at: now, used: None }
+impl TokenBucket {
+    fn new(now: Instant) -> TokenBucket {
+        TokenBucket { per_second: 0, balance: 0.0, at: now, used: None }
     }
 
-    fn settle(&mut self, now: Instant) {
+    fn refill(&mut self, now: Instant) {
         let rate = self.per_second as f64;
         let earned = now.saturating_duration_since(self.at).as_secs_f64() * rate;
         self.balance = (self.balance + earned).min(rate * BURST_SECONDS);
@@ -57,7 +57,7 @@ impl Meter {
     }
 
     fn set(&mut self, now: Instant, per_second: u64) {
-        self.settle(now);
+        self.refill(now);
         self.balance = if self.per_second == 0 { 0.0 } else { self.balance };
         self.per_second = per_second;
     }
@@ -67,20 +67,20 @@ impl Meter {
         if self.per_second == 0 {
             return None;
         }
-        self.settle(now);
+        self.refill(now);
         self.used = Some(now);
         if self.balance < 0.0 {
             let wait = -self.balance / self.per_second as f64;
-            return Some(Duration::try_from_secs_f64(wait).unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
+            return Some(Duration::try_from_secs_f64(wait).unwrap_or(MAX_SLEEP).min(MAX_SLEEP));
         }
         self.balance -= bytes as f64;
         None
     }
 }
 
-impl Meter {
+impl TokenBucket {
     fn is_in_use(&self, now: Instant) -> bool {
-        self.per_second > 0 && self.used.is_some_and(|used| now.saturating_duration_since(used) < IN_USE)
+        self.per_second > 0 && self.used.is_some_and(|used| now.saturating_duration_since(used) < IDLE_TIMEOUT)
     }
 }
 
@@ -88,7 +88,7 @@ impl Default for Rate {
     fn default() -> Rate {
         Rate {
             limited: AtomicBool::new(false),
-            meter: Mutex::new(Meter::new(Instant::now())),
+            meter: Mutex::new(TokenBucket::new(Instant::now())),
             turn: tokio::sync::Mutex::default(),
             changed: Notify::new(),
         }
@@ -217,7 +217,7 @@ mod tests {
     fn the_average_holds_whatever_the_size_of_the_chunks() {
         for chunk in [1_u64, 700, 100_000] {
             let start = Instant::now();
-            let mut meter = Meter::new(start);
+            let mut meter = TokenBucket::new(start);
             meter.set(start, 1_000);
             let (mut now, mut passed) = (start, 0);
             while passed < 500_000 {
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn a_pause_saves_up_a_tenth_of_a_second_and_no_more() {
         let start = Instant::now();
-        let mut meter = Meter::new(start);
+        let mut meter = TokenBucket::new(start);
         meter.set(start, 1_000);
         let later = start + 60 * SECOND;
         assert_eq!(meter.pay(later, 100), None);
@@ -248,11 +248,11 @@ mod tests {
     #[test]
     fn no_limit_takes_no_time_and_a_tiny_one_does_not_overflow() {
         let now = Instant::now();
-        let mut meter = Meter::new(now);
+        let mut meter = TokenBucket::new(now);
         assert_eq!(meter.pay(now, u64::MAX), None);
         meter.set(now, 1);
         assert_eq!(meter.pay(now, u64::MAX), None);
-        assert_eq!(meter.pay(now, 1), Some(LONGEST_WAIT));
+        assert_eq!(meter.pay(now, 1), Some(MAX_SLEEP));
         meter.set(now, 0);
         assert_eq!(meter.pay(now, u64::MAX), None);
     }
@@ -294,12 +294,12 @@ mod tests {
     #[test]
     fn only_recent_traffic_marks_a_limit_as_in_use() {
         let now = Instant::now();
-        let mut meter = Meter::new(now);
+        let mut meter = TokenBucket::new(now);
         meter.set(now, 1_000);
         assert!(!meter.is_in_use(now));
         meter.pay(now, 1);
-        meter.set(now + IN_USE, 2_000);
-        assert!(meter.is_in_use(now + IN_USE - SECOND) && !meter.is_in_use(now + IN_USE));
+        meter.set(now + IDLE_TIMEOUT, 2_000);
+        assert!(meter.is_in_use(now + IDLE_TIMEOUT - SECOND) && !meter.is_in_use(now + IDLE_TIMEOUT));
     }
 
     #[tokio::test]

@@ -10,10 +10,10 @@
 //! If this process crashes, the stream ends without its finish message and the broker discards the bytes.
 
 mod brokers;
-mod setbacks;
+mod recent_failures;
 mod upload;
 
-use crate::body::Whole;
+use crate::body::Buffered;
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, Child, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path, s3};
 use async_trait::async_trait;
@@ -34,11 +34,11 @@ use tonic::{Request, Response, Status};
 use upload::Upload;
 
 /// Timeout for a unary response or a stream's first message. Longer than the broker's own retries.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a broker to admit a put, which may wait for memory.
-const READY_WITHIN: Duration = Duration::from_secs(600);
+const READY_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for deleting a folder, which takes many storage requests.
-const REMOVE_WITHIN: Duration = Duration::from_secs(600);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A location reached through brokers.
 pub struct RemoteStore {
@@ -86,7 +86,7 @@ impl RemoteStore {
             request.set_timeout(timeout);
             send(client, request)
         };
-        Ok(self.brokers.ask(|| 0, attempt).await?.0.into_inner())
+        Ok(self.brokers.call(|| 0, attempt).await?.0.into_inner())
     }
 
     async fn put_to(
@@ -99,17 +99,19 @@ impl RemoteStore {
         path::check(path)?;
         let is_small = options.length_hint.is_some_and(|bytes| bytes <= SMALL_OBJECT_BYTES as u64);
         if !is_small || options.create_new {
-            return self.put_along(storage, path, body, options).await;
+            return self.put_streamed(storage, path, body, options).await;
         }
-        match body::whole(body, SMALL_OBJECT_BYTES).await? {
-            Whole::All(data) => self.put_whole(storage, path, data).await,
+        match body::buffer_up_to(body, SMALL_OBJECT_BYTES).await? {
+            Buffered::All(data) => self.put_unary(storage, path, data).await,
             // The body is longer than its length hint.
-            Whole::More(body) => self.put_along(storage, path, body, PutOptions { length_hint: None, ..options }).await,
+            Buffered::More(body) => {
+                self.put_streamed(storage, path, body, PutOptions { length_hint: None, ..options }).await
+            }
         }
     }
 
     /// Puts a small object in a single message.
-    async fn put_whole(&self, storage: &v1::StorageSpec, path: &str, data: Bytes) -> Result<ObjectInfo> {
+    async fn put_unary(&self, storage: &v1::StorageSpec, path: &str, data: Bytes) -> Result<ObjectInfo> {
         let message = v1::PutObject {
             storage: Some(storage.clone()),
             path: path.to_owned(),
@@ -117,11 +119,11 @@ impl RemoteStore {
             data,
             wait_ms: 0,
         };
-        let asked = self.brokers.ask(
+        let asked = self.brokers.call(
             || 0,
             |mut client, wait_ms| {
                 let request = Request::new(v1::PutObject { wait_ms, ..message.clone() });
-                async move { answer_within(READY_WITHIN, client.calls.put(request)).await }
+                async move { await_response(READY_TIMEOUT, client.calls.put(request)).await }
             },
         );
         let (answer, _) = asked.await.context(|| format!("put '{path}'"))?;
@@ -129,7 +131,7 @@ impl RemoteStore {
     }
 
     /// Puts an object as a stream. Used for large objects and for `create_new`.
-    async fn put_along(
+    async fn put_streamed(
         &self,
         storage: &v1::StorageSpec,
         path: &str,
@@ -144,7 +146,7 @@ impl RemoteStore {
             length_hint: options.length_hint.unwrap_or(0),
             wait_ms: 0,
         };
-        let asked = self.brokers.ask(
+        let asked = self.brokers.call(
             || upload.sent(),
             |client, wait_ms| {
                 let (go, ready) = oneshot::channel();
@@ -168,11 +170,11 @@ impl RemoteStore {
     ) -> Result<stream::BoxStream<'static, Result<v1::ObjectInfo>>> {
         path::check_prefix(prefix)?;
         let request = v1::PathRequest { one_level, ..self.path_request(prefix) };
-        let asked = self.brokers.ask(
+        let asked = self.brokers.call(
             || 0,
             |mut client, _| {
                 let request = Request::new(request.clone());
-                async move { answer_within(ANSWER_WITHIN, client.calls.list(request)).await }
+                async move { await_response(RESPONSE_TIMEOUT, client.calls.list(request)).await }
             },
         );
         let (answer, broker) = asked.await.context(|| format!("list '{prefix}'"))?;
@@ -194,7 +196,7 @@ fn answers<T: Send + 'static>(
 }
 
 /// Verifies a chunk's offset and CRC32C, and advances `next`. After an error, a retry resumes at `next`.
-fn checked(chunk: v1::ReadChunk, next: &mut u64, broker: &str) -> Result<Bytes> {
+fn verify_chunk(chunk: v1::ReadChunk, next: &mut u64, broker: &str) -> Result<Bytes> {
     let garbled = |what: String| {
         Error::unavailable(format!(
             "{what}: bytes were changed on the way from {broker} to this host; if this recurs, check the memory and \
@@ -240,18 +242,18 @@ impl Store for RemoteStore {
             length,
             wait_ms: 0,
         };
-        let asked = self.brokers.ask(
+        let asked = self.brokers.call(
             || 0,
             |client, wait_ms| {
                 let request = stream::iter([v1::ReadRequest { wait_ms, ..request.clone() }]);
-                async move { answer_within(READY_WITHIN, bulk::call(client.channel, bulk::READ, request)).await }
+                async move { await_response(READY_TIMEOUT, bulk::call(client.channel, bulk::READ, request)).await }
             },
         );
         let (answer, broker) = asked.await.context(|| format!("get '{path}'"))?;
         let (path, name) = (path.to_owned(), broker.name.clone());
         let mut next = range.start;
         let chunks = answers(answer, &broker.name).map(move |chunk: Result<v1::ReadChunk>| {
-            let data = chunk.and_then(|chunk| checked(chunk, &mut next, &name));
+            let data = chunk.and_then(|chunk| verify_chunk(chunk, &mut next, &name));
             data.context(|| format!("get '{path}'"))
         });
         Ok(chunks.boxed())
@@ -259,7 +261,7 @@ impl Store for RemoteStore {
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
         path::check(path)?;
-        let asked = self.call(self.path_request(path), ANSWER_WITHIN, |mut client, request| async move {
+        let asked = self.call(self.path_request(path), RESPONSE_TIMEOUT, |mut client, request| async move {
             client.calls.stat(request).await
         });
         asked.await.map(info).context(|| format!("stat '{path}'"))
@@ -280,11 +282,11 @@ impl Store for RemoteStore {
     async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
         path::check_prefix(prefix)?;
         let request = v1::PathRequest { one_level: !recursive, ..self.path_request(prefix) };
-        let asked = self.brokers.ask(
+        let asked = self.brokers.call(
             || 0,
             |mut client, _| {
                 let request = Request::new(request.clone());
-                async move { answer_within(ANSWER_WITHIN, client.calls.list_entries(request)).await }
+                async move { await_response(RESPONSE_TIMEOUT, client.calls.list_entries(request)).await }
             },
         );
         match asked.await.context(|| format!("list '{prefix}'")) {
@@ -300,7 +302,7 @@ impl Store for RemoteStore {
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         path::check(path)?;
         let message = v1::DeleteRequest { storage: Some(self.storage.clone()), path: path.to_owned(), recursive };
-        let limit = if recursive { REMOVE_WITHIN } else { ANSWER_WITHIN };
+        let limit = if recursive { REMOVE_TIMEOUT } else { RESPONSE_TIMEOUT };
         let asked = self.call(message, limit, |mut client, request| async move { client.calls.delete(request).await });
         asked.await.map(drop).context(|| format!("delete '{path}'"))
     }
@@ -311,7 +313,7 @@ impl Store for RemoteStore {
         let message =
             v1::RenameRequest { storage: Some(self.storage.clone()), from: from.to_owned(), to: to.to_owned() };
         let asked =
-            self.call(message, REMOVE_WITHIN, |mut client, request| async move { client.calls.rename(request).await });
+            self.call(message, REMOVE_TIMEOUT, |mut client, request| async move { client.calls.rename(request).await });
         asked.await.map(drop).context(|| format!("rename '{from}' to '{to}'"))
     }
 
@@ -320,21 +322,25 @@ impl Store for RemoteStore {
     }
 
     fn take_other_way(&self, tried: usize) -> bool {
-        self.brokers.pass_over(tried)
+        self.brokers.demote_first(tried)
     }
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         path::check(path)?;
         let message = self.path_request(path);
-        let asked = self
-            .call(message, ANSWER_WITHIN, |mut client, request| async move { client.calls.get_locks(request).await });
+        let asked =
+            self.call(
+                message,
+                RESPONSE_TIMEOUT,
+                |mut client, request| async move { client.calls.get_locks(request).await },
+            );
         asked.await.map(Into::into)
     }
 
     async fn lock_support(&self, path: &str) -> Result<LockSupport> {
         path::check(path)?;
         let message = self.path_request(path);
-        let asked = self.call(message, ANSWER_WITHIN, |mut client, request| async move {
+        let asked = self.call(message, RESPONSE_TIMEOUT, |mut client, request| async move {
             client.calls.get_lock_support(request).await
         });
         asked.await.map(Into::into)
@@ -348,7 +354,7 @@ impl Store for RemoteStore {
             retention: Some(retention.into()),
         };
         let asked =
-            self.call(message, ANSWER_WITHIN, |mut client, request| async move { client.calls.lock(request).await });
+            self.call(message, RESPONSE_TIMEOUT, |mut client, request| async move { client.calls.lock(request).await });
         asked.await.map(drop)
     }
 
@@ -356,7 +362,7 @@ impl Store for RemoteStore {
         path::check(path)?;
         let message = v1::DeleteRequest { storage: Some(self.storage.clone()), path: path.to_owned(), recursive };
         let asked =
-            self.call(message, REMOVE_WITHIN, |mut client, request| async move { client.calls.purge(request).await });
+            self.call(message, REMOVE_TIMEOUT, |mut client, request| async move { client.calls.purge(request).await });
         asked.await.map(|answer| answer.locked)
     }
 }
@@ -371,7 +377,7 @@ async fn stored(
         let first = answers.try_next().await?;
         Ok((first, answers))
     };
-    let (mut answer, mut answers) = answer_within(READY_WITHIN, first).await?;
+    let (mut answer, mut answers) = await_response(READY_TIMEOUT, first).await?;
     if let Some(v1::WriteAnswer { kind: Some(Kind::Ready(_)) }) = answer {
         // If the receiver is gone, the next response reports the failure.
         let _ = go.send(());
@@ -388,15 +394,15 @@ async fn stored(
     }
 }
 
-fn late(limit: Duration) -> Status {
+fn timeout_status(limit: Duration) -> Status {
     let message = format!("no answer within {} s", limit.as_secs());
     coffer_proto::status::to_status(&Error::timeout(message))
 }
 
 /// Waits up to `limit` for a stream to start. The rest has no deadline: streams may be long, and keep-alive detects
 /// dead peers.
-async fn answer_within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    tokio::time::timeout(limit, call).await.unwrap_or_else(|_| Err(late(limit)))
+async fn await_response<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    tokio::time::timeout(limit, call).await.unwrap_or_else(|_| Err(timeout_status(limit)))
 }
 
 #[cfg(test)]
@@ -410,10 +416,10 @@ mod tests {
     #[test]
     fn chunks_out_of_order_or_garbled_are_refused() {
         let mut next = 5;
-        assert_eq!(checked(chunk(5, "abc"), &mut next, "broker h:1").unwrap(), "abc");
+        assert_eq!(verify_chunk(chunk(5, "abc"), &mut next, "broker h:1").unwrap(), "abc");
         let garbled = v1::ReadChunk { data: Bytes::from("abd"), ..chunk(8, "abc") };
         for chunk in [chunk(5, "abc"), garbled] {
-            let error = checked(chunk, &mut next, "broker h:1").unwrap_err();
+            let error = verify_chunk(chunk, &mut next, "broker h:1").unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unavailable);
             assert!(error.message().contains("on the way from broker h:1"), "{error}");
         }

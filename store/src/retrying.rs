@@ -20,9 +20,9 @@ use std::time::Duration;
 
 /// Time limit for retries, so that a waiting caller gets the error promptly. A retry that could not finish within it is
 /// not started. Resuming a body may take longer.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(18);
+const RETRY_DEADLINE: Duration = Duration::from_secs(18);
 /// Maximum consecutive interruptions of a body without progress.
-const BREAKS: u32 = 3;
+const MAX_INTERRUPTIONS: u32 = 3;
 
 /// A store wrapper that retries transient failures.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Retrying {
 }
 
 /// A body being read, with the state needed to resume it.
-struct Reading {
+struct ResumableBody {
     inner: Arc<dyn Store>,
     policy: Policy,
     path: String,
@@ -48,8 +48,8 @@ struct Reading {
     breaks: u32,
 }
 
-impl Reading {
-    async fn next(mut self) -> Result<Option<(bytes::Bytes, Reading)>> {
+impl ResumableBody {
+    async fn next(mut self) -> Result<Option<(bytes::Bytes, ResumableBody)>> {
         loop {
             match self.body.try_next().await {
                 Ok(Some(chunk)) => {
@@ -58,7 +58,7 @@ impl Reading {
                     return Ok(Some((chunk, self)));
                 }
                 Ok(None) => return Ok(None),
-                Err(error) if self.breaks >= BREAKS || !error.kind().is_transient() => return Err(error),
+                Err(error) if self.breaks >= MAX_INTERRUPTIONS || !error.kind().is_transient() => return Err(error),
                 Err(error) => {
                     tracing::warn!(path = self.path, at = self.rest.start, %error, "download interrupted; resuming");
                     self.breaks += 1;
@@ -80,8 +80,8 @@ impl Store for Retrying {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        let body = self.policy.run_within(GIVE_UP_AFTER, || self.inner.get(path, range.clone())).await?;
-        let reading = Reading {
+        let body = self.policy.run_within(RETRY_DEADLINE, || self.inner.get(path, range.clone())).await?;
+        let reading = ResumableBody {
             inner: Arc::clone(&self.inner),
             policy: self.policy,
             path: path.to_owned(),
@@ -89,42 +89,42 @@ impl Store for Retrying {
             body,
             breaks: 0,
         };
-        Ok(stream::try_unfold(reading, Reading::next).boxed())
+        Ok(stream::try_unfold(reading, ResumableBody::next).boxed())
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
-        self.policy.run_within(GIVE_UP_AFTER, || self.inner.stat(path)).await
+        self.policy.run_within(RETRY_DEADLINE, || self.inner.stat(path)).await
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
         let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
         let list = move || {
             let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
-            async move { policy.run_within(GIVE_UP_AFTER, || inner.list(&prefix)).await }.boxed()
+            async move { policy.run_within(RETRY_DEADLINE, || inner.list(&prefix)).await }.boxed()
         };
-        listing::patient(list, |info| &info.path).await
+        listing::resumable(list, |info| &info.path).await
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
         let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
         let list = move || {
             let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
-            async move { policy.run_within(GIVE_UP_AFTER, || inner.children(&prefix)).await }.boxed()
+            async move { policy.run_within(RETRY_DEADLINE, || inner.children(&prefix)).await }.boxed()
         };
-        listing::patient(list, Child::path).await
+        listing::resumable(list, Child::path).await
     }
 
     async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
         let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
         let list = move || {
             let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
-            async move { policy.run_within(GIVE_UP_AFTER, || inner.entries(&prefix, recursive)).await }.boxed()
+            async move { policy.run_within(RETRY_DEADLINE, || inner.entries(&prefix, recursive)).await }.boxed()
         };
-        listing::patient(list, Entry::path).await
+        listing::resumable(list, Entry::path).await
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
-        self.policy.run_within(GIVE_UP_AFTER, || self.inner.delete(path, recursive)).await
+        self.policy.run_within(RETRY_DEADLINE, || self.inner.delete(path, recursive)).await
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -132,19 +132,19 @@ impl Store for Retrying {
     }
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
-        self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock_state(path)).await
+        self.policy.run_within(RETRY_DEADLINE, || self.inner.lock_state(path)).await
     }
 
     async fn lock_support(&self, path: &str) -> Result<LockSupport> {
-        self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock_support(path)).await
+        self.policy.run_within(RETRY_DEADLINE, || self.inner.lock_support(path)).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
-        self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock(path, retention)).await
+        self.policy.run_within(RETRY_DEADLINE, || self.inner.lock(path, retention)).await
     }
 
     async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
-        self.policy.run_within(GIVE_UP_AFTER, || self.inner.purge(path, recursive)).await
+        self.policy.run_within(RETRY_DEADLINE, || self.inner.purge(path, recursive)).await
     }
 
     fn may_be_mount_point(&self) -> bool {
@@ -208,9 +208,15 @@ mod tests {
     async fn an_interrupted_body_resumes_at_the_failed_offset() {
         let whole = store(|_| None).await;
         let broken = stream::iter([Ok(bytes::Bytes::from("345")), Err(Error::unavailable("reset"))]).boxed();
-        let reading =
-            Reading { inner: whole.inner, policy: QUICK, path: "a".to_owned(), rest: 3..8, body: broken, breaks: 0 };
-        let read: Vec<_> = stream::try_unfold(reading, Reading::next).try_collect().await.unwrap();
+        let reading = ResumableBody {
+            inner: whole.inner,
+            policy: QUICK,
+            path: "a".to_owned(),
+            rest: 3..8,
+            body: broken,
+            breaks: 0,
+        };
+        let read: Vec<_> = stream::try_unfold(reading, ResumableBody::next).try_collect().await.unwrap();
         assert_eq!(read, ["345", "67"]);
     }
 }

@@ -8,24 +8,24 @@
 //!
 //! The SDK's retries are disabled. Single requests are retried here and in the wrapper that `open` adds, and parts in
 //! `upload`. An unresponsive service fails a call in under 20 s; a slow transfer continues as long as it makes progress
-//! (`moving`).
+//! (`progress`).
 //!
-//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `cut`,
-//! `client`, `dialect`, `moving` | `copy`, `listing`, `locks`, `sweep`, `upload`.
+//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `splitter`,
+//! `client`, `dialect`, `progress` | `copy`, `listing`, `locks`, `sweep`, `upload`.
 
 mod buffers;
 mod client;
 mod copy;
-mod cut;
 mod dialect;
 mod failure;
 mod listing;
 mod locks;
-mod moving;
 mod names;
 mod parts;
+mod progress;
 mod schemes;
 mod settings;
+mod splitter;
 mod sweep;
 mod transport;
 mod upload;
@@ -56,19 +56,19 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use upload::Upload;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a request without a body, up to the response headers.
-const ANSWER_WITHIN: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time limit for retrying a small request. A retry that could not finish within it is not started.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(18);
+const RETRY_DEADLINE: Duration = Duration::from_secs(18);
 /// Timeout for requests in which the service copies an object or assembles parts.
-const WORK_WITHIN: Duration = Duration::from_secs(300);
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Default for [`Scale::stall`].
-const STALL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// S3's maximum number of objects per batch delete.
-const DELETE_AT_ONCE: usize = 1_000;
+const DELETE_BATCH_SIZE: usize = 1_000;
 /// Concurrent single deletes, for services without batch delete.
-const DELETES_UNDER_WAY: usize = 16;
+const MAX_CONCURRENT_DELETES: usize = 16;
 /// The largest object S3 copies by one request.
 const LARGEST_COPY: u64 = 5 << 30;
 
@@ -86,7 +86,7 @@ pub struct Scale {
 
 impl Default for Scale {
     fn default() -> Scale {
-        Scale { smallest_part: parts::SMALLEST, largest_copy: LARGEST_COPY, stall: STALL }
+        Scale { smallest_part: parts::MIN_PART_BYTES, largest_copy: LARGEST_COPY, stall: STALL_TIMEOUT }
     }
 }
 
@@ -110,7 +110,7 @@ impl S3Store {
     /// Retry policy for small requests. Fails in under 20 s against an unresponsive host.
     pub const RETRY: Policy = Policy { attempts: 4, first_ms: 200, max_ms: 2_000 };
     /// Retry policy for uploads and completions, long enough to outlast throttling.
-    const PATIENT: Policy = Policy { attempts: 7, first_ms: 200, max_ms: 5_000 };
+    const UPLOAD_RETRY: Policy = Policy { attempts: 7, first_ms: 200, max_ms: 5_000 };
 
     /// Opens the location of `spec`. Upload parts reserve their memory from `parts`.
     pub fn open(spec: &StorageSpec, parts: &Budget) -> Result<S3Store> {
@@ -141,7 +141,7 @@ impl S3Store {
     ) -> Result<ObjectInfo> {
         let key = self.inner.key(path)?;
         if options.create_new {
-            match self.inner.stat_patiently(path).await {
+            match self.inner.stat_with_retries(path).await {
                 Ok(_) => return Err(Error::already_exists(format!("object '{path}' exists already"))),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -176,30 +176,30 @@ impl Inner {
         Request { doing, endpoint: self.settings.endpoint_name(), bucket, has_keys, has_role, bucket_in_host }
     }
 
-    async fn look(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
+    async fn head(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
         let sent = self.client().await.head_object().bucket(&self.settings.bucket).key(key).send();
-        match answered(&self.request("look at", key), ANSWER_WITHIN, sent).await {
-            Err(failure) if failure.untold => Err(self.told(key).await.unwrap_or(failure)),
+        match await_response(&self.request("look at", key), RESPONSE_TIMEOUT, sent).await {
+            Err(failure) if failure.lacks_reason => Err(self.rejection_reason(key).await.unwrap_or(failure)),
             other => other,
         }
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
-        let head = self.look(&self.key(path)?).await?;
+        let head = self.head(&self.key(path)?).await?;
         let bytes = head.content_length().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
         Ok(ObjectInfo { path: path.to_owned(), bytes, modified_ms: milliseconds(head.last_modified()) })
     }
 
     /// `stat` with retries, for use inside calls that are not retried as a whole.
-    async fn stat_patiently(&self, path: &str) -> Result<ObjectInfo> {
-        S3Store::RETRY.run_within(GIVE_UP_AFTER, || self.stat(path)).await
+    async fn stat_with_retries(&self, path: &str) -> Result<ObjectInfo> {
+        S3Store::RETRY.run_within(RETRY_DEADLINE, || self.stat(path)).await
     }
 
     /// Finds out why a HEAD was rejected by sending a one-byte GET, whose errors have a body. `None` if the GET is
     /// allowed.
-    async fn told(&self, key: &str) -> Option<Failure> {
+    async fn rejection_reason(&self, key: &str) -> Option<Failure> {
         let get = self.client().await.get_object().bucket(&self.settings.bucket).key(key).range("bytes=0-0");
-        let failure = answered(&self.request("look at", key), ANSWER_WITHIN, get.send()).await.err()?;
+        let failure = await_response(&self.request("look at", key), RESPONSE_TIMEOUT, get.send()).await.err()?;
         // An empty object has no first byte.
         (failure.code != "InvalidRange").then_some(failure)
     }
@@ -207,7 +207,7 @@ impl Inner {
     async fn delete_one(&self, path: &str) -> Result<()> {
         let key = self.key(path)?;
         let sent = self.client().await.delete_object().bucket(&self.settings.bucket).key(&key).send();
-        match answered(&self.request("delete", &key), ANSWER_WITHIN, sent).await {
+        match await_response(&self.request("delete", &key), RESPONSE_TIMEOUT, sent).await {
             Err(failure) if failure.error.kind() == ErrorKind::NotFound && failure.code != "NoSuchBucket" => Ok(()),
             other => Ok(other.map(|_| ())?),
         }
@@ -222,7 +222,7 @@ impl Inner {
             other => return other,
         }
         let deletes: Vec<_> = objects.iter().map(|object| self.delete_one(&object.path)).collect();
-        stream::iter(deletes).buffer_unordered(DELETES_UNDER_WAY).try_collect().await
+        stream::iter(deletes).buffer_unordered(MAX_CONCURRENT_DELETES).try_collect().await
     }
 
     async fn delete_batch(&self, objects: &[ObjectInfo]) -> Result<()> {
@@ -235,9 +235,10 @@ impl Inner {
         let request = self.request("delete objects below", &self.settings.prefix);
         let attempt = || async {
             let sent = self.client().await.delete_objects().bucket(&self.settings.bucket).delete(delete.clone());
-            Ok(answered(&request, WORK_WITHIN, sent.customize().mutate_request(dialect::add_md5).send()).await?)
+            Ok(await_response(&request, SLOW_REQUEST_TIMEOUT, sent.customize().mutate_request(dialect::add_md5).send())
+                .await?)
         };
-        let answer = S3Store::PATIENT.run_within(WORK_WITHIN, attempt).await?;
+        let answer = S3Store::UPLOAD_RETRY.run_within(SLOW_REQUEST_TIMEOUT, attempt).await?;
         match answer.errors().iter().find(|error| error.code() != Some("NoSuchKey")) {
             None => Ok(()),
             Some(error) => Err(request.refused(error.key(), error.code(), error.message()).into()),
@@ -245,7 +246,7 @@ impl Inner {
     }
 }
 
-async fn answered<T, E>(
+async fn await_response<T, E>(
     request: &Request,
     limit: Duration,
     sent: impl Future<Output = Result<T, SdkError<E, HttpResponse>>>,
@@ -255,7 +256,7 @@ where
 {
     match tokio::time::timeout(limit, sent).await {
         Ok(answer) => answer.map_err(|error| request.failed(error)),
-        Err(_) => Err(request.late(limit)),
+        Err(_) => Err(request.timed_out(limit)),
     }
 }
 
@@ -291,7 +292,7 @@ impl Store for S3Store {
         };
         let get = self.inner.client().await.get_object().bucket(&self.inner.settings.bucket).key(&key);
         let request = self.inner.request("get", &key);
-        let body = match answered(&request, ANSWER_WITHIN, get.set_range(header).send()).await {
+        let body = match await_response(&request, RESPONSE_TIMEOUT, get.set_range(header).send()).await {
             Ok(answer) => answer.body,
             // A range that starts at or past the end is empty.
             Err(failure) if failure.code == "InvalidRange" => return Ok(stream::empty().boxed()),
@@ -300,7 +301,7 @@ impl Store for S3Store {
         let chunks = stream::try_unfold((body, request), |(mut body, request)| async move {
             match body.try_next().await {
                 Ok(chunk) => Ok(chunk.map(|chunk| (chunk, (body, request)))),
-                Err(error) => Err(request.broke_off(&error)),
+                Err(error) => Err(request.body_truncated(&error)),
             }
         });
         Ok(chunks.boxed())
@@ -329,7 +330,7 @@ impl Store for S3Store {
         if !recursive {
             return Ok(());
         }
-        let mut chunks = self.list(path).await?.try_chunks(DELETE_AT_ONCE);
+        let mut chunks = self.list(path).await?.try_chunks(DELETE_BATCH_SIZE);
         while let Some(objects) = chunks.next().await {
             self.inner.delete_many(objects.map_err(|error| error.1)?).await?;
         }
@@ -339,7 +340,7 @@ impl Store for S3Store {
     /// Copies, then deletes. A crash in between leaves both objects.
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
         let (inner, source, target) = (&self.inner, self.inner.key(from)?, self.inner.key(to)?);
-        let bytes = inner.stat_patiently(from).await?.bytes;
+        let bytes = inner.stat_with_retries(from).await?.bytes;
         if source == target {
             return Ok(());
         }
@@ -350,7 +351,7 @@ impl Store for S3Store {
             let options = PutOptions { length_hint: Some(bytes), ..PutOptions::default() };
             self.put(to, self.get(from, None).await?, options).await?;
         }
-        S3Store::RETRY.run_within(GIVE_UP_AFTER, || inner.delete_one(from)).await
+        S3Store::RETRY.run_within(RETRY_DEADLINE, || inner.delete_one(from)).await
     }
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {

@@ -18,7 +18,7 @@ use coffer_stdx::Result;
 use coffer_stdx::error::Context;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use place::{Place, ensure};
+use place::{Fixture, ensure};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::Wire;
@@ -56,7 +56,7 @@ struct Denied {
     reads: bool,
 }
 
-type Case = fn(Place) -> BoxFuture<'static, Result<()>>;
+type Case = fn(Fixture) -> BoxFuture<'static, Result<()>>;
 
 const CASES: [(&str, Case); 17] = [
     ("put_and_get", |place| Box::pin(objects::put_and_get(place))),
@@ -127,7 +127,7 @@ impl Suite {
     /// Runs the selected cases.
     pub async fn run(self) -> Result<()> {
         let wanted: Vec<_> = CASES.iter().filter(|(name, _)| self.only.is_none_or(|only| only == *name)).collect();
-        let silent = if self.silence { &network::SILENT[..] } else { &[] };
+        let silent = if self.silence { &network::STALL_CASES[..] } else { &[] };
         let mut of_wire: Vec<_> = network::CASES.iter().chain(silent).collect();
         if wanted.is_empty() {
             of_wire.retain(|(name, _)| Some(*name) == self.only);
@@ -165,7 +165,7 @@ impl Suite {
         outcome
     }
 
-    fn place(&self, case: &str) -> Place {
-        Place { store: Arc::clone(&self.store), folder: format!("{}/{case}", self.folder), sizes: self.sizes }
+    fn place(&self, case: &str) -> Fixture {
+        Fixture { store: Arc::clone(&self.store), folder: format!("{}/{case}", self.folder), sizes: self.sizes }
     }
 }

@@ -7,7 +7,7 @@
 
 mod mounts;
 
-use crate::pulse::Pulse;
+use crate::stall_timer::StallTimer;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,18 +19,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinHandle};
 
 /// How long a mount may go without completing any operation. Long enough for a file server to restart.
-pub(crate) const STANDSTILL: Duration = Duration::from_secs(120);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Thread limit for all mounts together. Tokio has 512 blocking threads, and other work such as DNS lookups needs some.
 const ALL_THREADS: usize = 256;
 /// Thread limit for one mount.
 const MOUNT_THREADS: usize = 64;
 /// Maximum number of mounts named in an error.
-const MOST_NAMED: usize = 3;
+const MAX_NAMED_MOUNTS: usize = 3;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Threads {
     location: PathBuf,
-    standstill: Duration,
+    stall_timeout: Duration,
     mount: Arc<Mount>,
     pool: Arc<Pool>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Threads {
 struct Mount {
     free: Arc<Semaphore>,
     running: AtomicUsize,
-    pulse: Pulse,
+    stall_timer: StallTimer,
 }
 
 /// The thread limit that all mounts share.
@@ -70,9 +70,9 @@ impl Pool {
             mounts.retain(|_, mount| Arc::strong_count(mount) > 1);
         }
         let free = || Arc::new(Semaphore::new(self.share));
-        let new = || Arc::new(Mount { free: free(), running: AtomicUsize::new(0), pulse: Pulse::new() });
+        let new = || Arc::new(Mount { free: free(), running: AtomicUsize::new(0), stall_timer: StallTimer::new() });
         let mount = Arc::clone(mounts.entry(name).or_insert_with(new));
-        Threads { location: location.to_owned(), standstill: STANDSTILL, mount, pool: Arc::clone(self) }
+        Threads { location: location.to_owned(), stall_timeout: STALL_TIMEOUT, mount, pool: Arc::clone(self) }
     }
 
     /// Describes the mounts that hold the most threads, in descending order.
@@ -81,8 +81,11 @@ impl Pool {
         let running = mounts.iter().map(|(name, mount)| (mount.running.load(Ordering::Relaxed), name));
         let mut running: Vec<(usize, &PathBuf)> = running.filter(|(count, _)| *count > 0).collect();
         running.sort_by(|a, b| b.cmp(a));
-        let named: Vec<String> =
-            running.iter().take(MOST_NAMED).map(|(count, name)| format!("{count} at {}", name.display())).collect();
+        let named: Vec<String> = running
+            .iter()
+            .take(MAX_NAMED_MOUNTS)
+            .map(|(count, name)| format!("{count} at {}", name.display()))
+            .collect();
         named.join(", ")
     }
 }
@@ -93,21 +96,21 @@ impl Threads {
         POOL.threads(location)
     }
 
-    pub(crate) fn within(self, standstill: Duration) -> Threads {
-        Threads { standstill, ..self }
+    pub(crate) fn with_stall_timeout(self, stall_timeout: Duration) -> Threads {
+        Threads { stall_timeout, ..self }
     }
 
     /// Runs blocking file work once a thread is available.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-        let own = self.patiently(taken(&self.mount.free), || self.silent()).await?;
-        let any = self.patiently(taken(&self.pool.free), || self.crowded()).await?;
+        let own = self.unless_stalled(acquire(&self.mount.free), || self.stall_error()).await?;
+        let any = self.unless_stalled(acquire(&self.pool.free), || self.pool_exhausted_error()).await?;
         let done = self.start([own, any], work);
-        joined(self.patiently(done, || self.silent()).await?)
+        joined(self.unless_stalled(done, || self.stall_error()).await?)
     }
 
     /// Wraps a value so that it is dropped on one of these threads.
-    pub(crate) fn keep<T: Send + 'static>(&self, value: T) -> Kept<T> {
-        Kept { value: Some(value), threads: self.clone() }
+    pub(crate) fn keep<T: Send + 'static>(&self, value: T) -> DropOnThread<T> {
+        DropOnThread { value: Some(value), threads: self.clone() }
     }
 
     fn start<T: Send + 'static>(
@@ -120,27 +123,27 @@ impl Threads {
         tokio::task::spawn_blocking(move || {
             let done = work();
             mount.running.fetch_sub(1, Ordering::Relaxed);
-            mount.pulse.beat();
+            mount.stall_timer.record_progress();
             drop(thread);
             done
         })
     }
 
-    async fn patiently<T>(&self, done: impl Future<Output = T>, late: impl FnOnce() -> Error) -> Result<T> {
+    async fn unless_stalled<T>(&self, done: impl Future<Output = T>, late: impl FnOnce() -> Error) -> Result<T> {
         tokio::select! {
             biased;
             done = done => Ok(done),
-            () = self.mount.pulse.stopped(self.standstill) => Err(late()),
+            () = self.mount.stall_timer.stalled(self.stall_timeout) => Err(late()),
         }
     }
 
-    fn silent(&self) -> Error {
-        let (location, seconds) = (self.location.display(), self.standstill.as_secs_f32());
+    fn stall_error(&self) -> Error {
+        let (location, seconds) = (self.location.display(), self.stall_timeout.as_secs_f32());
         Error::timeout(format!("{location} did not answer for {seconds} s; is it on a mount whose server is gone?"))
     }
 
-    fn crowded(&self) -> Error {
-        let (location, seconds, all) = (self.location.display(), self.standstill.as_secs_f32(), self.pool.all);
+    fn pool_exhausted_error(&self) -> Error {
+        let (location, seconds, all) = (self.location.display(), self.stall_timeout.as_secs_f32(), self.pool.all);
         Error::timeout(format!(
             "{location}: no thread came free for {seconds} s; all {all} file I/O threads are blocked ({}): are the \
              servers of these mounts gone?",
@@ -151,13 +154,13 @@ impl Threads {
 
 /// A value whose drop may block, such as an open file. It is always dropped on one of its mount's threads.
 #[derive(Debug)]
-pub(crate) struct Kept<T: Send + 'static> {
+pub(crate) struct DropOnThread<T: Send + 'static> {
     // `None` once the value has been taken.
     value: Option<T>,
     threads: Threads,
 }
 
-impl<T: Send + 'static> Kept<T> {
+impl<T: Send + 'static> DropOnThread<T> {
     /// Borrows the value. Call this on a blocking thread.
     pub(crate) fn get(&self) -> Result<&T> {
         self.value.as_ref().ok_or_else(gone)
@@ -169,13 +172,13 @@ impl<T: Send + 'static> Kept<T> {
     }
 }
 
-impl<T: Send + 'static> Drop for Kept<T> {
+impl<T: Send + 'static> Drop for DropOnThread<T> {
     fn drop(&mut self) {
         // Without a runtime the value is dropped in place, where it blocks no async task.
         if let (Some(value), Ok(runtime)) = (self.value.take(), Handle::try_current()) {
             let threads = self.threads.clone();
             runtime.spawn(async move {
-                let thread = [taken(&threads.mount.free).await, taken(&threads.pool.free).await];
+                let thread = [acquire(&threads.mount.free).await, acquire(&threads.pool.free).await];
                 threads.start(thread, move || {
                     drop(value);
                     Ok(())
@@ -185,7 +188,7 @@ impl<T: Send + 'static> Drop for Kept<T> {
     }
 }
 
-async fn taken(free: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+async fn acquire(free: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     // The semaphores are never closed.
     Arc::clone(free).acquire_owned().await.ok()
 }
@@ -222,7 +225,7 @@ mod tests {
     #[tokio::test]
     async fn a_dead_mount_times_out_and_does_not_starve_other_mounts() {
         let pool = Pool::new(5, 2);
-        let threads = |location: &str| pool.threads(Path::new(location)).within(SOON);
+        let threads = |location: &str| pool.threads(Path::new(location)).with_stall_timeout(SOON);
         let works = async |location: &str| pool.threads(Path::new(location)).run(|| Ok(())).await;
         let (let_go, held) = mpsc::channel::<()>();
         let held = Arc::new(Mutex::new(held));
@@ -252,7 +255,7 @@ mod tests {
     async fn locations_of_one_mount_share_its_threads() {
         let pool = Pool::new(5, 1);
         let (let_go, held) = mpsc::channel::<()>();
-        let mount = |location: &str| pool.threads(Path::new(location)).within(SOON);
+        let mount = |location: &str| pool.threads(Path::new(location)).with_stall_timeout(SOON);
         hang(&mount("/proc/a"), 1, &Arc::new(Mutex::new(held))).await;
         mount("/proc/b").run(|| Ok(())).await.unwrap_err();
         pool.threads(Path::new("/a")).run(|| Ok(())).await.unwrap();
@@ -260,9 +263,9 @@ mod tests {
     }
 
     /// Reports the thread on which it is dropped.
-    struct Told(mpsc::Sender<std::thread::ThreadId>);
+    struct DropReporter(mpsc::Sender<std::thread::ThreadId>);
 
-    impl Drop for Told {
+    impl Drop for DropReporter {
         fn drop(&mut self) {
             self.0.send(std::thread::current().id()).unwrap();
         }
@@ -271,10 +274,10 @@ mod tests {
     #[tokio::test]
     async fn wrapped_values_are_dropped_on_a_blocking_thread() {
         let pool = Pool::new(1, 1);
-        let threads = pool.threads(Path::new("/dead")).within(SOON);
+        let threads = pool.threads(Path::new("/dead")).with_stall_timeout(SOON);
         let (tell, told) = mpsc::channel();
         let (let_go, held) = mpsc::channel::<()>();
-        let kept = threads.keep(Told(tell));
+        let kept = threads.keep(DropReporter(tell));
         hang(&threads, 1, &Arc::new(Mutex::new(held))).await;
         // Work that never gets a thread also defers the drop.
         threads.run(move || kept.take().map(drop)).await.unwrap_err();

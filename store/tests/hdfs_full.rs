@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 /// Timeout for any call, generous enough for slow machines.
-const BOUND: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A file system of 24 MiB, unmounted when dropped.
 struct SmallDisk(PathBuf);
@@ -37,11 +37,11 @@ async fn refusal(store: &dyn Store) -> Error {
     let begun = Instant::now();
     loop {
         let put = store.put("large", from_bytes(vec![7; 48 << 20]), ANY);
-        let error = tokio::time::timeout(BOUND, put).await.expect("it hangs").unwrap_err();
+        let error = tokio::time::timeout(TIMEOUT, put).await.expect("it hangs").unwrap_err();
         if !error.kind().is_transient() {
             return error;
         }
-        assert!(begun.elapsed() < BOUND, "{error}");
+        assert!(begun.elapsed() < TIMEOUT, "{error}");
     }
 }
 
@@ -77,7 +77,7 @@ async fn a_full_disk_is_reported_and_leaves_no_partial_object() -> Result<()> {
     // The failed object's space is freed.
     let begun = Instant::now();
     while let Err(error) = store.put("small", from_bytes(vec![7; 3 << 20]), ANY).await {
-        assert!(begun.elapsed() < BOUND, "{error}");
+        assert!(begun.elapsed() < TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     Ok(())

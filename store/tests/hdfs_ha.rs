@@ -33,7 +33,7 @@ fn store(hdfs: &Hdfs) -> Result<Arc<dyn Store>> {
 }
 
 /// Makes a call and retries transient failures, as real callers do.
-async fn patiently<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+async fn with_retries<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     let begun = Instant::now();
     loop {
         match call().await {
@@ -82,7 +82,7 @@ async fn the_other_namenode_takes_over() -> Result<()> {
         hdfs.tell("kill nn1").unwrap();
         let looking = tokio::spawn({
             let store = Arc::clone(&store);
-            async move { patiently(|| store.stat("before")).await }
+            async move { with_retries(|| store.stat("before")).await }
         });
         hdfs.tell("active nn2").unwrap();
         over.send(true).unwrap();
@@ -96,9 +96,9 @@ async fn the_other_namenode_takes_over() -> Result<()> {
     hdfs.tell("start nn1")?;
     hdfs.tell("pause nn2")?;
     hdfs.tell("active nn1")?;
-    assert_eq!(patiently(|| store.stat("before")).await?.bytes, 1);
-    patiently(|| store.put("after", from_bytes("y"), ANY)).await?;
-    let listed: Vec<ObjectInfo> = patiently(|| async { store.list("").await?.try_collect().await }).await?;
+    assert_eq!(with_retries(|| store.stat("before")).await?.bytes, 1);
+    with_retries(|| store.put("after", from_bytes("y"), ANY)).await?;
+    let listed: Vec<ObjectInfo> = with_retries(|| async { store.list("").await?.try_collect().await }).await?;
     let mut names: Vec<&str> = listed.iter().map(|info| info.path.as_str()).collect();
     names.sort_unstable();
     assert_eq!(names, ["after", "before", "during"]);

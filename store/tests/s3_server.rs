@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 /// Timeout for an expected error, generous enough for a loaded machine.
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn variable(name: &str) -> String {
     std::env::var(format!("COFFER_TEST_S3{name}")).unwrap_or_default()
@@ -57,7 +57,7 @@ async fn run_child(what: &str, variables: &[(&str, &str)]) -> Result<Output> {
     // Neither the user's own files nor the machine's role may decide the outcome.
     command.envs([("AWS_CONFIG_FILE", "/nonexistent"), ("AWS_SHARED_CREDENTIALS_FILE", "/nonexistent")]);
     command.envs(variables.iter().copied()).kill_on_drop(true);
-    let ended = tokio::time::timeout(SOON * 2, command.output()).await;
+    let ended = tokio::time::timeout(TIMEOUT * 2, command.output()).await;
     Ok(ended.map_err(|_| Error::timeout("the child did not end"))??)
 }
 
@@ -166,7 +166,7 @@ async fn without_any_keys_the_error_says_where_they_were_looked_for() -> Result<
         let output = run_child("surroundings", &variables).await?;
         let said = String::from_utf8_lossy(&output.stdout);
         assert!(said.contains(kind) && said.contains("no credentials") && !said.contains("\\n"), "{kind}: {said}");
-        assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < TIMEOUT, "{:?}", begun.elapsed());
     }
     Ok(())
 }
@@ -312,7 +312,7 @@ async fn a_full_bucket_is_reported_and_leaves_no_partial_object() -> Result<()> 
     let by_parts: Arc<dyn Store> = Arc::new(S3Store::open_with(&spec, &Budget::new(64 << 20), scaled)?);
     for writer in [&store, &by_parts] {
         let put = writer.put("large", from_bytes(vec![7; 3 << 20]), PutOptions::default());
-        let error = tokio::time::timeout(SOON, put).await.expect("it hangs").unwrap_err();
+        let error = tokio::time::timeout(TIMEOUT, put).await.expect("it hangs").unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NoSpace, "{error}");
         let wanted = ["QuotaExceeded", &endpoint, "free space in the bucket", "raise its quota", &prefix.to_string()];
         for part in wanted {

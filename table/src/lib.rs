@@ -4,6 +4,7 @@
 
 pub mod auto_increment;
 pub mod calendar;
+mod compat;
 pub mod condition;
 pub mod date_format;
 mod host_zones;

@@ -119,7 +119,7 @@ pub enum RestoreSchema {
 impl RestoreSchema {
     /// How files of `snapshot` are restored into the table `existing`, or into a new table.
     pub fn new(snapshot: &Schema, existing: Option<&Schema>) -> RestoreSchema {
-        match existing.filter(|existing| existing.stored_otherwise(snapshot).is_some()) {
+        match existing.filter(|existing| existing.first_storage_mismatch(snapshot).is_some()) {
             Some(existing) => RestoreSchema::Converted { from: snapshot.clone(), to: existing.clone() },
             None => RestoreSchema::Unchanged(snapshot.clone()),
         }

@@ -240,7 +240,7 @@ impl Cluster {
     pub async fn join(&self) -> anyhow::Result<()> {
         let mut sql = self.sql();
         eventually("the frontend answers", READY_LIMIT, || async {
-            self.nobody_died()?;
+            self.check_none_exited()?;
             self.sql().query("SELECT 1").await
         })
         .await?;
@@ -260,7 +260,7 @@ impl Cluster {
     /// Wait until there is a leader and every node is reported alive.
     pub async fn until_alive(&self) -> anyhow::Result<()> {
         eventually("every node is alive", READY_LIMIT, || async {
-            self.nobody_died()?;
+            self.check_none_exited()?;
             let mut sql = self.sql();
             let rows = sql.query("SHOW FRONTENDS").await?;
             let up = |row: &crate::mysql::Row| row.get("Alive") == "true" && row.get("Votes") == "Yes";
@@ -300,7 +300,7 @@ impl Cluster {
         self.until_alive().await.with_context(|| format!("after a loss of power of {names:?}, {loss:?}"))
     }
 
-    fn nobody_died(&self) -> anyhow::Result<()> {
+    fn check_none_exited(&self) -> anyhow::Result<()> {
         for node in &self.nodes {
             if let Some(status) = node.exited() {
                 anyhow::bail!("{} ended ({status}):\n{}", node.name, node.log_tail());

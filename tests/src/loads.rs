@@ -6,13 +6,13 @@ use crate::{Cluster, Outcome, eventually};
 use std::time::Duration;
 
 /// Timeout for a load to be acknowledged, allowing for a busy machine.
-const LIMIT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 /// Rows of one load.
 pub const ROWS: u64 = 60;
 
 /// Load into `d.table`, retrying with the same label until the load is acknowledged.
 pub async fn load(cluster: &Cluster, table: &str, number: u64) -> Outcome {
-    eventually(&format!("load {number} into {table}"), LIMIT, || async {
+    eventually(&format!("load {number} into {table}"), TIMEOUT, || async {
         let load = StreamLoad::new(cluster.leader().await?, "d", table).header("timeout", "30");
         let load = load.header("label", &format!("{table}_{number}"));
         let answer = load.send(csv(number + 1, number * ROWS, ROWS)).await?;

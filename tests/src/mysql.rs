@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// Timeout for a backup or restore job.
 pub const JOB_LIMIT: Duration = Duration::from_secs(120);
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-const STATEMENT_LIMIT: Duration = Duration::from_secs(90);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One result row, as (column, value) pairs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Sql {
     async fn connect(&self) -> Result<Conn, mysql_async::Error> {
         let mut last = None;
         for address in self.address.split(',') {
-            match tokio::time::timeout(CONNECT_LIMIT, self.connect_to(address)).await {
+            match tokio::time::timeout(CONNECT_TIMEOUT, self.connect_to(address)).await {
                 Ok(Err(mysql_async::Error::Io(error))) => last = Some(mysql_async::Error::Io(error)),
                 Ok(connected) => return connected,
                 Err(late) => last = Some(mysql_async::Error::Other(Box::new(late))),
@@ -104,7 +104,7 @@ impl Sql {
 
     /// Run a statement and return its rows.
     pub async fn query(&mut self, statement: &str) -> anyhow::Result<Vec<Row>> {
-        self.query_within(STATEMENT_LIMIT, statement).await
+        self.query_within(STATEMENT_TIMEOUT, statement).await
     }
 
     /// Like [`Sql::query`], with another timeout.
@@ -133,7 +133,7 @@ impl Sql {
 
     /// Run a statement that must fail, and return the server's error.
     pub async fn error(&mut self, statement: &str) -> anyhow::Result<ServerError> {
-        let running = tokio::time::timeout(STATEMENT_LIMIT, self.attempt(statement));
+        let running = tokio::time::timeout(STATEMENT_TIMEOUT, self.attempt(statement));
         match running.await.with_context(|| format!("no answer in time: {statement}"))? {
             Err(mysql_async::Error::Server(error)) => Ok(error),
             Err(error) => Err(error).with_context(|| statement.to_owned()),

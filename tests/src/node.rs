@@ -13,7 +13,7 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-const STOP_LIMIT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Log lines shown when a test fails.
 const LOG_LINES: usize = 40;
 
@@ -111,7 +111,8 @@ impl Node {
     pub async fn stop(&self) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         let what = format!("{} stops after SIGTERM", self.name);
-        let status = crate::eventually(&what, STOP_LIMIT, || async { self.exited().context("it still runs") }).await?;
+        let status =
+            crate::eventually(&what, STOP_TIMEOUT, || async { self.exited().context("it still runs") }).await?;
         if let Some(child) = self.child().take() {
             tell_watchdog("del", child.id());
         }

@@ -11,7 +11,7 @@ const MAIN_LINES: usize = 80;
 const HARNESS_LINES: usize = 1_350;
 
 /// The workspace crates that each crate may depend on. ARCHITECTURE.md gives the reasons.
-const ARROWS: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("stdx", &[]),
     ("mysql", &[]),
     ("proto", &["stdx"]),
@@ -139,7 +139,7 @@ fn crates_use_only_what_the_architecture_allows() {
     for package in metadata["packages"].as_array().unwrap() {
         let Some(name) = package["name"].as_str().unwrap().strip_prefix("coffer-") else { continue };
         seen.insert(name.to_owned());
-        let Some((_, allowed)) = ARROWS.iter().find(|(known, _)| *known == name) else {
+        let Some((_, allowed)) = ALLOWED_DEPENDENCIES.iter().find(|(known, _)| *known == name) else {
             faults.push(format!("crate {name} is not in the list of arrows"));
             continue;
         };
@@ -152,13 +152,14 @@ fn crates_use_only_what_the_architecture_allows() {
         }
     }
     none(&faults);
-    assert_eq!(seen.len(), ARROWS.len(), "{seen:?}");
+    assert_eq!(seen.len(), ALLOWED_DEPENDENCIES.len(), "{seen:?}");
 }
 
 #[test]
 fn testing_one_crate_selects_the_features_of_the_workspace() {
     let workspace = compiled("--workspace");
-    let mut selections: Vec<String> = ARROWS.iter().map(|(name, _)| format!("-p coffer-{name}")).collect();
+    let mut selections: Vec<String> =
+        ALLOWED_DEPENDENCIES.iter().map(|(name, _)| format!("-p coffer-{name}")).collect();
     // The selection with which `tests/run` builds the programs.
     selections.push("--workspace --edges no-dev".to_owned());
     let mut faults = Vec::new();
@@ -186,7 +187,7 @@ fn deployed_programs_omit_test_support() {
 #[test]
 fn only_the_query_crate_and_the_server_depend_on_datafusion() {
     let mut users = Vec::new();
-    for (name, _) in ARROWS {
+    for (name, _) in ALLOWED_DEPENDENCIES {
         if compiled(&format!("-p coffer-{name}")).iter().any(|line| line.starts_with("datafusion")) {
             users.push(*name);
         }

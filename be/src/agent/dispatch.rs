@@ -1,7 +1,8 @@
 //! Maps each task type to its handler and its concurrency limit, with one exhaustive match each.
 
+pub use crate::compat::in_dispatch::*;
 use crate::config::Config;
-use crate::limits::DISK_ANSWER_WITHIN;
+use crate::limits::DISK_CHECK_TIMEOUT;
 use crate::repair;
 use crate::snapshot;
 use crate::tablet::{Disk, TabletStore};
@@ -87,7 +88,7 @@ pub fn lane(work: &Work) -> Lane {
 /// Id prefixes ("<kind>/<job>/") of the running tasks that must be cancelled before `work` starts. A new leader does
 /// not know every task that its predecessor started. A release must leave no task writing for the job, and two snapshot
 /// tasks would collide in one directory.
-pub fn ends_first(work: &Work) -> Vec<String> {
+pub fn superseded_prefixes(work: &Work) -> Vec<String> {
     match work {
         // A pending removal of a surplus replica must not finish after the new copy is made.
         Work::Clone(work) => ["clone", "surplus"].map(|kind| format!("{kind}/{}/", work.tablet_id)).into(),
@@ -111,11 +112,11 @@ pub fn ends_first(work: &Work) -> Vec<String> {
 /// disk.
 pub async fn run(ctx: &TaskContext, work: Work) -> Result<Output> {
     let disks: Vec<Arc<Disk>> = ctx.store.usable_disks().cloned().collect();
-    let error = match act(ctx, work).await {
+    let error = match execute(ctx, work).await {
         Err(error) if error.kind() != ErrorKind::Cancelled => error,
         other => return other,
     };
-    let look = fault_of(&disks, &ctx.store, DISK_ANSWER_WITHIN);
+    let look = fault_of(&disks, &ctx.store, DISK_CHECK_TIMEOUT);
     let fault = ctx.cancel.run_until_cancelled(look).await.flatten();
     Err(fault.map_or(error, |fault| Error::unavailable(format!("a data directory failed meanwhile: {fault}"))))
 }
@@ -125,7 +126,7 @@ pub async fn run(ctx: &TaskContext, work: Work) -> Result<Output> {
 async fn fault_of(disks: &[Arc<Disk>], store: &Arc<TabletStore>, within: Duration) -> Option<String> {
     let failed = Instant::now();
     let look = async {
-        let (mut last, store) = (Arc::clone(&store.looking).lock_owned().await, Arc::clone(store));
+        let (mut last, store) = (Arc::clone(&store.last_disk_probe).lock_owned().await, Arc::clone(store));
         if last.is_some_and(|last| last > failed) {
             return Ok(());
         }
@@ -141,7 +142,7 @@ async fn fault_of(disks: &[Arc<Disk>], store: &Arc<TabletStore>, within: Duratio
     disks.iter().find_map(|disk| disk.fault())
 }
 
-async fn act(ctx: &TaskContext, work: Work) -> Result<Output> {
+async fn execute(ctx: &TaskContext, work: Work) -> Result<Output> {
     match work {
         Work::Publish(work) => task::publish::run(ctx, work).await,
         Work::Discard(work) => task::discard::run(ctx, work).await,
@@ -191,10 +192,10 @@ mod tests {
         let store = context(std::slice::from_ref(&root)).store;
         std::fs::rename(&root, &aside).unwrap();
         // Simulate a disk probe that hangs.
-        let hangs = store.looking.lock().await;
+        let hangs = store.last_disk_probe.lock().await;
         assert_eq!(fault_of(store.disks(), &store, Duration::from_millis(1)).await, None);
         drop(hangs);
-        assert!(fault_of(store.disks(), &store, DISK_ANSWER_WITHIN).await.is_some());
+        assert!(fault_of(store.disks(), &store, DISK_CHECK_TIMEOUT).await.is_some());
     }
 
     #[tokio::test]

@@ -63,7 +63,7 @@ struct State {
 struct Running {
     cancel: CancellationToken,
     progress: ProgressSink,
-    told: v1::Progress,
+    reported: v1::Progress,
     /// Cancelled when the task has ended.
     ended: CancellationToken,
 }
@@ -135,7 +135,7 @@ impl TaskQueue {
             self.push_result(result_of(id.to_owned(), Err(error)));
             return None;
         }
-        let first = dispatch::ends_first(work);
+        let first = dispatch::superseded_prefixes(work);
         let mut after = Vec::new();
         for (other, running) in &state.running {
             if first.iter().any(|first| other.starts_with(first.as_str())) {
@@ -147,7 +147,7 @@ impl TaskQueue {
         let running = Running {
             cancel: context.cancel.clone(),
             progress: context.progress.clone(),
-            told: v1::Progress::default(),
+            reported: v1::Progress::default(),
             ended: ended.clone(),
         };
         state.running.insert(id.to_owned(), running);
@@ -249,8 +249,8 @@ impl TaskQueue {
         let mut changed = Vec::new();
         for (id, running) in &mut state.running {
             let now = running.progress.get();
-            if now != running.told {
-                running.told = now;
+            if now != running.reported {
+                running.reported = now;
                 changed.push(v1::TaskProgress { id: id.clone(), progress: Some(now) });
             }
         }

@@ -4,7 +4,7 @@
 use crate::agent::queue::TaskQueue;
 use crate::agent::report;
 use crate::cluster::Cluster;
-use crate::limits::{PROGRESS_EVERY, REPORT_AFTER, REPORT_EVERY};
+use crate::limits::{PROGRESS_INTERVAL, REPORT_DELAY, REPORT_INTERVAL};
 use crate::tablet::TabletStore;
 use crate::task::blocking;
 use coffer_proto::status;
@@ -82,7 +82,7 @@ impl Session {
     }
 
     async fn deliver(&self) -> Result<Infallible> {
-        let mut ticks = interval(PROGRESS_EVERY);
+        let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             while let Some(result) = self.queue.peek_result() {
@@ -108,10 +108,10 @@ impl Session {
             for part in parts {
                 self.send(Kind::Tablets(part)).await?;
             }
-            let next = Instant::now() + REPORT_EVERY;
+            let next = Instant::now() + REPORT_INTERVAL;
             // Wait briefly, so that a burst of changes produces one report.
             if tokio::time::timeout_at(next, self.store.wait_for_change()).await.is_ok() {
-                tokio::time::sleep(REPORT_AFTER).await;
+                tokio::time::sleep(REPORT_DELAY).await;
             }
         }
     }

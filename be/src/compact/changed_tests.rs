@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Rows at a version under these columns, in order.
 pub(super) fn read(store: &Arc<TabletStore>, version: u64, schema: &Schema, columns: &[&str]) -> Vec<String> {
-    read_where(store, (version, schema), columns, None)
+    read_where(store, version, schema, columns, None)
 }
 
 fn equals(column: &str, value: i128) -> Option<v1::ScanCondition> {
@@ -30,7 +30,8 @@ fn equals(column: &str, value: i128) -> Option<v1::ScanCondition> {
 
 fn read_where(
     store: &Arc<TabletStore>,
-    (version, schema): (u64, &Schema),
+    version: u64,
+    schema: &Schema,
     columns: &[&str],
     condition: Option<v1::ScanCondition>,
 ) -> Vec<String> {
@@ -75,7 +76,7 @@ fn files_of_any_age_are_read_with_the_current_schema() {
     let compaction = compaction(dir.path());
     let store = &compaction.store;
     let first = schema();
-    (2..=9).for_each(|version| load(store, (7, version), &first, &[batch(&[version as i32])]));
+    (2..=9).for_each(|version| load(store, 7, version, &first, &[batch(&[version as i32])]));
 
     // Add a column: old rows get its default, and reading only that column still returns them.
     let added = changed(&first, |schema| {
@@ -91,7 +92,7 @@ fn files_of_any_age_are_read_with_the_current_schema() {
         Arc::new(Int32Array::from(vec![70])),
         Arc::new(StringArray::from(vec!["x"])),
     ];
-    load(store, (7, 10), &added, &[RecordBatch::try_new(added.arrow(), arrays).unwrap()]);
+    load(store, 7, 10, &added, &[RecordBatch::try_new(added.arrow(), arrays).unwrap()]);
     let tablet = store.tablet(7).unwrap();
     assert_eq!(tablet.meta().schema, added);
     assert!(merge_once(&compaction, 7).unwrap());
@@ -110,7 +111,7 @@ fn files_of_any_age_are_read_with_the_current_schema() {
     assert_eq!(read(store, 10, &last, &["id", "m", "name"]), expected);
 
     // Conditions use the current columns, regardless of each file's schema.
-    let found = |schema, columns: &[&str], condition| read_where(store, (10, schema), columns, condition);
+    let found = |schema, columns: &[&str], condition| read_where(store, 10, schema, columns, condition);
     assert_eq!(found(&last, &["m", "id"], equals("id", 3)), ["7,3"]);
     assert_eq!(found(&last, &["id"], equals("m", 70)), ["10"], "converted");
     assert_eq!(found(&last, &["name"], equals("M", 7)).len(), 8, "constant in older files");
@@ -126,7 +127,7 @@ fn a_merge_of_older_rowsets_alone_has_their_columns() {
     let compaction = compaction(dir.path());
     let store = &compaction.store;
     let first = schema();
-    (2..=9).for_each(|version| load(store, (7, version), &first, &[batch(&[version as i32])]));
+    (2..=9).for_each(|version| load(store, 7, version, &first, &[batch(&[version as i32])]));
     let added = changed(&first, |schema| {
         schema.add_column(Column::new("n", ColumnType::Int), 2, Some("7".to_owned()));
     });
@@ -157,11 +158,11 @@ fn a_merge_keeps_the_types_of_its_inputs_and_applies_deletes_in_the_current_ones
     let dir = tempfile::tempdir().unwrap();
     let compaction = compaction(dir.path());
     let (store, first) = (&compaction.store, priced(ColumnType::Int, PRICE));
-    (2..=8).for_each(|version| load(store, (7, version), &first, &[row(&first, [&version.to_string(), "1.25"])]));
+    (2..=8).for_each(|version| load(store, 7, version, &first, &[row(&first, [&version.to_string(), "1.25"])]));
     let wide = changed(&priced(ColumnType::BigInt, WIDE_PRICE), |_| {});
     let values = ["3", "5000000000"].map(str::to_owned).into();
     let condition = Condition { column: "id".to_owned(), comparison: Comparison::NotIn, values };
-    delete(store, (7, 9), &wide, Predicate { conditions: vec![condition] });
+    delete(store, 7, 9, &wide, Predicate { conditions: vec![condition] });
     assert!(merge_once(&compaction, 7).unwrap());
     let (meta, pin) = store.tablet(7).unwrap().hold();
     let origin = Pinned::origin(store, pin);
@@ -173,7 +174,7 @@ fn a_merge_keeps_the_types_of_its_inputs_and_applies_deletes_in_the_current_ones
 
 /// Creates a tablet with the schema `table` and one file written with the schema `file`.
 fn mismatched(store: &Arc<TabletStore>, table: &Schema, file: &Schema, price: &str) {
-    load(store, (7, 2), file, &[row(file, ["1", price])]);
+    load(store, 7, 2, file, &[row(file, ["1", price])]);
     let tablet = store.tablet(7).unwrap();
     tablet.replace(crate::tablet::TabletMeta { schema: table.clone(), ..(*tablet.meta()).clone() });
 }
@@ -184,8 +185,8 @@ fn a_scan_narrows_the_wider_files_that_an_old_restore_left() {
     let (store, table) = (&compaction(dir.path()).store, priced(ColumnType::Int, PRICE));
     mismatched(store, &table, &priced(ColumnType::BigInt, WIDE_PRICE), "1.25");
     assert_eq!(read(store, 2, &table, &["id", "price"]), ["1,1.25"]);
-    assert_eq!(read_where(store, (2, &table), &["price"], equals("price", 125)), ["1.25"]);
-    assert!(read_where(store, (2, &table), &["id"], equals("price", 12_500)).is_empty());
+    assert_eq!(read_where(store, 2, &table, &["price"], equals("price", 125)), ["1.25"]);
+    assert!(read_where(store, 2, &table, &["id"], equals("price", 12_500)).is_empty());
 }
 
 #[test]

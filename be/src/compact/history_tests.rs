@@ -126,9 +126,7 @@ fn check(seed: u64) -> usize {
                 let predicate =
                     Predicate { conditions: vec![Condition { column: "k".to_owned(), comparison, values }] };
                 version += 1;
-                replicas
-                    .iter()
-                    .for_each(|replica| delete(&replica.store, (TABLET, version), &schema, predicate.clone()));
+                replicas.iter().for_each(|replica| delete(&replica.store, TABLET, version, &schema, predicate.clone()));
             }
             3..=5 => {
                 let done = merge::chosen_by(merged, TABLET, |segment, _| {
@@ -142,7 +140,7 @@ fn check(seed: u64) -> usize {
                 let written = if rng.random_bool(0.2) { &previous } else { &schema };
                 let batches = [batch(rng, written)];
                 version += 1;
-                replicas.iter().for_each(|replica| load(&replica.store, (TABLET, version), written, &batches));
+                replicas.iter().for_each(|replica| load(&replica.store, TABLET, version, written, &batches));
             }
         }
         assert_eq!(rows(merged, version, &schema), rows(plain, version, &schema), "seed {seed}, step {step}");

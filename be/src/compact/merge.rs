@@ -65,9 +65,9 @@ pub(super) fn chosen_by(
         return Err(Error::no_space(format!("a merge needs {mib} MiB in data directory {disk}: free or add space")));
     }
     let origin = Pinned::origin(&compaction.store, pin);
-    let output = write(compaction, &tablet, (&meta, origin), &inputs)?;
+    let output = write(compaction, &tablet, &meta, origin, &inputs)?;
     let rowsets = inputs.len();
-    install(compaction, &tablet, inputs, ((from, to), output))?;
+    install(compaction, &tablet, inputs, (from, to), output)?;
     compaction.metrics.compactions.inc();
     compaction.metrics.compaction_bytes.inc_by(bytes);
     tracing::debug!(tablet = id, from, to, rowsets, bytes, "rowsets merged");
@@ -92,19 +92,19 @@ impl Drop for Claim<'_> {
 }
 
 /// A merge output that no meta references yet. Removed on drop unless `keep` is called.
-struct Unnamed {
+struct PendingOutput {
     path: PathBuf,
     file: DataFile,
     kept: bool,
 }
 
-impl Unnamed {
+impl PendingOutput {
     fn keep(mut self) {
         self.kept = true;
     }
 }
 
-impl Drop for Unnamed {
+impl Drop for PendingOutput {
     fn drop(&mut self) {
         if !self.kept {
             remove(&self.path);
@@ -122,9 +122,10 @@ fn remove(path: &Path) {
 fn write(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
-    (meta, origin): (&TabletMeta, Arc<dyn Origin>),
+    meta: &TabletMeta,
+    origin: Arc<dyn Origin>,
     inputs: &[Rowset],
-) -> Result<Option<Unnamed>> {
+) -> Result<Option<PendingOutput>> {
     let rows: u64 = inputs.iter().map(|rowset| rowset.rows).sum();
     if rows == 0 {
         return Ok(None);
@@ -133,15 +134,15 @@ fn write(
     let MergeColumns { read, written } = MergeColumns::new(&*origin, &meta.schema, files)?;
     // DELETEs may name values that only the table's current types hold, so rows are narrowed after they were read.
     let columns: Vec<usize> = (0..read.columns.len()).collect();
-    let plan = ReadPlan::new(origin, (&read, &meta.deletes), (&columns, read.arrow()), None)?;
+    let plan = ReadPlan::build(origin, &read, &meta.deletes, &columns, read.arrow(), None)?;
     let mut writer = FileWriter::create(&tablet.dir(), &written)?;
     let path = writer.path().to_owned();
-    let mut pace = Pace::new(compaction, inputs, rows);
+    let mut pace = Throttle::new(compaction, inputs, rows);
     let fill = || -> Result<()> {
         for batch in plan.merge(inputs)? {
             let batch = batch?;
             writer.write(&narrow(&batch, &written)?)?;
-            pace.keep(batch.num_rows() as u64)?;
+            pace.advance(batch.num_rows() as u64)?;
         }
         Ok(())
     };
@@ -150,7 +151,7 @@ fn write(
         return Err(error);
     }
     let written = writer.finish().inspect_err(|_| remove(&path))?;
-    let output = Unnamed { path, file: written, kept: false };
+    let output = PendingOutput { path, file: written, kept: false };
     let sync = File::open(&output.path).and_then(|file| file.sync_all());
     sync.context(|| format!("sync {}", output.path.display()))?;
     fsx::sync_dir(&tablet.dir())?;
@@ -168,7 +169,8 @@ fn install(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
     inputs: Vec<Rowset>,
-    ((from, to), output): ((u64, u64), Option<Unnamed>),
+    (from, to): (u64, u64),
+    output: Option<PendingOutput>,
 ) -> Result<()> {
     let files: Vec<DataFile> = output.iter().map(|output| output.file.clone()).collect();
     let had_rows = inputs.iter().any(|rowset| !rowset.files.is_empty() || rowset.emptied);
@@ -193,7 +195,7 @@ fn install(
     // Remove the output on failure, so that failed merges do not fill the disk. But keep it if the new meta may have
     // been persisted despite the error; the next start removes it if it is unreferenced.
     if written.is_ok() || !TabletMeta::load(&path).is_ok_and(|found| found == *tablet.meta()) {
-        output.into_iter().for_each(Unnamed::keep);
+        output.into_iter().for_each(PendingOutput::keep);
     }
     written?;
     tablet.finish_replacing(inputs, meta);
@@ -202,28 +204,28 @@ fn install(
 }
 
 /// Throttles a merge to the configured rate.
-struct Pace<'a> {
+struct Throttle<'a> {
     compaction: &'a Compaction,
     began: Instant,
     /// The minimum duration of the whole merge.
-    whole: Duration,
+    min_duration: Duration,
     rows: u64,
     done: u64,
 }
 
-impl Pace<'_> {
-    fn new<'a>(compaction: &'a Compaction, inputs: &[Rowset], rows: u64) -> Pace<'a> {
+impl Throttle<'_> {
+    fn new<'a>(compaction: &'a Compaction, inputs: &[Rowset], rows: u64) -> Throttle<'a> {
         let bytes: u64 = inputs.iter().flat_map(|rowset| &rowset.files).map(|file| file.bytes).sum();
         let rate = compaction.config.compaction_mib_s.get() << 20;
         // Each byte counts twice: it is read and then written.
         let whole = if rate == 0 { 0.0 } else { 2.0 * bytes as f64 / rate as f64 };
-        Pace { compaction, began: Instant::now(), whole: Duration::from_secs_f64(whole), rows, done: 0 }
+        Throttle { compaction, began: Instant::now(), min_duration: Duration::from_secs_f64(whole), rows, done: 0 }
     }
 
     /// Records `rows` more rows and sleeps as the rate requires. Returns `Cancelled` on shutdown.
-    fn keep(&mut self, rows: u64) -> Result<()> {
+    fn advance(&mut self, rows: u64) -> Result<()> {
         self.done += rows;
-        let due = self.whole.mul_f64((self.done as f64 / self.rows as f64).min(1.0));
+        let due = self.min_duration.mul_f64((self.done as f64 / self.rows as f64).min(1.0));
         loop {
             if self.compaction.shutdown.is_begun() {
                 return Err(Error::cancelled("this backend stops"));

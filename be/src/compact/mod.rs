@@ -10,21 +10,21 @@
 //!
 //! A crash leaves either the old rowsets and an unreferenced file, or the merged rowset; see [`merge`].
 
-mod lines;
 mod merge;
 pub(crate) mod policy;
+mod queues;
 mod segment;
 
 use crate::config::Config;
-use crate::limits::COMPACTION_LOOK_EVERY;
+use crate::limits::COMPACTION_SCAN_INTERVAL;
 use crate::metrics::Metrics;
 use crate::sync;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
 use coffer_stdx::Result;
 use coffer_stdx::shutdown::Shutdown;
-use lines::Lines;
 use policy::Size;
+use queues::MergeQueues;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -51,9 +51,9 @@ pub type Claimed = (u64, u64, u64);
 impl Compaction {
     /// Compact until the process stops.
     pub async fn run(self) {
-        let mut looks = tokio::time::interval(COMPACTION_LOOK_EVERY);
+        let mut looks = tokio::time::interval(COMPACTION_SCAN_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut lines = Lines::default();
+        let mut lines = MergeQueues::default();
         let mut running: JoinSet<(u64, Size, bool)> = JoinSet::new();
         loop {
             while let Some((tablet, size)) = lines.next(self.config.compaction_workers) {

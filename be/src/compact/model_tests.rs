@@ -73,12 +73,12 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// The in-memory reference model of a table's rows.
 #[derive(Debug, Clone)]
-struct Plain {
+struct ReferenceTable {
     model: Model,
     rows: Vec<Row>,
 }
 
-impl Plain {
+impl ReferenceTable {
     fn load(&mut self, rows: &[Row]) {
         for row in rows {
             let there = self.rows.iter_mut().find(|there| there.0 == row.0);
@@ -111,7 +111,7 @@ impl Plain {
 
 fn write(store: &Arc<TabletStore>, schema: &Schema, version: u64, rows: &[Row], remove: Option<Predicate>) {
     if rows.is_empty() {
-        return delete(store, (TABLET, version), schema, remove.unwrap());
+        return delete(store, TABLET, version, schema, remove.unwrap());
     }
     let mut builder = BatchBuilder::new(schema);
     for (key, total, last) in rows {
@@ -120,7 +120,7 @@ fn write(store: &Arc<TabletStore>, schema: &Schema, version: u64, rows: &[Row], 
         builder.push(2, last.as_deref().map(str::as_bytes)).unwrap();
         builder.end_row();
     }
-    load_replacing(store, (TABLET, version), schema, &[builder.finish().unwrap()], remove);
+    load_replacing(store, TABLET, version, schema, &[builder.finish().unwrap()], remove);
 }
 
 fn predicate(comparison: Comparison, key: i32) -> Predicate {
@@ -176,12 +176,12 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let schema = schema(model);
         let mut backend = compaction(dir.path());
-        let mut plain = Plain { model, rows: Vec::new() };
+        let mut plain = ReferenceTable { model, rows: Vec::new() };
         plain.load(&[(0, 1, None)]);
         let mut version = 2;
         write(&backend.store, &schema, version, &plain.rows, None);
         // The expected rows at each version that is still readable.
-        let mut kept: BTreeMap<u64, Plain> = BTreeMap::from([(version, plain.clone())]);
+        let mut kept: BTreeMap<u64, ReferenceTable> = BTreeMap::from([(version, plain.clone())]);
         for step in steps {
             match step {
                 Step::Load(rows) => {
@@ -191,7 +191,7 @@ proptest! {
                 }
                 Step::Delete(comparison, key) => {
                     version += 1;
-                    delete(&backend.store, (TABLET, version), &schema, predicate(comparison, key));
+                    delete(&backend.store, TABLET, version, &schema, predicate(comparison, key));
                     plain.delete(comparison, key);
                 }
                 Step::Replace(key, rows) => {

@@ -72,7 +72,7 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
                 let mut from = segment.start;
                 while from < segment.end {
                     let to = from + classes[from..segment.end].iter().take_while(|other| **other <= class).count();
-                    let found = within(&meta.rowsets, &classes, (class, many), from..to);
+                    let found = choose_in_run(&meta.rowsets, &classes, class, many, from..to);
                     if found.is_some() {
                         return found;
                     }
@@ -108,7 +108,7 @@ fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usiz
     let bytes = |range: Range<usize>| meta.rowsets[range].iter().map(size).sum::<u64>();
     // A merge up to `end`, if the rowsets from `newer` on are large enough compared with those before.
     let merge = |newer: usize, end: usize, ratio: u64| {
-        let window = fitting(&meta.rowsets, first..end, SAME_CLASS).filter(|window| window.end > newer)?;
+        let window = fitting_prefix(&meta.rowsets, first..end, SAME_CLASS).filter(|window| window.end > newer)?;
         let (old, new) = (bytes(first..newer), bytes(newer..window.end));
         (old + new >= FIRST_CLASS_BYTES && new * ratio >= old).then_some(window)
     };
@@ -121,7 +121,13 @@ fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usiz
 }
 
 /// Chooses a merge within `run`, a sequence of adjacent rowsets no larger than `class`.
-fn within(rowsets: &[Rowset], classes: &[u32], (class, many): (u32, bool), run: Range<usize>) -> Option<Range<usize>> {
+fn choose_in_run(
+    rowsets: &[Rowset],
+    classes: &[u32],
+    class: u32,
+    many: bool,
+    run: Range<usize>,
+) -> Option<Range<usize>> {
     let (first, least) = if class == 0 || many {
         (run.start, MIN_ROWSETS)
     } else {
@@ -132,11 +138,11 @@ fn within(rowsets: &[Rowset], classes: &[u32], (class, many): (u32, bool), run: 
         }
         (first, SAME_CLASS)
     };
-    (first..(run.end + 1).saturating_sub(least)).find_map(|at| fitting(rowsets, at..run.end, least))
+    (first..(run.end + 1).saturating_sub(least)).find_map(|at| fitting_prefix(rowsets, at..run.end, least))
 }
 
 /// The longest prefix of `run` that fits the limits of one merge, if it is long enough to be worth merging.
-fn fitting(rowsets: &[Rowset], run: Range<usize>, least: usize) -> Option<Range<usize>> {
+fn fitting_prefix(rowsets: &[Rowset], run: Range<usize>, least: usize) -> Option<Range<usize>> {
     let (from, mut end, mut files, mut bytes) = (run.start, run.start, 0, 0);
     while end < run.end && end - from < MAX_ROWSETS {
         files += rowsets[end].files.len();

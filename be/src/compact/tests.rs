@@ -42,7 +42,7 @@ fn of(model: Model) -> Schema {
 fn loads(store: &Arc<TabletStore>, schema: &Schema, versions: std::ops::RangeInclusive<u64>) {
     for version in versions {
         let ids: Vec<i32> = (0..20).map(|row| (row * 7 + version as i32 * 3) % 50).collect();
-        load(store, (7, version), schema, &[batch(&ids)]);
+        load(store, 7, version, schema, &[batch(&ids)]);
     }
 }
 
@@ -263,7 +263,7 @@ async fn a_slow_large_merge_does_not_block_small_ones() {
     compaction.config = Arc::new(Config { compaction_mib_s: Live::new(1), ..Config::default() });
     let (store, shutdown, merging) =
         (compaction.store.clone(), compaction.shutdown.clone(), compaction.merging.clone());
-    (0..LARGE).for_each(|at| load(&store, (7, 2 + at), &schema(), &[noise(at, 250_000)]));
+    (0..LARGE).for_each(|at| load(&store, 7, 2 + at, &schema(), &[noise(at, 250_000)]));
     let large = store.tablet(7).unwrap().meta().rowsets.clone();
     assert!(policy::choose(&store.tablet(7).unwrap().meta(), &[], Size::Large).is_some());
     let running = tokio::spawn(compaction.run());

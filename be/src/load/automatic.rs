@@ -1,7 +1,7 @@
 //! Calls that a load makes to the leader while it routes rows: creating partitions and reserving AUTO_INCREMENT ids.
 
 use crate::cluster::Cluster;
-use crate::limits::FRONTEND_CALL;
+use crate::limits::FRONTEND_CALL_TIMEOUT;
 use crate::tablet::rowset::from_arrow;
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{Int64Type, SchemaRef};
@@ -42,8 +42,8 @@ async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let peer = format!("frontend {address}");
-        let late = |_| Error::timeout(format!("{peer}: no answer within {} s", FRONTEND_CALL.as_secs()));
-        let reply = tokio::time::timeout(FRONTEND_CALL, ask(client)).await.map_err(late)?;
+        let late = |_| Error::timeout(format!("{peer}: no answer within {} s", FRONTEND_CALL_TIMEOUT.as_secs()));
+        let reply = tokio::time::timeout(FRONTEND_CALL_TIMEOUT, ask(client)).await.map_err(late)?;
         reply.map(Response::into_inner).map_err(|error| status::from_status(&error, &peer))
     };
     RETRY.run(once).await

@@ -27,10 +27,10 @@ use tokio::time::Instant;
 
 /// A backend gets twice the time the majority needed to make its rows durable, plus this grace period. After that it
 /// misses the load and is repaired later.
-const LATE_REPLICA: Duration = Duration::from_secs(2);
+const FINISH_GRACE: Duration = Duration::from_secs(2);
 /// While sending rows, the total wait for one slow backend is limited to this plus the time the load spent on
 /// everything else.
-const LATE_ROWS: Duration = Duration::from_secs(5);
+const SEND_GRACE: Duration = Duration::from_secs(5);
 
 /// Coordinates one load.
 #[derive(Debug)]
@@ -212,7 +212,7 @@ impl Coordinator {
         let rows = Rows::new(tablet, batch);
         let late = self.offer(&replicas, &rows).await;
         if !late.is_empty() {
-            self.do_without(late, &rows).await;
+            self.drop_slow_backends(late, &rows).await;
         }
         let failed = self.failed().filter(|(backend, _)| replicas.contains(backend));
         let failed: Vec<(u64, Error)> = failed.map(|(backend, error)| (backend, error.clone())).collect();
@@ -220,7 +220,7 @@ impl Coordinator {
     }
 
     /// Whether a slow backend may be dropped. Several senders could each drop a different one and lose the majority.
-    fn may_leave_behind(&self) -> bool {
+    fn may_drop_slow_backends(&self) -> bool {
         self.head.sender == Sender::ONLY
     }
 
@@ -230,7 +230,7 @@ impl Coordinator {
 
     /// Send rows to their replicas at the pace of the majority. Returns the backends that did not accept them in time.
     async fn offer(&mut self, replicas: &[u64], rows: &Arc<Rows>) -> Vec<u64> {
-        let may_leave_behind = self.may_leave_behind();
+        let may_leave_behind = self.may_drop_slow_backends();
         let targets = self.targets.iter_mut().filter(|(backend, _)| replicas.contains(backend));
         let sending = targets.map(|(backend, target)| async move {
             target.send(rows).await;
@@ -243,7 +243,7 @@ impl Coordinator {
                 None => sending.next().await,
                 Some(since) => {
                     let waited = left.iter().filter_map(|backend| self.waited.get(backend)).max();
-                    let until = since + patience(since - self.begun, waited.copied().unwrap_or_default());
+                    let until = since + remaining_wait(since - self.begun, waited.copied().unwrap_or_default());
                     match tokio::time::timeout_at(until, sending.next()).await {
                         Ok(next) => next,
                         Err(_) => return left,
@@ -262,7 +262,7 @@ impl Coordinator {
     }
 
     /// Drop backends that did not accept these rows in time, unless a tablet needs them for its majority.
-    async fn do_without(&mut self, late: Vec<u64>, rows: &Arc<Rows>) {
+    async fn drop_slow_backends(&mut self, late: Vec<u64>, rows: &Arc<Rows>) {
         let gone = self.failed().map(|(backend, _)| backend).chain(late.iter().copied()).collect();
         let spared = can_spare(&self.replicas, &gone);
         for backend in late {
@@ -311,8 +311,8 @@ impl Coordinator {
                     failures.insert(backend, error);
                 }
             }
-            if until.is_none() && self.may_leave_behind() && self.has_majorities(&found) {
-                until = Some(Instant::now() + begun.elapsed() + LATE_REPLICA);
+            if until.is_none() && self.may_drop_slow_backends() && self.has_majorities(&found) {
+                until = Some(Instant::now() + begun.elapsed() + FINISH_GRACE);
             }
         }
         self.collect(&found, &failures).map(|tablets| Written { rows: self.sent.values().sum(), tablets, bytes })
@@ -371,8 +371,8 @@ fn restrict(layout: &mut Layout, partitions: &[String]) -> Result<()> {
 }
 
 /// Remaining wait for a slow backend, given the load's `elapsed` time and the time already `waited` for that backend.
-fn patience(elapsed: Duration, waited: Duration) -> Duration {
-    (LATE_ROWS + elapsed).saturating_sub(2 * waited)
+fn remaining_wait(elapsed: Duration, waited: Duration) -> Duration {
+    (SEND_GRACE + elapsed).saturating_sub(2 * waited)
 }
 
 /// Whether every tablet keeps a majority of its replicas without these backends.
@@ -462,8 +462,8 @@ mod tests {
     #[test]
     fn a_slow_backend_gets_twice_the_time_and_is_kept_if_needed_for_a_majority() {
         let s = Duration::from_secs;
-        assert_eq!((patience(s(0), s(0)), patience(s(60), s(30))), (LATE_ROWS, LATE_ROWS));
-        assert_eq!((patience(s(60), s(32)), patience(s(60), s(40))), (LATE_ROWS - s(4), s(0)));
+        assert_eq!((remaining_wait(s(0), s(0)), remaining_wait(s(60), s(30))), (SEND_GRACE, SEND_GRACE));
+        assert_eq!((remaining_wait(s(60), s(32)), remaining_wait(s(60), s(40))), (SEND_GRACE - s(4), s(0)));
         let replicas = HashMap::from([(7, vec![1, 2, 3]), (8, vec![2, 3, 4])]);
         let spare = |gone: &[u64]| can_spare(&replicas, &gone.iter().copied().collect());
         assert!(spare(&[]) && spare(&[3]) && spare(&[1, 4]) && !spare(&[1, 3]));

@@ -8,6 +8,7 @@
 //! few files larger than [`SMALL_FILE_BYTES`] are written at a time, however many loads run. A writer that holds a
 //! permit never waits for another load.
 
+pub use crate::compat::in_memory::*;
 use crate::limits::SMALL_FILE_BYTES;
 use crate::sync;
 use prometheus::IntGauge;
@@ -21,7 +22,7 @@ pub struct LoadMemory {
     holders: AtomicU64,
     gauge: IntGauge,
     /// Number of free permits for writing large files.
-    places: Mutex<usize>,
+    permits: Mutex<usize>,
     freed: Condvar,
 }
 
@@ -30,7 +31,7 @@ impl LoadMemory {
     pub fn new(limit: u64, gauge: IntGauge) -> Arc<LoadMemory> {
         // More concurrent writers than CPUs would not be faster.
         let places = Mutex::new(std::thread::available_parallelism().map_or(1, usize::from));
-        Arc::new(LoadMemory { limit, holders: AtomicU64::new(0), gauge, places, freed: Condvar::new() })
+        Arc::new(LoadMemory { limit, holders: AtomicU64::new(0), gauge, permits: places, freed: Condvar::new() })
     }
 
     /// Register a new holder with zero bytes.
@@ -40,11 +41,11 @@ impl LoadMemory {
     }
 
     /// Wait for a permit to write a file with `bytes` of rows; small files need none. Blocking.
-    pub fn place(&self, bytes: usize) -> Option<Place<'_>> {
+    pub fn place(&self, bytes: usize) -> Option<WritePermit<'_>> {
         (bytes > SMALL_FILE_BYTES).then(|| {
-            let free = self.freed.wait_while(sync::lock(&self.places), |free| *free == 0);
+            let free = self.freed.wait_while(sync::lock(&self.permits), |free| *free == 0);
             *free.unwrap_or_else(PoisonError::into_inner) -= 1;
-            Place(self)
+            WritePermit(self)
         })
     }
 
@@ -56,11 +57,11 @@ impl LoadMemory {
 
 /// A permit to write one large file.
 #[derive(Debug)]
-pub struct Place<'a>(&'a LoadMemory);
+pub struct WritePermit<'a>(&'a LoadMemory);
 
-impl Drop for Place<'_> {
+impl Drop for WritePermit<'_> {
     fn drop(&mut self) {
-        *sync::lock(&self.0.places) += 1;
+        *sync::lock(&self.0.permits) += 1;
         self.0.freed.notify_one();
     }
 }
@@ -99,7 +100,7 @@ mod tests {
     #[test]
     fn few_files_are_written_at_a_time() {
         let memory = LoadMemory::new(100, IntGauge::new("g", "g").unwrap());
-        *sync::lock(&memory.places) = 2;
+        *sync::lock(&memory.permits) = 2;
         let (writing, most) = (AtomicU64::new(0), AtomicU64::new(0));
         std::thread::scope(|scope| {
             for _ in 0..8 {
@@ -113,7 +114,7 @@ mod tests {
                 });
             }
         });
-        assert_eq!((most.into_inner(), *sync::lock(&memory.places)), (2, 2));
+        assert_eq!((most.into_inner(), *sync::lock(&memory.permits)), (2, 2));
         let _all = (memory.place(usize::MAX), memory.place(usize::MAX));
         assert!(memory.place(SMALL_FILE_BYTES).is_none());
     }

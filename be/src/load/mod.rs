@@ -39,7 +39,7 @@ pub struct LoadDeps {
     /// The backend's metrics.
     pub metrics: Arc<Metrics>,
     /// Permits for loads that this backend coordinates.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     max_loads: usize,
     writers: Arc<senders::Writers>,
 }
@@ -52,7 +52,7 @@ impl LoadDeps {
             cluster,
             memory: LoadMemory::new(config.load_memory_mib << 20, metrics.load_memory_bytes.clone()),
             metrics,
-            places: Arc::new(Semaphore::new(config.max_loads)),
+            permits: Arc::new(Semaphore::new(config.max_loads)),
             max_loads: config.max_loads,
             writers: Arc::default(),
         }
@@ -60,7 +60,7 @@ impl LoadDeps {
 
     /// Acquire a permit for one more load; fails with `Limit` if none is free.
     pub fn place(&self) -> Result<OwnedSemaphorePermit> {
-        self.places.clone().try_acquire_owned().map_err(|_| {
+        self.permits.clone().try_acquire_owned().map_err(|_| {
             Error::limit(format!("{} loads run on this backend already (option max_loads); try again", self.max_loads))
         })
     }

@@ -106,7 +106,7 @@ impl Receiver {
             self.wait().await?;
         }
         if self.held.is_over() {
-            self.put_aside().await?;
+            self.spill().await?;
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ impl Receiver {
     }
 
     /// Spill the largest tablet buffers to runs, freeing at least half of the buffered bytes.
-    async fn put_aside(&mut self) -> Result<()> {
+    async fn spill(&mut self) -> Result<()> {
         let mut sizes: Vec<(usize, u64)> =
             self.buffers.iter().map(|(tablet, buffer)| (buffer.bytes, *tablet)).collect();
         sizes.sort_unstable_by(|a, b| b.cmp(a));

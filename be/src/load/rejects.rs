@@ -92,7 +92,7 @@ pub struct ErrorLogs {
 
 impl ErrorLogs {
     /// Store an error log and return its name.
-    pub fn keep(&self, (database, table): (&str, &str), text: String) -> String {
+    pub fn store(&self, database: &str, table: &str, text: String) -> String {
         let name = format!("error_log_{}", uuid::Uuid::new_v4().simple());
         let mut logs = sync::lock(&self.logs);
         if logs.len() >= KEPT_ERROR_LOGS {
@@ -128,9 +128,9 @@ mod tests {
     #[test]
     fn old_logs_are_evicted() {
         let logs = ErrorLogs::default();
-        let first = logs.keep(("d", "t"), "one".to_owned());
+        let first = logs.store("d", "t", "one".to_owned());
         assert_eq!(logs.get(&first).map(|log| log.text).as_deref(), Some("one"));
-        (0..KEPT_ERROR_LOGS).for_each(|_| drop(logs.keep(("d", "t"), "more".to_owned())));
+        (0..KEPT_ERROR_LOGS).for_each(|_| drop(logs.store("d", "t", "more".to_owned())));
         assert_eq!(logs.get(&first), None);
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 const MAX_SENDERS: u32 = 1_024;
 /// All senders connect when the load starts. One still missing after this timeout never will, or connected before this
 /// backend restarted.
-const CONNECT_WITHIN: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One of the coordinators of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,12 +56,12 @@ impl Sender {
 #[derive(Debug)]
 pub(super) struct Writers {
     open: Mutex<HashMap<u64, Weak<Shared>>>,
-    connect_within: Duration,
+    connect_timeout: Duration,
 }
 
 impl Default for Writers {
     fn default() -> Writers {
-        Writers { open: Mutex::default(), connect_within: CONNECT_WITHIN }
+        Writers { open: Mutex::default(), connect_timeout: CONNECT_TIMEOUT }
     }
 }
 
@@ -100,7 +100,7 @@ impl Writers {
                 let slots = (0..sender.count).map(|_| Slot::Absent).collect();
                 let shared = Arc::new(Shared {
                     transaction,
-                    connect_deadline: Instant::now() + self.connect_within,
+                    connect_deadline: Instant::now() + self.connect_timeout,
                     state: Mutex::new(State { writer, slots }),
                     outcome: watch::Sender::new(None),
                 });
@@ -170,7 +170,7 @@ impl SenderWriter {
             *rows += file.rows;
             *bytes += file.bytes;
         }
-        if let Some(writer) = self.hand_in()? {
+        if let Some(writer) = self.submit_files()? {
             let shared = self.shared.clone();
             // Set the outcome on the blocking thread, so that other senders see it even if this call is dropped.
             let stage = move || {
@@ -189,7 +189,7 @@ impl SenderWriter {
     }
 
     /// Record this sender's files. The last sender gets the writer, which then holds the files of all senders.
-    fn hand_in(&mut self) -> Result<Option<LoadWriter>> {
+    fn submit_files(&mut self) -> Result<Option<LoadWriter>> {
         let mut state = sync::lock(&self.shared.state);
         self.shared.check(&state)?;
         state.slots[self.index] = Slot::Done(std::mem::take(&mut self.files));
@@ -279,7 +279,7 @@ mod tests {
     #[tokio::test]
     async fn a_sender_that_never_connects_fails_the_load() {
         let mut backend = Backend::new();
-        backend.writers.connect_within = Duration::from_millis(50);
+        backend.writers.connect_timeout = Duration::from_millis(50);
         let error = backend.join(0).unwrap().finish().await.unwrap_err();
         assert!(error.message().contains("did not connect"), "{error}");
         assert!(backend.is_empty());

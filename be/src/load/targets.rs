@@ -25,7 +25,7 @@ use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
 /// How long an aborted load, whose queued rows stay in memory, waits for a slow backend to read the abort.
-const FORGET_WITHIN: Duration = Duration::from_secs(60);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Rows of one tablet for one or more targets; encoded once, when the first remote target needs it.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ pub struct Target {
     /// The send queue. If it closes without a final `None`, the load was aborted.
     rows: Option<mpsc::Sender<Next>>,
     /// Cancelled when the coordinator no longer waits for this backend.
-    over: CancellationToken,
+    cancelled: CancellationToken,
     task: JoinHandle<Result<Vec<v1::TabletWritten>>>,
     failed: Option<Error>,
 }
@@ -91,24 +91,24 @@ impl Target {
             match address {
                 _ if here => {
                     let received = ended.run_until_cancelled(receive(&deps, &head, receiver)).await;
-                    received.unwrap_or_else(|| Err(broken_off()))
+                    received.unwrap_or_else(|| Err(load_aborted()))
                 }
                 Some(address) => {
                     let forgotten = async {
                         ended.cancelled().await;
                         // A backend that has received all rows needs no abort message: it cannot mistake a partial load
                         // for a complete one.
-                        let _ = tokio::time::timeout(FORGET_WITHIN, whole.cancelled()).await;
+                        let _ = tokio::time::timeout(ABORT_TIMEOUT, whole.cancelled()).await;
                     };
                     tokio::select! {
-                        sent = send(&deps, &head, &address, (receiver, &ended, &whole)) => sent,
-                        () = forgotten => Err(broken_off()),
+                        sent = send(&deps, &head, &address, receiver, &ended, &whole) => sent,
+                        () = forgotten => Err(load_aborted()),
                     }
                 }
                 None => Err(Error::unavailable(format!("backend {backend} is dead, or its address not known"))),
             }
         });
-        Target { backend, rows: Some(sender), over, task, failed: None }
+        Target { backend, rows: Some(sender), cancelled: over, task, failed: None }
     }
 
     /// The error, if the target has failed and accepts no more rows.
@@ -132,7 +132,7 @@ impl Target {
 
     /// Continue the load without this backend, which discards the rows it received.
     pub fn give_up(&mut self) {
-        self.over.cancel();
+        self.cancelled.cancel();
         self.rows = None;
         self.failed = Some(Error::timeout("it was much slower than the quorum, so the load continued without it"));
     }
@@ -155,11 +155,11 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         // This has no effect on a finished task. An unfinished one never sees the end of the load, so it aborts.
-        self.over.cancel();
+        self.cancelled.cancel();
     }
 }
 
-fn broken_off() -> Error {
+fn load_aborted() -> Error {
     Error::cancelled("the load was broken off")
 }
 
@@ -169,14 +169,16 @@ async fn receive(deps: &LoadDeps, head: &LoadHead, mut rows: mpsc::Receiver<Next
         let Some(rows) = next else { return receiver.finish().await };
         receiver.push(rows.tablet, rows.batch.clone()).await?;
     }
-    Err(broken_off())
+    Err(load_aborted())
 }
 
 async fn send(
     deps: &LoadDeps,
     head: &LoadHead,
     address: &str,
-    (rows, over, whole): (mpsc::Receiver<Next>, &CancellationToken, &CancellationToken),
+    rows: mpsc::Receiver<Next>,
+    over: &CancellationToken,
+    whole: &CancellationToken,
 ) -> Result<Vec<v1::TabletWritten>> {
     let open = v1::WriteOpen {
         transaction_id: head.transaction_id,

@@ -5,7 +5,7 @@
 //! source fails, the next one is tried.
 
 use crate::tablet::replace::{Replacement, check_description};
-use crate::tablet::{DataFile, TabletMeta, changed_bytes};
+use crate::tablet::{DataFile, TabletMeta, checksum_mismatch};
 use crate::task::{TaskContext, blocking, changed_tablets, stat};
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::v1::replicas_client::ReplicasClient;
@@ -51,7 +51,7 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
     let described = client.describe(v1::DescribeTablet { tablet_id: work.tablet_id }).await;
     let described = described.map_err(|error| status::from_status(&error, &peer))?.into_inner();
     let meta = TabletMeta::decode(&described.meta).context(|| format!("{peer}: description of the tablet"))?;
-    check_description(&meta, (work.tablet_id, work.table_id, work.partition_id), work.version)
+    check_description(&meta, work.tablet_id, work.table_id, work.partition_id, work.version)
         .context(|| peer.clone())?;
     let files: Vec<DataFile> = meta.files().cloned().collect();
     ctx.progress.set_total(meta.bytes(), files.len() as u64);
@@ -62,7 +62,7 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
         ctx.check()?;
         let (old, wanted) = (copy.clone(), file.clone());
         if !blocking(move || old.reuse(&wanted)).await? {
-            fetch(ctx, &mut client, (work.tablet_id, &peer), &file, &copy).await?;
+            fetch(ctx, &mut client, work.tablet_id, &peer, &file, &copy).await?;
         }
         ctx.progress.add(file.bytes, 1);
     }
@@ -73,7 +73,8 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
 async fn fetch(
     ctx: &TaskContext,
     client: &mut ReplicasClient<Channel>,
-    (tablet_id, peer): (u64, &str),
+    tablet_id: u64,
+    peer: &str,
     file: &DataFile,
     copy: &Replacement,
 ) -> Result<()> {
@@ -97,5 +98,5 @@ async fn fetch(
     if bytes == file.bytes && hasher.finalize().to_hex().as_str() == file.blake3 {
         return Ok(());
     }
-    Err(changed_bytes(&file.name)).context(|| peer.to_owned())
+    Err(checksum_mismatch(&file.name)).context(|| peer.to_owned())
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Maximum delay between process start and the first scrub.
-const FIRST_AFTER: Duration = Duration::from_secs(3_600);
+const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(3_600);
 
 /// Interval between checks for changed scrub options.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Scrub all tablets periodically until shutdown.
 pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown) {
@@ -25,10 +25,10 @@ pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdow
     let every = || Duration::from_secs(config.scrub_every_s.get().max(1));
     let (mut last, mut first) = (Instant::now(), true);
     loop {
-        let due = last + if first { every().min(FIRST_AFTER) } else { every() };
+        let due = last + if first { every().min(FIRST_SCRUB_DELAY) } else { every() };
         tokio::select! {
             () = shutdown.begun() => return,
-            () = tokio::time::sleep_until(due.min(Instant::now() + LOOK_EVERY)) => {}
+            () = tokio::time::sleep_until(due.min(Instant::now() + POLL_INTERVAL)) => {}
         }
         if Instant::now() < due || config.scrub_mib_s.get() == 0 {
             continue;
@@ -36,7 +36,7 @@ pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdow
         (last, first) = (Instant::now(), false);
         tokio::select! {
             () = shutdown.begun() => return,
-            found = all(&store, &config) => {
+            found = scrub_all(&store, &config) => {
                 tracing::info!(bad = found, seconds = last.elapsed().as_secs(), "all files were checked");
             }
         }
@@ -44,11 +44,11 @@ pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdow
 }
 
 /// Check every tablet once, at the configured rate. Returns the number of bad tablets found.
-async fn all(store: &Arc<TabletStore>, config: &Config) -> usize {
+async fn scrub_all(store: &Arc<TabletStore>, config: &Config) -> usize {
     let mut bad = 0;
     for tablet in store.tablets() {
         let (meta_of, checked) = (store.clone(), tablet.clone());
-        if let Err(error) = blocking(move || meta_of.mend_meta(&checked)).await {
+        if let Err(error) = blocking(move || meta_of.repair_meta(&checked)).await {
             tracing::warn!(tablet = tablet.id(), %error, "a damaged description stays");
         }
         for file in tablet.meta().files() {
@@ -87,13 +87,13 @@ mod tests {
         let publish = Publish { transaction_id: 100, table_id: 1, schema: schema(), delete: None, tablets };
         assert!(store.publish(&publish).is_empty());
         let fast = Config { scrub_mib_s: Live::new(1 << 20), ..Config::default() };
-        assert_eq!(all(&store, &fast).await, 0);
+        assert_eq!(scrub_all(&store, &fast).await, 0);
         let tablet = store.tablet(7).unwrap();
         let path = tablet.file_path(&tablet.meta().files().next().unwrap().name);
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[10] ^= 1;
         std::fs::write(&path, bytes).unwrap();
-        assert_eq!(all(&store, &fast).await, 1);
+        assert_eq!(scrub_all(&store, &fast).await, 1);
         assert_eq!((store.count(), store.bad_tablets()[0].0), (1, 7));
         // A damaged meta is rewritten, and the tablet stays healthy.
         let good = std::fs::read(meta_file(&store.tablet(8).unwrap().dir())).unwrap();
@@ -104,7 +104,7 @@ mod tests {
             } else {
                 std::fs::write(&path, damage).unwrap()
             }
-            assert_eq!(all(&store, &fast).await, 0);
+            assert_eq!(scrub_all(&store, &fast).await, 0);
             assert_eq!(std::fs::read(&path).unwrap(), good);
         }
         assert_eq!(store.count(), 1);
@@ -114,7 +114,7 @@ mod tests {
         for (damage, after) in [(&b"nonsense"[..], &good), (&older, &older)] {
             std::fs::write(&path, damage).unwrap();
             std::os::unix::fs::symlink("/dev/full", path.with_extension("tmp")).unwrap();
-            assert_eq!(all(&store, &fast).await, 0);
+            assert_eq!(scrub_all(&store, &fast).await, 0);
             assert_eq!(std::fs::read(&path).unwrap(), *after);
         }
     }

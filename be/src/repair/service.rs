@@ -4,7 +4,7 @@
 //! and the receiver discards the data.
 
 use super::restored;
-use crate::tablet::{DataFile, Tablet, TabletStore, changed_bytes};
+use crate::tablet::{DataFile, Tablet, TabletStore, checksum_mismatch};
 use crate::task::blocking;
 use bytes::Bytes;
 use coffer_proto::channel::MESSAGE_BYTES;
@@ -30,13 +30,13 @@ const READS: usize = 8;
 #[derive(Debug, Clone)]
 pub struct ReplicasService {
     store: Arc<TabletStore>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl ReplicasService {
     /// Create the service for the tablets in `store`.
     pub fn new(store: Arc<TabletStore>) -> ReplicasService {
-        ReplicasService { store, places: Arc::new(Semaphore::new(READS)) }
+        ReplicasService { store, permits: Arc::new(Semaphore::new(READS)) }
     }
 
     fn find_file(&self, wanted: &v1::ReadTabletFile) -> Result<(Arc<Tablet>, DataFile)> {
@@ -51,7 +51,7 @@ impl ReplicasService {
     /// Stream a file, followed by the error if it fails. Stops when the receiver disconnects.
     async fn send(self, tablet: Arc<Tablet>, file: DataFile, out: mpsc::Sender<Result<v1::FileBytes, Status>>) {
         // The semaphore is never closed.
-        let Ok(_place) = self.places.clone().acquire_owned().await else { return };
+        let Ok(_place) = self.permits.clone().acquire_owned().await else { return };
         let (sender, source, name) = (out.clone(), tablet.clone(), file.name.clone());
         let sent =
             blocking(move || read(&source, &file, |data| sender.blocking_send(Ok(v1::FileBytes { data })).is_ok()));
@@ -81,7 +81,7 @@ fn read(tablet: &Tablet, file: &DataFile, give: impl Fn(Bytes) -> bool) -> Resul
             return Ok(());
         }
     }
-    if hasher.finalize().to_hex().as_str() == file.blake3 { Ok(()) } else { Err(changed_bytes(&file.name)) }
+    if hasher.finalize().to_hex().as_str() == file.blake3 { Ok(()) } else { Err(checksum_mismatch(&file.name)) }
 }
 
 type Streamed<T> = BoxStream<'static, Result<T, Status>>;

@@ -37,7 +37,7 @@ fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Res
     let mut found: Vec<Option<Extent>> = vec![None; columns.len()];
     let mut other_types = BTreeSet::new();
     for file in meta.files() {
-        let (end, verified) = end_of(tablet, file)?;
+        let (end, verified) = read_footer(tablet, file)?;
         all_verified &= verified;
         let stored = parquet_to_arrow_schema(end.file_metadata().schema_descr(), None).map_err(from_parquet)?;
         other_types.extend(columns.iter().filter(|name| !has_table_type(&stored, &meta.schema, name)));
@@ -81,7 +81,7 @@ fn has_table_type(file: &FileSchema, table: &Schema, name: &str) -> bool {
 }
 
 /// Read a file's Parquet footer, and whether the file is already verified. Verifying it here would read the whole file.
-fn end_of(tablet: &Tablet, file: &DataFile) -> Result<(ParquetMetaData, bool)> {
+fn read_footer(tablet: &Tablet, file: &DataFile) -> Result<(ParquetMetaData, bool)> {
     let (opened, verified) = tablet.open_unverified(file)?;
     let end = ParquetMetaDataReader::new().parse_and_finish(&opened).map_err(from_parquet)?;
     Ok((end, verified))
@@ -117,8 +117,8 @@ mod tests {
     fn footers_provide_min_and_max() {
         let dir = tempfile::tempdir().unwrap();
         let store = TabletStore::open(&[dir.path().to_owned()]).unwrap();
-        load(&store, (7, 2), &schema(), &[batch(&[5, 3])]);
-        load(&store, (7, 3), &schema(), &[batch(&[9, 4, 5])]);
+        load(&store, 7, 2, &schema(), &[batch(&[5, 3])]);
+        load(&store, 7, 3, &schema(), &[batch(&[9, 4, 5])]);
         let whole = |value: i128| to_wire(Value::Whole(value));
         let found = ask(&store, 7, 3);
         assert_eq!((found.rows, found.rows_exact, found.columns_exact), (5, true, false), "no file was read yet");
@@ -130,8 +130,8 @@ mod tests {
         assert_eq!((ask(&store, 7, 2).rows, ask(&store, 99, 1).rows), (2, 0));
 
         let unique = coffer_table::Schema { model: Model::Unique, ..schema() };
-        load(&store, (8, 2), &unique, &[batch(&[1, 2])]);
-        load(&store, (8, 3), &unique, &[batch(&[2, 3])]);
+        load(&store, 8, 2, &unique, &[batch(&[1, 2])]);
+        load(&store, 8, 3, &unique, &[batch(&[2, 3])]);
         let merged = ask(&store, 8, 3);
         assert!(!merged.rows_exact && !merged.columns_exact && merged.columns[0].greatest == whole(3));
         assert_eq!(merged.columns[1], v1::ColumnFacts::default(), "values may become others");

@@ -138,8 +138,7 @@ impl Scan {
                 self.counted = meta.rows();
                 continue;
             }
-            let plan =
-                ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, self.schema.clone()), condition)?;
+            let plan = ReadPlan::build(origin, &meta.schema, &meta.deletes, &columns, self.schema.clone(), condition)?;
             let plan = plan.limited(usize::try_from(self.left).ok());
             self.open = Some(plan.read(&meta.rowsets, self.layout.as_deref()));
         }
@@ -313,12 +312,12 @@ mod tests {
             comparison: coffer_table::Comparison::Less,
             values: vec!["2".to_owned()],
         };
-        delete(&store, (7, 4), &schema(), coffer_table::Predicate { conditions: vec![less] });
+        delete(&store, 7, 4, &schema(), coffer_table::Predicate { conditions: vec![less] });
         let kept = v1::ScanTicket { condition: id(ScanOperator::Less, 3), ..ticket(&[(7, 4)], &["name"], 0) };
         assert_eq!(rows(&store, &kept).unwrap(), ["n2"]);
         let unique = coffer_table::Schema { model: coffer_table::Model::Unique, ..schema() };
-        load(&store, (8, 2), &unique, &[batch(&[1, 2, 3])]);
-        load(&store, (8, 3), &unique, &[batch(&[2, 3, 4])]);
+        load(&store, 8, 2, &unique, &[batch(&[1, 2, 3])]);
+        load(&store, 8, 3, &unique, &[batch(&[2, 3, 4])]);
         let merged = v1::ScanTicket { condition: id(ScanOperator::Greater, 1), ..ticket(&[(8, 3)], &["name"], 0) };
         assert_eq!(rows(&store, &merged).unwrap(), ["n2", "n3", "n4"]);
     }
@@ -355,7 +354,7 @@ mod tests {
                 builder.push(column, Some(value.as_bytes())).unwrap();
             }
             builder.end_row();
-            load(&store, (7, version), &wide, &[builder.finish().unwrap()]);
+            load(&store, 7, version, &wide, &[builder.finish().unwrap()]);
         }
         // First one file read directly, then two files that are merged.
         for version in [2, 3] {

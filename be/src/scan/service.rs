@@ -33,13 +33,13 @@ const READ_AHEAD: usize = 4;
 pub struct ScanService {
     store: Arc<TabletStore>,
     metrics: Arc<Metrics>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl ScanService {
     /// Create the service for the tablets in `store`.
     pub fn new(store: Arc<TabletStore>, metrics: Arc<Metrics>) -> ScanService {
-        ScanService { store, metrics, places: Arc::new(Semaphore::new(SCANS)) }
+        ScanService { store, metrics, permits: Arc::new(Semaphore::new(SCANS)) }
     }
 
     async fn scan(&self, wanted: Ticket) -> Result<BoxStream<'static, Result<FlightData, Status>>> {
@@ -69,7 +69,7 @@ impl ScanService {
     async fn pump(self, mut scan: Scan, batches: Batches) {
         loop {
             // The semaphore is never closed.
-            let Ok(place) = self.places.clone().acquire_owned().await else { return };
+            let Ok(place) = self.permits.clone().acquire_owned().await else { return };
             let read = blocking(move || {
                 let some: Vec<_> = std::iter::from_fn(|| scan.next_batch().transpose()).take(READ_AHEAD).collect();
                 Ok((scan, some))

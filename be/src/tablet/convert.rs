@@ -21,7 +21,7 @@ pub(crate) fn convert(
 ) -> Result<TabletMeta> {
     let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
     let origin = Arc::new(Directory(dir.to_owned()));
-    let plan = ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, meta.schema.arrow()), None)?;
+    let plan = ReadPlan::build(origin, &meta.schema, &meta.deletes, &columns, meta.schema.arrow(), None)?;
     // A widened SUM column can only be added up over the whole tablet, so merge all rowsets at once.
     let group = if meta.schema.has_widened_sums() { usize::MAX } else { 1 };
     let mut rowsets = Vec::new();

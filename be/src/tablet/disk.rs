@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 /// On a small disk, 1/`RESERVE_DIVISOR` of the space is kept free.
-const RESERVE_PART: u64 = 20;
+const RESERVE_DIVISOR: u64 = 20;
 
 /// A data directory.
 #[derive(Debug)]
@@ -200,12 +200,12 @@ impl Disk {
     }
 
     /// Persist the trash clock, so that it resumes from here after a restart.
-    pub(crate) fn keep_trash_clock(&self) -> Result<()> {
+    pub(crate) fn save_trash_clock(&self) -> Result<()> {
         fsx::write_durably(&self.layout.trash_clock(), self.trash_now().to_string().as_bytes())
     }
 
     /// Probe whether the directory is writable and readable, locking it first if that failed earlier. Blocking.
-    pub(crate) fn test(&self) -> Result<()> {
+    pub(crate) fn probe(&self) -> Result<()> {
         let _alone = sync::lock(&self.testing);
         let place_of = |claim: &Claim| claim.lock.metadata().map(|held| (held.dev(), held.ino()));
         let held = sync::lock(&self.state).claim.as_ref().map(place_of);
@@ -218,7 +218,7 @@ impl Disk {
         let lock = fs::metadata(self.layout.lock()).and_then(|named| Ok((named.dev(), named.ino()) == held?));
         match lock {
             Ok(true) => {}
-            Err(error) if !blames_the_disk(&error) => return Ok(()),
+            Err(error) if !is_disk_failure(&error) => return Ok(()),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error).context(place),
             Ok(false) | Err(_) => {
                 return Err(Error::unavailable(format!(
@@ -229,7 +229,7 @@ impl Disk {
         }
         match write_and_read(&self.layout.probe()) {
             Ok(()) => Ok(()),
-            Err(error) if !blames_the_disk(&error) => Ok(()),
+            Err(error) if !is_disk_failure(&error) => Ok(()),
             Err(error) => Err(error).context(place),
         }
     }
@@ -266,7 +266,7 @@ impl Disk {
 
 /// The space to keep free on a disk of `total` bytes.
 fn reserve(total: u64) -> u64 {
-    (total / RESERVE_PART).min(DISK_RESERVE_BYTES)
+    (total / RESERVE_DIVISOR).min(DISK_RESERVE_BYTES)
 }
 
 fn claim(layout: &DirLayout) -> Result<Claim> {
@@ -305,7 +305,7 @@ fn write_and_read(path: &Path) -> io::Result<()> {
 }
 
 /// Whether an error indicates a disk failure, as opposed to a full disk or exhausted process resources.
-fn blames_the_disk(error: &io::Error) -> bool {
+fn is_disk_failure(error: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, OutOfMemory, QuotaExceeded, StorageFull};
     let too_many_files = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
     !matches!(error.kind(), Interrupted | OutOfMemory | QuotaExceeded | StorageFull)
@@ -378,31 +378,31 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (root, aside) = (dir.path().join("d"), dir.path().join("aside"));
         let disk = open(&root);
-        disk.test().unwrap();
+        disk.probe().unwrap();
         assert!(disk.usable());
         fs::rename(&root, &aside).unwrap();
-        assert!(disk.test().unwrap_err().message().contains("unmounted"));
+        assert!(disk.probe().unwrap_err().message().contains("unmounted"));
         // Simulate another file system mounted at the same path, with its own lock file.
         fs::create_dir(&root).unwrap();
         fs::write(root.join("lock"), b"").unwrap();
-        assert!(disk.test().unwrap_err().message().contains("unmounted"));
+        assert!(disk.probe().unwrap_err().message().contains("unmounted"));
         fs::remove_dir_all(&root).unwrap();
         fs::rename(&aside, &root).unwrap();
-        disk.test().unwrap();
+        disk.probe().unwrap();
         // A directory that cannot be locked at startup is locked as soon as possible.
         fs::write(&aside, b"a file").unwrap();
         let late = open(&aside);
         assert!(!late.usable() && late.fault().unwrap().contains("aside") && late.space() == (0, 0));
-        assert!(late.test().is_err());
+        assert!(late.probe().is_err());
         fs::remove_file(&aside).unwrap();
-        late.test().unwrap();
+        late.probe().unwrap();
         assert!(aside.join("data").is_dir());
     }
 
     #[test]
     fn errors_that_do_not_come_from_the_disk_do_not_count() {
         use rustix::io::Errno;
-        let blamed = |errno: Errno| blames_the_disk(&io::Error::from(errno));
+        let blamed = |errno: Errno| is_disk_failure(&io::Error::from(errno));
         assert!([Errno::IO, Errno::ROFS, Errno::NOENT, Errno::ACCESS, Errno::NODEV].into_iter().all(blamed));
         assert!(![Errno::NOSPC, Errno::DQUOT, Errno::MFILE, Errno::NFILE, Errno::NOMEM].into_iter().any(blamed));
     }

@@ -63,10 +63,10 @@ impl TabletStore {
     /// Probe all disks: take the tablets on failed ones offline, and reattach those that recovered. Blocking.
     pub fn look_after_disks(&self) {
         for disk in self.disks() {
-            match (disk.test(), disk.usable()) {
+            match (disk.probe(), disk.usable()) {
                 (Ok(()), true) => {}
                 (Ok(()), false) => {
-                    if let Err(error) = self.take_back(disk) {
+                    if let Err(error) = self.reattach_disk(disk) {
                         disk.set_fault(Some(format!("data directory {}: {error}", disk.root().display())));
                     }
                 }
@@ -78,7 +78,7 @@ impl TabletStore {
     /// Probe the usable disks, and take the tablets on failed ones offline. Blocking.
     pub(crate) fn set_failed_disks_aside(&self) {
         for disk in self.usable_disks() {
-            if let Err(error) = disk.test() {
+            if let Err(error) = disk.probe() {
                 self.fail(disk, &error);
             }
         }
@@ -108,7 +108,7 @@ impl TabletStore {
     }
 
     /// Reattach a recovered disk and serve its tablets that were not repaired elsewhere in the meantime.
-    fn take_back(&self, disk: &Arc<Disk>) -> Result<()> {
+    fn reattach_disk(&self, disk: &Arc<Disk>) -> Result<()> {
         if let (Some(theirs), Some(ours)) = (disk.cluster_id()?, self.cluster_id()?)
             && theirs != ours
         {
@@ -210,7 +210,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (store, dirs) = two(dir.path());
         store.join_cluster("c").unwrap();
-        (1..=20).for_each(|tablet| load(&store, (tablet, 2), &schema(), &[batch(&[1])]));
+        (1..=20).for_each(|tablet| load(&store, tablet, 2, &schema(), &[batch(&[1])]));
         let (lost, kept) = (on(&store, &dirs[0]), on(&store, &dirs[1]));
         assert!(lost.len() > 3 && kept.len() > 3, "{lost:?} {kept:?}");
         store.look_after_disks();
@@ -228,12 +228,12 @@ mod tests {
         assert_eq!(crate::snapshot::find_in(&store, |layout| layout.snapshot_job(3)).unwrap().map(|(_, at)| at), None);
         assert_eq!((store.jobs().unwrap(), store.take_returned_jobs()), (vec![], vec![]));
         // Loads and drops work without the failed directory.
-        (21..=30).for_each(|tablet| load(&store, (tablet, 2), &schema(), &[batch(&[1])]));
+        (21..=30).for_each(|tablet| load(&store, tablet, 2, &schema(), &[batch(&[1])]));
         assert_eq!(on(&store, &dirs[1]).len(), kept.len() + 10);
         assert!(store.drop_tablets(&[kept[0]]).is_empty());
         // Recreate one of the lost tablets, as a repair would.
         store.take_bad(lost[0]);
-        load(&store, (lost[0], 2), &schema(), &[batch(&[1, 2])]);
+        load(&store, lost[0], 2, &schema(), &[batch(&[1, 2])]);
 
         fs::rename(&aside, &dirs[0]).unwrap();
         store.look_after_disks();
@@ -248,7 +248,7 @@ mod tests {
     fn an_active_tablet_stays_active_when_its_directory_recovers() {
         let dir = tempfile::tempdir().unwrap();
         let (store, dirs) = two(dir.path());
-        (1..=20).for_each(|tablet| load(&store, (tablet, 2), &schema(), &[batch(&[1])]));
+        (1..=20).for_each(|tablet| load(&store, tablet, 2, &schema(), &[batch(&[1])]));
         let lost = on(&store, &dirs[0]);
         let aside = dir.path().join("aside");
         let under_way = store.tablet(lost[0]).unwrap();
@@ -275,7 +275,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (store, dirs) = two(dir.path());
         store.join_cluster("c").unwrap();
-        (1..=20).for_each(|tablet| load(&store, (tablet, 2), &schema(), &[batch(&[1])]));
+        (1..=20).for_each(|tablet| load(&store, tablet, 2, &schema(), &[batch(&[1])]));
         let (lost, kept) = (on(&store, &dirs[0]), on(&store, &dirs[1]));
         drop(store);
         let aside = dir.path().join("aside");
@@ -311,7 +311,7 @@ mod tests {
     fn a_full_directory_rejects_rows_and_is_named_in_the_error() {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = two(dir.path());
-        load(&store, (1, 2), &schema(), &[batch(&[1])]);
+        load(&store, 1, 2, &schema(), &[batch(&[1])]);
         let error = store.disk_for(2, u64::MAX).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NoSpace);
         assert!(error.message().contains("/a: ") && error.message().contains("/b: "), "{error}");

@@ -62,7 +62,7 @@ fn renamed(own: &Schema, catalog: &Schema) -> Option<Schema> {
 /// Returns the name of the new file in `extra/`.
 fn rewrite(dir: &Path, own: &Schema, rowset: &Rowset, target: &Schema) -> Result<String> {
     let columns: Vec<usize> = (0..own.columns.len()).collect();
-    let plan = ReadPlan::new(Arc::new(Directory(dir.to_owned())), (own, &[]), (&columns, target.arrow()), None)?;
+    let plan = ReadPlan::build(Arc::new(Directory(dir.to_owned())), own, &[], &columns, target.arrow(), None)?;
     let mut writer = FileWriter::create(&dir.join(EXTRA), target)?;
     for batch in plan.merge(std::slice::from_ref(rowset))? {
         writer.write(&batch?)?;

@@ -34,6 +34,6 @@ pub(crate) use publish::Histories;
 pub use publish::{Publish, PublishTablet};
 pub use store::{BadTablet, TabletStore};
 pub use tablet::Tablet;
-pub(crate) use tablet::{Pin, changed_bytes, hash_file};
+pub(crate) use tablet::{Pin, checksum_mismatch, hash_file};
 pub(crate) use trash::newest_trashed;
 pub use writer::LoadWriter;

@@ -143,7 +143,7 @@ impl TabletStore {
             // A version without rows needs no space, so a full disk is acceptable.
             (None, None) => self.disk_for(wanted.tablet_id, 0).or_else(|_| self.roomiest_disk())?,
         };
-        let files = staged.map(|staged| bring(&disk, publish.transaction_id, wanted.tablet_id, staged));
+        let files = staged.map(|staged| link_staged_files(&disk, publish.transaction_id, wanted.tablet_id, staged));
         let files = files.transpose()?.unwrap_or_default();
         let replaced = if publish.delete == Some(Predicate::ALL) { meta.rowsets.clone() } else { Vec::new() };
         let mut meta = match &publish.delete {
@@ -192,7 +192,7 @@ fn restore_boundaries(meta: &TabletMeta) -> Vec<u64> {
 
 /// Put the staged files into the tablet's directory: hard links on the same disk, otherwise copies, which the sync
 /// before the meta rename makes durable. Two concurrent first loads may have staged a tablet on different disks.
-fn bring(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: StagedTablet) -> Result<Vec<DataFile>> {
+fn link_staged_files(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: StagedTablet) -> Result<Vec<DataFile>> {
     let (from, to) = (staged.disk.layout().staged_tablet(transaction, tablet), disk.layout().tablet(tablet));
     std::fs::create_dir_all(&to).context(|| format!("create {}", to.display()))?;
     let same = Arc::ptr_eq(disk, &staged.disk);

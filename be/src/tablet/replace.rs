@@ -133,7 +133,9 @@ fn files_by_length(dir: &Path) -> HashMap<u64, Vec<PathBuf>> {
 /// Reject a meta that does not have the expected ids and version.
 pub(crate) fn check_description(
     meta: &TabletMeta,
-    (tablet, table, partition): (u64, u64, u64),
+    tablet: u64,
+    table: u64,
+    partition: u64,
     version: u64,
 ) -> Result<()> {
     if (meta.tablet_id, meta.table_id, meta.partition_id) != (tablet, table, partition) {
@@ -250,8 +252,8 @@ mod tests {
     #[test]
     fn a_meta_of_another_tablet_or_version_is_rejected() {
         let meta = TabletMeta::empty(7, 1, 2, schema()).next(vec![]);
-        assert!(check_description(&meta, (7, 1, 2), 2).is_ok());
-        assert_eq!(check_description(&meta, (7, 1, 3), 2).unwrap_err().kind(), ErrorKind::Corrupt);
-        assert_eq!(check_description(&meta, (7, 1, 2), 3).unwrap_err().kind(), ErrorKind::Conflict);
+        assert!(check_description(&meta, 7, 1, 2, 2).is_ok());
+        assert_eq!(check_description(&meta, 7, 1, 3, 2).unwrap_err().kind(), ErrorKind::Corrupt);
+        assert_eq!(check_description(&meta, 7, 1, 2, 3).unwrap_err().kind(), ErrorKind::Conflict);
     }
 }

@@ -208,7 +208,7 @@ mod tests {
     /// A store with a set-aside tablet that has one row per version up to 4.
     fn ahead(root: &Path) -> Arc<TabletStore> {
         let store = TabletStore::open(&[root.to_owned()]).unwrap();
-        (2..=4).for_each(|version| load(&store, (TABLET, version), &schema(), &[batch(&[version as i32])]));
+        (2..=4).for_each(|version| load(&store, TABLET, version, &schema(), &[batch(&[version as i32])]));
         store
     }
 
@@ -233,7 +233,7 @@ mod tests {
         set_aside(&store);
         reinstate(&store, 2);
         reinstate(&store, 2);
-        load(&store, (TABLET, 3), &schema(), &[batch(&[30, 31])]);
+        load(&store, TABLET, 3, &schema(), &[batch(&[30, 31])]);
         assert_eq!(store.find(TABLET).unwrap().meta().rows(), 3);
         assert_eq!(fs::read_dir(copy.dir.join(extra::EXTRA)).unwrap().count(), 2);
         store.empty_trash().unwrap();
@@ -255,7 +255,7 @@ mod tests {
         for expired in [false, true] {
             let dir = tempfile::tempdir().unwrap();
             let store = ahead(dir.path());
-            load_replacing(&store, (TABLET, 5), &schema(), &[batch(&[9])], Some(Predicate::ALL));
+            load_replacing(&store, TABLET, 5, &schema(), &[batch(&[9])], Some(Predicate::ALL));
             if expired {
                 store.find(TABLET).unwrap().forget_replaced(std::time::Duration::ZERO).unwrap();
             }

@@ -16,7 +16,7 @@ use crate::tablet::history;
 use crate::tablet::layout::{BAD, META, REPLACED, meta_file, parse_id};
 use crate::tablet::meta::{DataFile, TabletMeta};
 use crate::tablet::staging::Staging;
-use crate::tablet::tablet::{Tablet, changed_bytes, hash_file};
+use crate::tablet::tablet::{Tablet, checksum_mismatch, hash_file};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -43,7 +43,7 @@ pub struct TabletStore {
     /// The recovery epoch of the last leader.
     pub(super) epoch: AtomicU64,
     /// When the last disk probe triggered by a failed task began. The lock is held during a probe.
-    pub(crate) looking: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    pub(crate) last_disk_probe: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 /// A tablet that is not served.
@@ -76,7 +76,7 @@ impl TabletStore {
             growth: Notify::new(),
             returned_jobs: Mutex::default(),
             epoch: AtomicU64::new(0),
-            looking: Arc::default(),
+            last_disk_probe: Arc::default(),
         };
         if store.cluster_id()?.is_some() {
             for disk in store.usable_disks().filter(|disk| matches!(disk.cluster_id(), Ok(None))) {
@@ -235,7 +235,7 @@ impl TabletStore {
     }
 
     /// Rewrite a tablet's meta file if it differs from the active meta. Returns whether it was rewritten. Blocking.
-    pub(crate) fn mend_meta(&self, tablet: &Arc<Tablet>) -> Result<bool> {
+    pub(crate) fn repair_meta(&self, tablet: &Arc<Tablet>) -> Result<bool> {
         let path = meta_file(&tablet.dir());
         let fault = || match TabletMeta::load(&path) {
             Ok(found) if found == *tablet.meta() => None,
@@ -456,7 +456,7 @@ fn still_bad(dir: &Path, meta: &TabletMeta) -> Option<String> {
     let file = meta.files().find(|file| file.name == name)?;
     match hash_file(&dir.join(&name)) {
         Ok(found) if found == file.blake3 => None,
-        Ok(_) => Some(changed_bytes(&name).message().to_owned()),
+        Ok(_) => Some(checksum_mismatch(&name).message().to_owned()),
         Err(error) => Some(error.message().to_owned()),
     }
 }

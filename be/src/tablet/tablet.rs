@@ -22,7 +22,7 @@ pub(crate) fn hash_file(path: &Path) -> Result<String> {
     hash().context(|| format!("file {}", path.display()))
 }
 
-pub(crate) fn changed_bytes(name: &str) -> Error {
+pub(crate) fn checksum_mismatch(name: &str) -> Error {
     Error::corrupt(format!("file {name} is corrupt: it does not match its checksum"))
 }
 
@@ -90,7 +90,7 @@ impl Tablet {
         if hash_file(&self.file_path(&file.name))? == file.blake3 {
             return Ok(());
         }
-        Err(changed_bytes(&file.name))
+        Err(checksum_mismatch(&file.name))
     }
 
     /// Open a file for reading. Its checksum is verified first unless that was done recently and the file is

@@ -34,19 +34,15 @@ pub(crate) fn batch(ids: &[i32]) -> RecordBatch {
 }
 
 /// Publish a load that creates this version of a tablet.
-pub(crate) fn load(
-    store: &Arc<TabletStore>,
-    (tablet_id, version): (u64, u64),
-    schema: &Schema,
-    batches: &[RecordBatch],
-) {
-    load_replacing(store, (tablet_id, version), schema, batches, None);
+pub(crate) fn load(store: &Arc<TabletStore>, tablet_id: u64, version: u64, schema: &Schema, batches: &[RecordBatch]) {
+    load_replacing(store, tablet_id, version, schema, batches, None);
 }
 
 /// Like [`load`], but also removes the older rows that match `delete`.
 pub(crate) fn load_replacing(
     store: &Arc<TabletStore>,
-    (tablet_id, version): (u64, u64),
+    tablet_id: u64,
+    version: u64,
     schema: &Schema,
     batches: &[RecordBatch],
     delete: Option<Predicate>,
@@ -62,12 +58,7 @@ pub(crate) fn load_replacing(
 }
 
 /// Publish a DELETE that creates this version of a tablet.
-pub(crate) fn delete(
-    store: &Arc<TabletStore>,
-    (tablet_id, version): (u64, u64),
-    schema: &Schema,
-    predicate: Predicate,
-) {
+pub(crate) fn delete(store: &Arc<TabletStore>, tablet_id: u64, version: u64, schema: &Schema, predicate: Predicate) {
     let transaction_id = tablet_id * 1_000_000 + version;
     let tablets = vec![PublishTablet { tablet_id, partition_id: 2, version, rows_expected: false }];
     let publish = Publish { transaction_id, table_id: 1, schema: schema.clone(), delete: Some(predicate), tablets };

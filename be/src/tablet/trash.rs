@@ -64,7 +64,7 @@ impl TabletStore {
     /// Delete trash entries older than `keep`. Blocking.
     pub fn sweep(&self, keep: Duration) {
         for disk in self.usable_disks() {
-            let swept = disk.keep_trash_clock().and_then(|()| sweep_disk(disk, keep));
+            let swept = disk.save_trash_clock().and_then(|()| sweep_disk(disk, keep));
             if let Err(error) = swept {
                 tracing::warn!(path = %disk.root().display(), %error, "trash");
             }

@@ -30,7 +30,7 @@ pub async fn run(ctx: &TaskContext, work: v1::ActivateTablets) -> Result<Output>
 }
 
 /// Locate an inactive tablet: in the job's directory, or in `data/` if an earlier run moved it and then failed.
-fn place(store: &TabletStore, job: u64, tablet: u64) -> Result<Option<(Arc<Disk>, PathBuf)>> {
+fn locate(store: &TabletStore, job: u64, tablet: u64) -> Result<Option<(Arc<Disk>, PathBuf)>> {
     let unknown = store.find(tablet).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     match find_in(store, |layout| layout.restore_tablet(job, tablet))? {
         None if unknown => find_in(store, |layout| layout.tablet(tablet)),
@@ -42,7 +42,7 @@ fn activate(store: &TabletStore, work: &v1::ActivateTablets) -> Result<Vec<v1::T
     let mut failures = Vec::new();
     let mut dirs: BTreeMap<PathBuf, (Arc<Disk>, Vec<PathBuf>)> = BTreeMap::new();
     for &tablet in &work.tablet_ids {
-        match place(store, work.job_id, tablet) {
+        match locate(store, work.job_id, tablet) {
             Ok(Some((disk, dir))) => {
                 dirs.entry(disk.root().to_owned()).or_insert_with(|| (disk, Vec::new())).1.push(dir);
             }

@@ -62,7 +62,7 @@ async fn unfinished(
         remove_half_made(&store, job, &tablets.iter().map(|tablet| tablet.tablet_id).collect())?;
         let (mut open, mut done) = (Vec::new(), v1::Downloaded::default());
         for tablet in tablets {
-            match made(&store, job, &tablet)? {
+            match completed_meta(&store, job, &tablet)? {
                 Some(meta) => count(&mut done, &meta),
                 None => open.push(tablet),
             }
@@ -103,7 +103,7 @@ fn count(done: &mut v1::Downloaded, meta: &TabletMeta) {
 }
 
 /// The tablet's meta if an earlier run completed it, whether or not it is active yet.
-fn made(store: &TabletStore, job: u64, tablet: &v1::RestoreTablet) -> Result<Option<TabletMeta>> {
+fn completed_meta(store: &TabletStore, job: u64, tablet: &v1::RestoreTablet) -> Result<Option<TabletMeta>> {
     if let Some(active) = store.tablet(tablet.tablet_id) {
         active.check_owner(tablet.table_id, tablet.partition_id)?;
         return Ok(Some((*active.meta()).clone()));

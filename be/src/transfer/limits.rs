@@ -29,7 +29,7 @@ pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum tablets per task whose local files are hashed concurrently.
 pub(super) const LOCAL_CHECKS: usize = 4;
 /// Bytes of a pack that may be read but not yet stored: the read-ahead plus the broker stream's window.
-pub(super) const ON_THE_WAY_BYTES: u64 =
+pub(super) const IN_FLIGHT_BYTES: u64 =
     ((coffer_repo::body::READ_AHEAD + 2) * coffer_repo::body::CHUNK_BYTES + (8 << 20)) as u64;
 /// Maximum files per batch; bounds the memory of a plan regardless of the task's size.
 pub(super) const FILES_PER_BATCH: usize = 16_384;

@@ -1,7 +1,7 @@
 //! Finds and verifies the files that other tablets of this backend, the *donors*, have for a restored tablet. Blocking.
 
 use crate::tablet::layout::meta_file;
-use crate::tablet::{DataFile, Disk, Pin, TabletMeta, TabletStore, changed_bytes, hash_file};
+use crate::tablet::{DataFile, Disk, Pin, TabletMeta, TabletStore, checksum_mismatch, hash_file};
 use crate::task::TaskContext;
 use crate::transfer::{substitute, verified};
 use coffer_stdx::Result;
@@ -108,7 +108,7 @@ impl Search<'_> {
         if !(self.standby && donor.pin.is_some() && verified::contains(&stat, file)) {
             if hash_file(&path).ok()? != file.blake3 {
                 if let Some(pin) = &donor.pin {
-                    self.ctx.store.mark_file_bad(pin.tablet(), &file.name, changed_bytes(&file.name).message());
+                    self.ctx.store.mark_file_bad(pin.tablet(), &file.name, checksum_mismatch(&file.name).message());
                 }
                 return None;
             }

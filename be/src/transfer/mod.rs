@@ -5,11 +5,11 @@
 
 pub mod activate;
 mod base;
+mod checkpoint;
 pub mod download;
 pub mod estimate;
 mod limits;
 mod local;
-mod notes;
 mod peer;
 pub mod plan;
 pub mod prepare;
@@ -40,7 +40,7 @@ async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) 
     let access = LocalAccess { roots: ctx.config.local_roots.clone(), conf_dir: ctx.config.conf_dir.clone() };
     let (storage, key) = coffer_store::keyed::split(storage);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
-    Repository::reopen_with(coffer_store::open_aside(&storage, &access).await?, name, &credential).await
+    Repository::reopen_with(coffer_store::open_nonblocking(&storage, &access).await?, name, &credential).await
 }
 
 /// Run file work off the async threads. `what` names it in the error of a panic.

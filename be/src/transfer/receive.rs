@@ -70,7 +70,7 @@ struct Blob {
     hasher: blake3::Hasher,
     left: u64,
     /// Bytes whose write-back has been started.
-    sent_on: u64,
+    written_back: u64,
 }
 
 impl Sink {
@@ -159,11 +159,11 @@ impl Sink {
             }
             let create = |want: &Want| {
                 let path = self.targets.path(want.file);
-                let file = create_anew(&path).context(|| format!("create {}", path.display()))?;
+                let file = recreate_file(&path).context(|| format!("create {}", path.display()))?;
                 Ok((file, path))
             };
             let files = wants.iter().map(create).collect::<Result<_>>()?;
-            self.open = Some(Blob { wants, files, hasher: blake3::Hasher::new(), left: first.length, sent_on: 0 });
+            self.open = Some(Blob { wants, files, hasher: blake3::Hasher::new(), left: first.length, written_back: 0 });
             if first.length > 0 {
                 return Ok(());
             }
@@ -174,7 +174,7 @@ impl Sink {
 
     fn close(&mut self) -> Result<()> {
         let Some(mut blob) = self.open.take() else { return Ok(()) };
-        blob.send_on(WRITE_BACK_TAIL_BYTES);
+        blob.start_write_back(WRITE_BACK_TAIL_BYTES);
         let found = Checksum::finish(&blob.hasher);
         for want in &blob.wants {
             if want.checksum != found {
@@ -190,7 +190,7 @@ impl Sink {
 }
 
 /// Create a file, unlinking any existing one. Truncating it could damage another tablet through a hard link.
-fn create_anew(path: &Path) -> std::io::Result<File> {
+fn recreate_file(path: &Path) -> std::io::Result<File> {
     match File::create_new(path) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
             std::fs::remove_file(path)?;
@@ -207,19 +207,19 @@ impl Blob {
         for (file, path) in &mut self.files {
             file.write_all(bytes).context(|| format!("write {}", path.display()))?;
         }
-        self.send_on(WRITE_BACK_BYTES);
+        self.start_write_back(WRITE_BACK_BYTES);
         Ok(())
     }
 
     /// Start write-back once `at_least` new bytes are written. The hint covers the whole file, which also evicts pages
     /// already on disk, so a restore recycles a few pages instead of filling the page cache.
-    fn send_on(&mut self, at_least: u64) {
+    fn start_write_back(&mut self, at_least: u64) {
         let written = self.wants[0].length - self.left;
-        if written - self.sent_on >= at_least {
+        if written - self.written_back >= at_least {
             for (file, _) in &self.files {
                 fsx::begin_write_back(file, 0, written);
             }
-            self.sent_on = written;
+            self.written_back = written;
         }
     }
 }

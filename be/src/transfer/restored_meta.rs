@@ -45,7 +45,7 @@ impl Wanted {
 
     pub(super) fn from_peer(target: &v1::RestoreTablet, meta: TabletMeta) -> Result<Wanted> {
         let (schema, convert_to) = schemas(target)?;
-        check_description(&meta, (target.tablet_id, target.table_id, target.partition_id), target.version)?;
+        check_description(&meta, target.tablet_id, target.table_id, target.partition_id, target.version)?;
         if meta.version != target.version || meta.schema != *convert_to.as_ref().unwrap_or(&schema) {
             return Err(Error::conflict(format!("its tablet {} has another version or schema", meta.tablet_id)));
         }

@@ -139,7 +139,7 @@ pub(super) fn pack_file(sources: &[Source], at: FileAt) -> Result<PackFile> {
 }
 
 /// Record the pack and offset of an uploaded file.
-pub(super) fn place(sources: &mut [Source], at: FileAt, pack: &PackId, offset: u64) {
+pub(super) fn set_location(sources: &mut [Source], at: FileAt, pack: &PackId, offset: u64) {
     let record = &mut sources[at.tablet as usize].record.rowsets[at.rowset as usize].files[at.file as usize];
     record.pack = Bytes::copy_from_slice(pack.as_bytes());
     record.offset = offset;

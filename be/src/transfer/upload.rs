@@ -4,7 +4,7 @@
 //! in a scan or scrub. Tablets are processed in batches, so memory does not grow with the size of a task.
 //!
 //! The last step writes the result to `snapshot/<job>/part-<n>.json`, and a repeated task replies from that file. Until
-//! then each stored pack is checkpointed (`notes`), so a retry sends only the other packs, under new names. Packs that
+//! then each stored pack is checkpointed (`checkpoint`), so a retry sends only the other packs, under new names. Packs that
 //! were stored but not checkpointed stay in the job's pack folder: they are removed if the job fails, and remain unused
 //! if it succeeds.
 
@@ -12,8 +12,8 @@ use crate::snapshot::bundle::{Size, TabletSnapshot};
 use crate::sync;
 use crate::task::context::{ProgressSink, TaskContext};
 use crate::transfer::base::Bases;
-use crate::transfer::limits::{FILES_PER_BATCH, ON_THE_WAY_BYTES, PACK_SLOTS, PACKS_PER_TASK};
-use crate::transfer::notes::{self, Notes};
+use crate::transfer::checkpoint::{self, UploadCheckpoint};
+use crate::transfer::limits::{FILES_PER_BATCH, IN_FLIGHT_BYTES, PACK_SLOTS, PACKS_PER_TASK};
 use crate::transfer::source::{self, FileAt, Source};
 use crate::transfer::{RunId, blocking, open, or_cancelled};
 use coffer_proto::v1;
@@ -65,7 +65,7 @@ pub(super) async fn upload(
         } else {
             work.pack_target_bytes
         },
-        notes: Notes::read(local.notes.clone()).await,
+        notes: UploadCheckpoint::read(local.notes.clone()).await,
     };
     let Sent { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
     uploader.manifest(&written, &local.spool).await?;
@@ -110,7 +110,7 @@ struct Uploader<'a> {
     part: u32,
     prefix: PackPrefix,
     target: u64,
-    notes: Notes,
+    notes: UploadCheckpoint,
     bases: Option<Arc<Bases>>,
 }
 
@@ -170,7 +170,7 @@ impl Uploader<'_> {
         let packs = places.iter().map(|(pack, _)| *pack).collect();
         for (pack, places) in places {
             for (at, offset) in places {
-                source::place(&mut sources, at, &pack.id, offset);
+                source::set_location(&mut sources, at, &pack.id, offset);
             }
         }
         Ok((sources, packs))
@@ -179,7 +179,7 @@ impl Uploader<'_> {
     /// Upload one pack unless an earlier attempt stored it. Returns the pack and the offsets of its files.
     async fn pack(&self, sources: &[Source], pack: Vec<FileAt>) -> Result<(Stored, Vec<(FileAt, u64)>)> {
         let files = pack.iter().map(|at| source::pack_file(sources, *at)).collect::<Result<Vec<PackFile>>>()?;
-        let content = notes::content(&files);
+        let content = checkpoint::pack_digest(&files);
         let id = match self.stored(&content, &files).await? {
             Some(id) => id,
             None => {
@@ -210,14 +210,14 @@ impl Uploader<'_> {
         if let Err(error) = &sent
             && matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
         {
-            self.blame(sources, pack).await?;
+            self.mark_damaged_tablet(sources, pack).await?;
         }
         sent
     }
 
     /// After a corrupt or missing file, verify the pack's files in their tablets, so that a damaged tablet is reported
     /// and repaired.
-    async fn blame(&self, sources: &[Source], pack: &[FileAt]) -> Result<()> {
+    async fn mark_damaged_tablet(&self, sources: &[Source], pack: &[FileAt]) -> Result<()> {
         let files: Vec<(u64, String)> = pack.iter().map(|at| source::name(sources, *at)).collect();
         let store = Arc::clone(&self.ctx.store);
         blocking("check of files", move || {
@@ -343,7 +343,7 @@ impl Attempt {
 
 /// How many of `read` bytes have certainly left the local buffers.
 fn counted(read: u64) -> u64 {
-    read.saturating_sub(ON_THE_WAY_BYTES)
+    read.saturating_sub(IN_FLIGHT_BYTES)
 }
 
 /// The local files of one upload task.
@@ -431,7 +431,7 @@ mod tests {
         let done = || progress.get().bytes_done;
         for _ in 0..2 {
             let attempt = Attempt::new(&progress);
-            attempt.add(ON_THE_WAY_BYTES);
+            attempt.add(IN_FLIGHT_BYTES);
             assert_eq!(done(), 0, "may all be in memory");
             attempt.add(7);
             attempt.clone().add(3);
@@ -441,9 +441,9 @@ mod tests {
             assert_eq!(done(), 0);
         }
         let attempt = Attempt::new(&progress);
-        attempt.add(ON_THE_WAY_BYTES + 10);
+        attempt.add(IN_FLIGHT_BYTES + 10);
         attempt.done();
         attempt.take_back();
-        assert_eq!(done(), ON_THE_WAY_BYTES + 10);
+        assert_eq!(done(), IN_FLIGHT_BYTES + 10);
     }
 }

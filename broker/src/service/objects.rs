@@ -58,12 +58,12 @@ impl Service {
         };
         let running = self.begin("read", &request.storage, &request.path);
         let cost = if request.length == 0 { READ_STREAM_BYTES } else { request.length.min(READ_STREAM_BYTES) };
-        let permit = match self.reads.enter(cost, request.wait_ms, running.patience.is_some()).await {
+        let permit = match self.reads.enter(cost, request.wait_ms, running.timeout.is_some()).await {
             Ok(permit) => permit,
             Err(why) => return Err(running.refuse(&why)),
         };
         let mut offset = request.offset;
-        let body = match running.patiently(self.read_body(request)).await {
+        let body = match running.run(self.read_body(request)).await {
             Ok(body) => body,
             Err(error) => return Err(running.fail(&error)),
         };
@@ -85,12 +85,12 @@ impl Service {
             0 => WRITE_STREAM_BYTES,
             hint => hint.clamp(SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES),
         };
-        let permit = match self.writes.enter(cost, open.wait_ms, running.patience.is_some()).await {
+        let permit = match self.writes.enter(cost, open.wait_ms, running.timeout.is_some()).await {
             Ok(permit) => permit,
             Err(why) => return Err(running.refuse(&why)),
         };
         let (ready, asked) = oneshot::channel();
-        let put = running.patiently(self.clone().write_body(Incoming { open, messages, ready, permit }));
+        let put = running.run(self.clone().write_body(Incoming { open, messages, ready, permit }));
         Ok(running.answers(progress(put.boxed(), asked)))
     }
 

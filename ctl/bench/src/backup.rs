@@ -33,7 +33,8 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
     let mut properties = args.storage.properties.clone();
     let link = Link { latency: Duration::from_millis(args.latency), bytes_per_second: args.connection_rate.0 };
     let _proxy = Proxy::insert(link, &mut properties).await?;
-    let place = peers::Place { location: &args.storage.location, properties: &properties, peers_dir: &args.peers_dir };
+    let place =
+        peers::PeerOptions { location: &args.storage.location, properties: &properties, peers_dir: &args.peers_dir };
     // Report missing tools before creating anything.
     let peers = peers::find(&args.peers, &place)?;
     let up = UpArgs {
@@ -49,7 +50,7 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
     // Disable compaction, so that all tools transfer the same files.
     let (home, state) = cluster::create(&up, true).await?;
     let run = format!("bench-backup-{}", std::process::id());
-    let measured = interrupt::unless(async {
+    let measured = interrupt::run_until_signal(async {
         let login = Login::root(state.mysql()?);
         let http = &common::first(&state, Role::Frontend)?.addresses.http;
         let mut stage = Stage {

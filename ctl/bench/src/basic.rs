@@ -5,7 +5,7 @@
 //! `sync`, and a backup is FINISHED only when its files are synced.
 
 use crate::cli::BenchArgs;
-use crate::common::{forget_peaks, mebibytes, median, seconds};
+use crate::common::{mebibytes, median, reset_peak_memory, seconds};
 use crate::files::Files;
 use crate::sink;
 use coffer_ctl::client::{job, progress};
@@ -14,7 +14,7 @@ use coffer_ctl::cluster::state::{Home, Role, State};
 use coffer_ctl::interrupt;
 use coffer_ctl::screen;
 use coffer_ctl::sql::{Login, Session};
-use coffer_ctl::tour::{self, Place};
+use coffer_ctl::tour::{self, TourConfig};
 use coffer_ctl::{Output, UpArgs};
 use coffer_stdx::{Error, Result};
 use std::path::PathBuf;
@@ -48,21 +48,21 @@ pub(crate) async fn run(args: &BenchArgs) -> Result<()> {
         timeout: 60,
     };
     if args.output == Output::Json {
-        screen::speak_to_a_program();
+        screen::reserve_stdout();
     }
     let (home, state) = cluster::create(&up, true).await?;
-    let measured = interrupt::unless(measure(args, &home, &state)).await;
+    let measured = interrupt::run_until_signal(measure(args, &home, &state)).await;
     cluster::destroy(&home, &state).await?;
     match (args.output, measured?) {
         (Output::Text, figures) => print(&figures),
-        (Output::Json, figures) => screen::answer(&figures.json().to_string()),
+        (Output::Json, figures) => screen::stdout_line(&figures.json().to_string()),
     }
     Ok(())
 }
 
 async fn measure(args: &BenchArgs, home: &Home, state: &State) -> Result<Figures> {
     let http = state.of_role(Role::Frontend).next().map(|node| node.addresses.http.clone()).unwrap_or_default();
-    let place = Place {
+    let place = TourConfig {
         login: Login::root(state.mysql()?),
         http,
         broker: state.broker_name.clone(),
@@ -72,7 +72,7 @@ async fn measure(args: &BenchArgs, home: &Home, state: &State) -> Result<Figures
     };
     let mut session = Session::new(place.login.clone());
     if args.only_small {
-        tour::say_and_run(&mut session, "CREATE DATABASE bench").await?;
+        tour::print_and_run(&mut session, "CREATE DATABASE bench").await?;
         tour::ensure_repository(&mut session, &place, "bench_repo").await?;
         let (empty, small) = (empty_table(&mut session).await?, small_table(&mut session).await?);
         return Ok(Figures { empty, small, ..Figures::default() });
@@ -101,30 +101,30 @@ async fn measure(args: &BenchArgs, home: &Home, state: &State) -> Result<Figures
 
 /// Back up the tables, drop them and restore them.
 async fn round_trip(session: &mut Session, state: &State, label: &str, figures: &mut Figures) -> Result<()> {
-    forget_peaks(state)?;
+    reset_peak_memory(state)?;
     let backup = format!("BACKUP SNAPSHOT bench.{label} TO bench_repo ON (lineitem, orders)");
     figures.backup.push(timed(session, &backup, "SHOW BACKUP FROM bench").await?);
-    remember_peaks(state, &format!("backup, {label}"), &mut figures.memory);
+    record_peak_memory(state, &format!("backup, {label}"), &mut figures.memory);
     let show = format!("SHOW SNAPSHOT ON bench_repo WHERE SNAPSHOT = \"{label}\"");
     let timestamp = session.query(&show).await?.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
     for table in tour::tables::Table::ALL {
-        tour::say_and_run(session, &format!("DROP TABLE bench.{}", table.name())).await?;
+        tour::print_and_run(session, &format!("DROP TABLE bench.{}", table.name())).await?;
     }
-    forget_peaks(state)?;
+    reset_peak_memory(state)?;
     let restore = format!(
         "RESTORE SNAPSHOT bench.{label} FROM bench_repo \
          PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
          \"force_download\" = \"true\")"
     );
     figures.restore.push(timed(session, &restore, "SHOW RESTORE FROM bench").await?);
-    remember_peaks(state, &format!("restore, {label}"), &mut figures.memory);
+    record_peak_memory(state, &format!("restore, {label}"), &mut figures.memory);
     Ok(())
 }
 
 /// Run a statement and return the time until its job ends.
 async fn timed(session: &mut Session, statement: &str, show: &str) -> Result<Duration> {
     let begun = Instant::now();
-    tour::say_and_run(session, statement).await?;
+    tour::print_and_run(session, statement).await?;
     job::follow(session, show, statement.split(' ').next().unwrap_or("job")).await?;
     Ok(begun.elapsed())
 }
@@ -132,7 +132,7 @@ async fn timed(session: &mut Session, statement: &str, show: &str) -> Result<Dur
 async fn empty_table(session: &mut Session) -> Result<Vec<Duration>> {
     let create = "CREATE TABLE bench.empty_table (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 \
                   PROPERTIES (\"replication_num\" = \"1\")";
-    tour::say_and_run(session, create).await?;
+    tour::print_and_run(session, create).await?;
     let mut times = Vec::new();
     for round in 0..EMPTY_ROUNDS {
         let backup = format!("BACKUP SNAPSHOT bench.empty_{round} TO bench_repo ON (empty_table)");
@@ -145,8 +145,8 @@ async fn empty_table(session: &mut Session) -> Result<Vec<Duration>> {
 async fn small_table(session: &mut Session) -> Result<Vec<Duration>> {
     let create = "CREATE TABLE bench.small_table (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 \
                   PROPERTIES (\"replication_num\" = \"1\")";
-    tour::say_and_run(session, create).await?;
-    tour::say_and_run(session, "INSERT INTO bench.small_table VALUES (1), (2), (3)").await?;
+    tour::print_and_run(session, create).await?;
+    tour::print_and_run(session, "INSERT INTO bench.small_table VALUES (1), (2), (3)").await?;
     let mut times = Vec::new();
     for round in 0..EMPTY_ROUNDS {
         let backup = format!("BACKUP SNAPSHOT bench.small_{round} TO bench_repo ON (small_table)");
@@ -164,7 +164,7 @@ async fn small_table(session: &mut Session) -> Result<Vec<Duration>> {
     Ok(times)
 }
 
-fn remember_peaks(state: &State, during: &str, rows: &mut Vec<Vec<String>>) {
+fn record_peak_memory(state: &State, during: &str, rows: &mut Vec<Vec<String>>) {
     for node in &state.processes {
         let peak = node.process.map_or(0, |process| process.memory("VmHWM"));
         rows.push(vec![node.name.clone(), during.to_owned(), mebibytes(peak)]);

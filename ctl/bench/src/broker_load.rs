@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &BrokerLoadArgs) -> Result<()> {
         timeout: common::UP_TIMEOUT_S,
     };
     let (home, state) = cluster::create(&up, true).await?;
-    let measured = interrupt::unless(measure(args, &home, &state)).await;
+    let measured = interrupt::run_until_signal(measure(args, &home, &state)).await;
     measured.and(cluster::destroy(&home, &state).await)
 }
 
@@ -97,7 +97,7 @@ impl Stage {
     /// Fills the database `original` and copies its Parquet files. Returns their size.
     async fn make_files(&mut self, scale: f64, home: &Home, state: &State) -> Result<u64> {
         self.session.query("CREATE DATABASE original").await?;
-        self.session.query(&TABLE.create_whole("original", 1, 1)).await?;
+        self.session.query(&TABLE.create_unpartitioned("original", 1, 1)).await?;
         let loader = Loader::new(&self.http, "root", "", "original")?;
         for part in 1..=PARTS {
             let label = format!("part_{part}");
@@ -120,7 +120,7 @@ impl Stage {
     /// Times a load from the first request until all rows are visible.
     async fn timed(&mut self, contender: Contender, expected: &[Row]) -> Result<Duration> {
         self.session.query("CREATE DATABASE bench").await?;
-        self.session.query(&TABLE.create_whole("bench", self.buckets, 1)).await?;
+        self.session.query(&TABLE.create_unpartitioned("bench", self.buckets, 1)).await?;
         common::settle().await?;
         let begun = Instant::now();
         match contender {

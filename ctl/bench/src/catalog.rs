@@ -3,7 +3,7 @@
 
 use crate::cli::CatalogArgs;
 use crate::load::{self, Commit, ms, percentile};
-use crate::metrics::Figures;
+use crate::metrics::FrontendMetrics;
 use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster;
@@ -20,12 +20,12 @@ const FILL_CLIENTS: usize = 4;
 /// Clients that commit small changes while snapshots are written.
 const COMMIT_CLIENTS: usize = 16;
 /// Interval between checks of whether a snapshot is being written.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for the requested number of snapshots to be written.
-const SNAPSHOTS_WITHIN: Duration = Duration::from_secs(600);
+const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(600);
 const UP_TIMEOUT_S: u64 = 120;
 /// How long a restart may take before it counts as failed.
-const RESTART_WITHIN: Duration = Duration::from_secs(300);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_millis(20);
 
 pub(crate) async fn run(args: &CatalogArgs) -> Result<()> {
@@ -39,7 +39,7 @@ pub(crate) async fn run(args: &CatalogArgs) -> Result<()> {
         timeout: UP_TIMEOUT_S,
     };
     let (home, mut state) = cluster::create(&up, false).await?;
-    let measured = interrupt::unless(measure(args, &home, &mut state)).await;
+    let measured = interrupt::run_until_signal(measure(args, &home, &mut state)).await;
     let state = home.load()?;
     cluster::destroy(&home, &state).await?;
     measured
@@ -112,7 +112,7 @@ fn memory(node: &Node, when: &str) {
 async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
     progress::chapter(&format!("small commits from {COMMIT_CLIENTS} clients until {} snapshots", args.snapshots));
     let client = http::probe()?;
-    let first = Figures::of(&client, &node.addresses.http).await?.get("snapshots");
+    let first = FrontendMetrics::fetch(&client, &node.addresses.http).await?.get("snapshots");
     let clients = load::start(&[address(node)], COMMIT_CLIENTS, |client, number| match number % 2 {
         0 => format!("CREATE DATABASE bench_commit_{client}_{number}"),
         _ => format!("DROP DATABASE bench_commit_{client}_{}", number - 1),
@@ -122,10 +122,10 @@ async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
     let mut figures;
     loop {
         let asked = Instant::now();
-        figures = Figures::of(&client, &node.addresses.http).await?;
+        figures = FrontendMetrics::fetch(&client, &node.addresses.http).await?;
         if figures.get("snapshot_running") == 1 {
             let now = Instant::now();
-            match windows.last_mut().filter(|window| asked.duration_since(window.1) < 4 * LOOK_EVERY + RETRY) {
+            match windows.last_mut().filter(|window| asked.duration_since(window.1) < 4 * POLL_INTERVAL + RETRY) {
                 Some(window) => window.1 = now,
                 None => windows.push((asked, now)),
             }
@@ -134,10 +134,10 @@ async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
         if written >= u64::from(args.snapshots) && figures.get("snapshot_running") == 0 {
             break;
         }
-        if begun.elapsed() > SNAPSHOTS_WITHIN {
-            return Err(Error::timeout(format!("only {written} snapshots in {} s", SNAPSHOTS_WITHIN.as_secs())));
+        if begun.elapsed() > SNAPSHOTS_TIMEOUT {
+            return Err(Error::timeout(format!("only {written} snapshots in {} s", SNAPSHOTS_TIMEOUT.as_secs())));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let done = clients.stop().await?;
     let during = |commit: &Commit| windows.iter().any(|(from, to)| commit.sent <= *to && commit.answered >= *from);
@@ -170,13 +170,13 @@ async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
 async fn restart(home: &Home, state: &mut State, signal: Signal, how: &str) -> Result<()> {
     progress::chapter(how);
     let name = frontend(state)?.name.clone();
-    cluster::end(frontend(state)?, signal, RESTART_WITHIN).await?;
+    cluster::end(frontend(state)?, signal, RESTART_TIMEOUT).await?;
     let begun = Instant::now();
     cluster::start_missing(home, state).await?;
     let mut session = Session::new(Login::root(&address(frontend(state)?)));
     let statement = format!("CREATE DATABASE restarted_{}", signal.as_raw());
     while let Err(error) = session.query(&statement).await {
-        if begun.elapsed() > RESTART_WITHIN || !frontend(state)?.is_running() {
+        if begun.elapsed() > RESTART_TIMEOUT || !frontend(state)?.is_running() {
             return Err(Error::timeout(format!("{name} does not come back: {error}")));
         }
         tokio::time::sleep(RETRY).await;

@@ -111,8 +111,8 @@ pub(crate) async fn settle() -> Result<()> {
     run("sync", &[]).await
 }
 
-pub(crate) fn forget_peaks(state: &State) -> Result<()> {
-    state.processes.iter().filter_map(|node| node.process).try_for_each(|process| process.forget_peak())
+pub(crate) fn reset_peak_memory(state: &State) -> Result<()> {
+    state.processes.iter().filter_map(|node| node.process).try_for_each(|process| process.reset_peak_memory())
 }
 
 pub(crate) fn mebibytes(bytes: u64) -> String {

@@ -51,7 +51,7 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
     let measured = async {
         let (target_home, target) = cluster::create(&up("target", args.port_base + PORTS), false).await?;
         let stage = Stage { args, source: &source, target: &target, store: &*store, folder: &folder };
-        let measured = interrupt::unless(stage.measure()).await;
+        let measured = interrupt::run_until_signal(stage.measure()).await;
         measured.and(cluster::destroy(&target_home, &target).await)
     }
     .await;
@@ -103,7 +103,7 @@ impl Stage<'_> {
             self.attach(&repository).await?;
             common::settle().await?;
             let before = count(&mut source, database).await?;
-            let (report, written) = writer.beside(self.cut_over(database, &repository)).await?;
+            let (report, written) = writer.write_during(self.cut_over(database, &repository)).await?;
             let (found, expected) = (count(&mut target, database).await?, before + written.rows);
             if found != expected {
                 return Err(Error::corrupt(format!("the target has {found} rows, but {expected} were acknowledged")));

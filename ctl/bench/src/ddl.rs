@@ -3,8 +3,8 @@
 
 use crate::cli::DdlArgs;
 use crate::fsync;
-use crate::load::{self, Done, ms, percentile};
-use crate::metrics::Figures;
+use crate::load::{self, ClientResults, ms, percentile};
+use crate::metrics::FrontendMetrics;
 use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster;
@@ -16,7 +16,7 @@ use coffer_stdx::Result;
 use std::time::{Duration, Instant};
 
 /// Duration of each of the two fsync measurements.
-const FSYNC_LASTS: Duration = Duration::from_secs(2);
+const FSYNC_DURATION: Duration = Duration::from_secs(2);
 const UP_TIMEOUT_S: u64 = 120;
 
 /// Run the benchmark on the cluster in `--dir`, or on a temporary one if there is none.
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &DdlArgs) -> Result<()> {
         timeout: UP_TIMEOUT_S,
     };
     let (home, state) = cluster::create(&up, false).await?;
-    let measured = interrupt::unless(measure(args, &home, &state)).await;
+    let measured = interrupt::run_until_signal(measure(args, &home, &state)).await;
     cluster::destroy(&home, &state).await?;
     measured
 }
@@ -47,10 +47,10 @@ async fn measure(args: &DdlArgs, home: &Home, state: &State) -> Result<()> {
     let client = http::probe()?;
     prepare(state.mysql()?, args.clients).await?;
     progress::chapter(&format!("{} clients, {} frontends, {} s", args.clients, mysql.len(), args.seconds));
-    let before_disk = fsync::per_second(home.dir(), FSYNC_LASTS).await?;
+    let before_disk = fsync::per_second(home.dir(), FSYNC_DURATION).await?;
     let mut before = Vec::new();
     for node in &frontends {
-        before.push(Figures::of(&client, &node.addresses.http).await?);
+        before.push(FrontendMetrics::fetch(&client, &node.addresses.http).await?);
     }
     let begun = Instant::now();
     let clients = load::start(&mysql, args.clients, |client, number| match number % 2 {
@@ -63,13 +63,13 @@ async fn measure(args: &DdlArgs, home: &Home, state: &State) -> Result<()> {
     tokio::time::sleep(Duration::from_secs(args.seconds)).await;
     let done = clients.stop().await?;
     let took = begun.elapsed();
-    let after_disk = fsync::per_second(home.dir(), FSYNC_LASTS).await?;
+    let after_disk = fsync::per_second(home.dir(), FSYNC_DURATION).await?;
     let mut synced = Vec::new();
     for (node, before) in frontends.iter().zip(&before) {
-        let after = Figures::of(&client, &node.addresses.http).await?;
+        let after = FrontendMetrics::fetch(&client, &node.addresses.http).await?;
         synced.push((node.name.clone(), after.get("log_fsyncs").saturating_sub(before.get("log_fsyncs"))));
     }
-    print(done, took, (before_disk, after_disk), &synced);
+    print(done, took, before_disk, after_disk, &synced);
     Ok(())
 }
 
@@ -82,7 +82,7 @@ async fn prepare(address: &str, clients: usize) -> Result<()> {
     Ok(())
 }
 
-fn print(done: Done, took: Duration, (before, after): (f64, f64), synced: &[(String, u64)]) {
+fn print(done: ClientResults, took: Duration, before: f64, after: f64, synced: &[(String, u64)]) {
     let seconds = took.as_secs_f64();
     let rate = done.commits.len() as f64 / seconds;
     let disk = f64::midpoint(before, after);
@@ -101,6 +101,6 @@ fn print(done: Done, took: Duration, (before, after): (f64, f64), synced: &[(Str
         ));
     }
     if let Some(error) = done.first_refusal {
-        screen::complain(&format!("the first refusal: {error}"));
+        screen::stderr_line(&format!("the first refusal: {error}"));
     }
 }

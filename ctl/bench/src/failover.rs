@@ -14,13 +14,13 @@ use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 /// Delay before retrying a statement that found no leader.
-const AGAIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Timeout of one attempt.
-const TRY_LIMIT: Duration = Duration::from_secs(30);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for all nodes to be ready again after a round.
-const WHOLE_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A round that takes longer than this fails.
-const ROUND_LIMIT: Duration = Duration::from_secs(60);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(args: &FailoverArgs) -> Result<()> {
     let up = UpArgs {
@@ -30,10 +30,10 @@ pub(crate) async fn run(args: &FailoverArgs) -> Result<()> {
         brokers: 0,
         port_base: args.port_base,
         repos: Vec::new(),
-        timeout: WHOLE_LIMIT.as_secs(),
+        timeout: READY_TIMEOUT.as_secs(),
     };
     let (home, mut state) = cluster::create(&up, false).await?;
-    let measured = interrupt::unless(measure(args, &home, &mut state)).await;
+    let measured = interrupt::run_until_signal(measure(args, &home, &mut state)).await;
     cluster::destroy(&home, &state).await?;
     let mut times = measured?;
     times.sort();
@@ -69,21 +69,21 @@ async fn measure(args: &FailoverArgs, home: &Home, state: &mut State) -> Result<
         let process = process.ok_or_else(|| Error::bug(format!("{name} never ran")))?;
         let killed = Instant::now();
         process.signal(Signal::KILL)?;
-        accepted(&mut sessions, &format!("CREATE DATABASE round_{round}"), killed).await?;
+        retry_until_accepted(&mut sessions, &format!("CREATE DATABASE round_{round}"), killed).await?;
         times.push(killed.elapsed());
         screen::line(&format!("round {round}: {name} killed, next change after {} ms", killed.elapsed().as_millis()));
         cluster::restart(home, state, &name)?;
-        join::until_ready(home, state, WHOLE_LIMIT).await?;
+        join::until_ready(home, state, READY_TIMEOUT).await?;
     }
     Ok(times)
 }
 
 /// Send the statement to each frontend in turn until one acknowledges it.
-async fn accepted(sessions: &mut [Session], statement: &str, since: Instant) -> Result<()> {
+async fn retry_until_accepted(sessions: &mut [Session], statement: &str, since: Instant) -> Result<()> {
     let mut last = Error::unavailable("nobody was asked");
-    while since.elapsed() < ROUND_LIMIT {
+    while since.elapsed() < ROUND_TIMEOUT {
         for session in sessions.iter_mut() {
-            match tokio::time::timeout(TRY_LIMIT, session.query(statement)).await {
+            match tokio::time::timeout(ATTEMPT_TIMEOUT, session.query(statement)).await {
                 Ok(Ok(_)) => return Ok(()),
                 // An earlier attempt succeeded, but its response was lost.
                 Ok(Err(error)) if error.number() == DATABASE_EXISTS => return Ok(()),
@@ -91,7 +91,7 @@ async fn accepted(sessions: &mut [Session], statement: &str, since: Instant) -> 
                 Err(_) => last = Error::timeout(format!("no answer to: {statement}")),
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     Err(last)
 }

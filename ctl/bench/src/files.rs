@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 
 /// Timeout for the files of dropped tablets to be deleted.
-const SETTLED_WITHIN: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Every file below the backends' tablet directories.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct Files {
 impl Files {
     /// List the files, waiting until dropped tablets are deleted and only about `bytes` remain.
     pub(crate) async fn find_settled(roots: &[PathBuf], bytes: u64) -> Result<Files> {
-        let deadline = Instant::now() + SETTLED_WITHIN;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             match Files::find(roots) {
                 Ok(files) if files.bytes <= bytes + bytes / 50 => return Ok(files),

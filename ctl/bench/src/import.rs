@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &ImportBenchArgs) -> Result<()> {
         let source = format!("127.0.0.1:{}", args.port_base + MARIADB_PORT);
         let stage = Stage { args, source: &source, target: state.mysql()?, scratch: scratch.path() };
         let mut mariadb = stage.start_mariadb(&server)?;
-        let measured = interrupt::unless(stage.measure()).await;
+        let measured = interrupt::run_until_signal(stage.measure()).await;
         measured.and(mariadb.kill().await.context(|| "stop mariadbd"))
     }
     .await;
@@ -129,7 +129,7 @@ impl Stage<'_> {
                 } else {
                     dumps.push(self.dump().await?);
                 }
-                copies.push(self.take_copy().await?);
+                copies.push(self.fingerprint_and_drop_copy().await?);
             }
             if copies.iter().any(|copy| *copy != copies[0] || copy.number("n").ok() != Some(rows)) {
                 return Err(Error::corrupt(format!("the copies of {rows} rows differ: {copies:?}")));
@@ -186,7 +186,7 @@ impl Stage<'_> {
     }
 
     /// Return the row count and checksums of the copy, then drop it.
-    async fn take_copy(&self) -> Result<Row> {
+    async fn fingerprint_and_drop_copy(&self) -> Result<Row> {
         let mut target = session(self.target);
         let row = target.query(&format!("SELECT {FINGERPRINT} FROM bench.orders")).await?.pop();
         target.query("DROP DATABASE bench FORCE").await?;

@@ -24,7 +24,7 @@ use stage::Stage;
 use std::time::Instant;
 
 pub(crate) async fn run(args: &IncrementalArgs) -> Result<()> {
-    let place = peers::Place {
+    let place = peers::PeerOptions {
         location: &args.storage.location,
         properties: &args.storage.properties,
         peers_dir: &args.peers_dir,
@@ -54,7 +54,7 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-incremental-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
     let (home, state) = cluster::create(&up, without_compaction).await?;
-    let measured = interrupt::unless(async {
+    let measured = interrupt::run_until_signal(async {
         let mut stage = Stage::prepare(args, &home, &state, &*store, &folder).await?;
         measure(&mut stage, scenario, peer).await
     })

@@ -21,7 +21,7 @@ impl Commit {
 
 /// Combined results of all clients.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct ClientResults {
     pub(crate) commits: Vec<Commit>,
     pub(crate) refused: u64,
     pub(crate) first_refusal: Option<Error>,
@@ -29,7 +29,7 @@ pub(crate) struct Done {
 
 pub(crate) struct Clients {
     stop: Arc<AtomicBool>,
-    tasks: Vec<tokio::task::JoinHandle<Done>>,
+    tasks: Vec<tokio::task::JoinHandle<ClientResults>>,
 }
 
 /// Start `count` clients, spread round-robin over `addresses`. `statement` receives the client's index and the number
@@ -46,7 +46,7 @@ pub(crate) fn start(
         let login = Login::root(addresses.get(client % addresses.len().max(1)).map_or("", String::as_str));
         tokio::spawn(async move {
             let mut session = Session::new(login);
-            let mut done = Done::default();
+            let mut done = ClientResults::default();
             let mut sent = 0;
             while !stop.load(Ordering::Relaxed) {
                 let begun = Instant::now();
@@ -67,9 +67,9 @@ pub(crate) fn start(
 
 impl Clients {
     /// Stop each client after its current statement and collect the results.
-    pub(crate) async fn stop(self) -> Result<Done> {
+    pub(crate) async fn stop(self) -> Result<ClientResults> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Done::default();
+        let mut all = ClientResults::default();
         for task in self.tasks {
             let done = task.await.map_err(|error| Error::bug(format!("a client died: {error}")))?;
             all.commits.extend(done.commits);

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 
 /// Metrics of the metadata log and its snapshots, by name.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Figures(HashMap<String, u64>);
+pub(crate) struct FrontendMetrics(HashMap<String, u64>);
 
-impl Figures {
+impl FrontendMetrics {
     /// Fetch the metrics of the frontend at this HTTP address.
-    pub(crate) async fn of(client: &reqwest::Client, address: &str) -> Result<Figures> {
+    pub(crate) async fn fetch(client: &reqwest::Client, address: &str) -> Result<FrontendMetrics> {
         let failed = |error: reqwest::Error| Error::unavailable(format!("metrics of {address}: {error}"));
         let reply = client
             .get(format!("http://{address}/metrics"))
@@ -17,15 +17,15 @@ impl Figures {
             .send()
             .await
             .map_err(failed)?;
-        Ok(Figures::parse(&reply.text().await.map_err(failed)?))
+        Ok(FrontendMetrics::parse(&reply.text().await.map_err(failed)?))
     }
 
-    fn parse(page: &str) -> Figures {
+    fn parse(page: &str) -> FrontendMetrics {
         let pairs = page.lines().filter_map(|line| {
             let (name, value) = line.strip_prefix("coffer_fe_meta{what=\"")?.split_once("\"} ")?;
             Some((name.to_owned(), value.parse().ok()?))
         });
-        Figures(pairs.collect())
+        FrontendMetrics(pairs.collect())
     }
 
     /// The value of a metric, or 0 if it is absent.
@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn metrics_page_is_parsed() {
         let page = "# HELP x\ncoffer_fe_raft_leading 1\ncoffer_fe_meta{what=\"log_fsyncs\"} 42\ncoffer_fe_meta{what=\"x\"} y\n";
-        let figures = Figures::parse(page);
+        let figures = FrontendMetrics::parse(page);
         assert_eq!((figures.get("log_fsyncs"), figures.get("x"), figures.get("none")), (42, 0, 0));
     }
 }

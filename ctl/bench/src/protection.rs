@@ -60,7 +60,7 @@ fn name(step: Step, contender: Contender) -> String {
 }
 
 pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
-    let place = peers::Place {
+    let place = peers::PeerOptions {
         location: &args.storage.location,
         properties: &args.storage.properties,
         peers_dir: &args.peers_dir,
@@ -79,11 +79,11 @@ pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-protection-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
     let (home, state) = cluster::create(&up, true).await?;
-    let measured = interrupt::unless(async {
+    let measured = interrupt::run_until_signal(async {
         let mut stage = Stage::load(args, &home, &state).await?;
         let mut times = Times::new();
         for number in 0..args.rounds {
-            round(&mut stage, (&*store, &folder), peers.first(), number, &mut times).await?;
+            round(&mut stage, &*store, &folder, peers.first(), number, &mut times).await?;
         }
         summarize(&stage, &times);
         Ok(())
@@ -97,7 +97,8 @@ pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
 
 async fn round(
     stage: &mut Stage<'_>,
-    (store, folder): (&dyn Store, &str),
+    store: &dyn Store,
+    folder: &str,
     peer: Option<&Peer>,
     number: u32,
     times: &mut Times,

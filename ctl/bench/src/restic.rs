@@ -44,7 +44,7 @@ impl<'a> Restic<'a> {
     pub(crate) async fn backup_during_compaction(&self) -> Result<()> {
         match self.backup().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
-                screen::complain(&format!("{error}; retrying"));
+                screen::stderr_line(&format!("{error}; retrying"));
                 self.backup().await.map(|_| ())
             }
             other => other.map(|_| ()),

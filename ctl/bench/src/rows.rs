@@ -17,9 +17,9 @@ pub(crate) const MAX_WIDE_ROWS_PER_LOAD: u64 = 2_000_000;
 /// Approximate bytes in a file besides its rows.
 const FILE_OVERHEAD: u64 = 800;
 /// Approximate compressed size of text over a 64-character alphabet, as a fraction of its length.
-const COMPRESSED: f64 = 0.79;
+const COMPRESSION_RATIO: f64 = 0.79;
 /// Approximate size of the chunks in which text is emitted.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// The rows of one load.
@@ -36,7 +36,7 @@ pub(crate) struct Rows {
 /// Payload characters per row that make a file of [`ROWS_PER_TABLET`] rows about `bytes` long.
 pub(crate) fn payload(bytes: u64) -> usize {
     let rows = bytes.saturating_sub(FILE_OVERHEAD) as f64 / ROWS_PER_TABLET as f64;
-    (rows / COMPRESSED).max(1.0) as usize
+    (rows / COMPRESSION_RATIO).max(1.0) as usize
 }
 
 pub(crate) fn create(table: &str, partitions: u32, buckets: u32) -> String {
@@ -71,7 +71,7 @@ impl Rows {
             random ^= random >> 27;
             random.wrapping_mul(0x2545_f491_4f6c_dd1d)
         };
-        let (mut text, mut count) = (String::with_capacity(PIECE + self.payload + 64), 0);
+        let (mut text, mut count) = (String::with_capacity(CHUNK_BYTES + self.payload + 64), 0);
         for partition in 0..self.partitions {
             for _ in 0..self.per_partition {
                 let id = ids.next().unwrap_or_else(|| next() >> 1);
@@ -87,7 +87,7 @@ impl Rows {
                 }
                 text.push('\n');
                 count += 1;
-                if text.len() >= PIECE && !give(Bytes::from(std::mem::take(&mut text))) {
+                if text.len() >= CHUNK_BYTES && !give(Bytes::from(std::mem::take(&mut text))) {
                     return count;
                 }
             }

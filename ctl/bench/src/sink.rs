@@ -22,12 +22,12 @@ const CHUNK: usize = 1 << 20;
 const CHUNKS_AHEAD: usize = 4;
 
 /// Minimum number of bytes to send; a smaller set of files is sent repeatedly.
-const AT_LEAST: u64 = 1 << 30;
+const MIN_BYTES: u64 = 1 << 30;
 
 /// Send the files through the broker at `address` over `streams` streams. Returns the bytes sent and the elapsed time.
 pub(crate) async fn measure(address: &str, files: &Files, streams: usize) -> Result<(u64, Duration)> {
     let streams = streams.max(1);
-    let times = AT_LEAST.div_ceil(files.bytes.max(1)).clamp(1, 1000);
+    let times = MIN_BYTES.div_ceil(files.bytes.max(1)).clamp(1, 1000);
     let spec =
         StorageSpec { location: "null://".to_owned(), brokers: vec![address.to_owned()], ..StorageSpec::default() };
     let store = coffer_store::open(&spec, &LocalAccess::default())?;

@@ -19,15 +19,15 @@ use coffer_proto::v1::StorageSpec;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_store::{LocalAccess, PutOptions, Store, from_bytes};
-use data::{Files, Load};
-use leg::Leg;
+use data::{Files, Workload};
+use leg::Contender;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Timeout for the broker to become reachable.
-const BROKER_WITHIN: Duration = Duration::from_secs(30);
+const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker started for the benchmark; terminated on drop.
 struct Broker {
@@ -73,7 +73,7 @@ struct Times {
 pub(crate) async fn run(args: &StoreBenchArgs) -> Result<()> {
     let dir = args.dir.join(format!("coffer-bench-{}", std::process::id()));
     std::fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
-    let measured = interrupt::unless(measure(args, &dir)).await;
+    let measured = interrupt::run_until_signal(measure(args, &dir)).await;
     fsx::remove(&dir)?;
     measured
 }
@@ -88,22 +88,24 @@ async fn measure(args: &StoreBenchArgs, dir: &Path) -> Result<()> {
     let address = broker.as_ref().map(|broker| broker.address.clone()).or_else(|| args.broker.clone());
     let through = open(args, address.as_slice(), dir)?;
     reachable(&through).await?;
-    let mut legs = vec![Leg::ours("coffer", Arc::clone(&root)), Leg::ours("coffer-broker", Arc::clone(&through))];
-    let place = peers::Place {
+    let mut legs =
+        vec![Contender::ours("coffer", Arc::clone(&root)), Contender::ours("coffer-broker", Arc::clone(&through))];
+    let place = peers::PeerOptions {
         location: &args.storage.location,
         properties: &args.storage.properties,
         peers_dir: &args.peers_dir,
     };
     for peer in peers::find(&args.peers, &place)? {
-        legs.push(Leg::peer(peer));
+        legs.push(Contender::peer(peer));
     }
     if args.files > 0 {
         let files = Files::make(&dir.join("big"), args.files, args.size.0)?;
-        compare(args, &root, &legs, &Load { files, streams: args.streams, run: format!("{run}/big") }).await?;
+        compare(args, &root, &legs, &Workload { files, streams: args.streams, run: format!("{run}/big") }).await?;
     }
     if args.small > 0 {
         let files = Files::make(&dir.join("small"), args.small, args.small_size.0)?;
-        compare(args, &root, &legs, &Load { files, streams: args.small_streams, run: format!("{run}/small") }).await?;
+        compare(args, &root, &legs, &Workload { files, streams: args.small_streams, run: format!("{run}/small") })
+            .await?;
     }
     if args.many_streams > 0 {
         let broker = broker.as_ref().map(|broker| (broker.identity(), args.broker_budget_mib));
@@ -128,7 +130,7 @@ fn open(args: &StoreBenchArgs, brokers: &[String], dir: &Path) -> Result<Arc<dyn
 }
 
 async fn reachable(store: &Arc<dyn Store>) -> Result<()> {
-    let deadline = Instant::now() + BROKER_WITHIN;
+    let deadline = Instant::now() + BROKER_TIMEOUT;
     loop {
         match store.children("").await {
             Ok(_) => return Ok(()),
@@ -139,7 +141,7 @@ async fn reachable(store: &Arc<dyn Store>) -> Result<()> {
 }
 
 /// Run every contender in each round and print the results.
-async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Leg], load: &Load) -> Result<()> {
+async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Contender], load: &Workload) -> Result<()> {
     let dir = load.files.dir.parent().unwrap_or(&load.files.dir);
     let mut times: Vec<Times> = legs.iter().map(|_| Times::default()).collect();
     // Some tools do not create parent folders.
@@ -150,7 +152,13 @@ async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Leg], loa
             let at = (round + turn) % legs.len();
             let leg = &legs[at];
             let folder = format!("{}/{}-{round}", load.run, leg.name());
-            screen::complain(&format!("round {} of {}: {} {}", round + 1, args.rounds, leg.name(), load.files.shown()));
+            screen::stderr_line(&format!(
+                "round {} of {}: {} {}",
+                round + 1,
+                args.rounds,
+                leg.name(),
+                load.files.describe()
+            ));
             settle()?;
             times[at].up.push(leg.upload(load, &folder).await.context(|| format!("{}: upload", leg.name()))?);
             let target = dir.join("down");
@@ -173,7 +181,7 @@ fn settle() -> Result<()> {
     if status.success() { Ok(()) } else { Err(Error::unavailable(format!("sync ended with {status}"))) }
 }
 
-fn print(legs: &[Leg], times: &[Times], load: &Load) {
+fn print(legs: &[Contender], times: &[Times], load: &Workload) {
     for (what, of) in
         [("upload", (|times| &times.up) as fn(&Times) -> &Vec<Duration>), ("download", |times| &times.down)]
     {
@@ -191,7 +199,7 @@ fn print(legs: &[Leg], times: &[Times], load: &Load) {
                 [vec![leg.name().to_owned(), seconds.join(" ")], rates.to_vec(), vec![ratio]].concat()
             })
             .collect();
-        screen::line(&format!("\n{what} of {}", load.files.shown()));
+        screen::line(&format!("\n{what} of {}", load.files.describe()));
         screen::line(&screen::table(&["who", "seconds", "median rate", "", "of best peer"], &rows));
     }
 }

@@ -21,14 +21,14 @@ const TABLE: (u64, u64) = (10, 100);
 /// Concurrent clients that create and load tables.
 const FILL_CLIENTS: usize = 4;
 /// Timeout for a restart, and for compaction after the last load.
-const WITHIN: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_millis(20);
 /// Idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(20);
 /// Rows per small load.
 const ROWS: u64 = 100;
 /// Small loads between two samples of the rowset count.
-const LOOK_EVERY: u64 = 20;
+const LOADS_PER_SAMPLE: u64 = 20;
 /// Number of scans per table.
 const SCANS: usize = 15;
 
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &TabletsArgs) -> Result<()> {
         timeout: UP_TIMEOUT_S,
     };
     let (home, mut state) = cluster::create(&up, false).await?;
-    let measured = interrupt::unless(measure(args, &home, &mut state)).await;
+    let measured = interrupt::run_until_signal(measure(args, &home, &mut state)).await;
     let state = home.load()?;
     cluster::destroy(&home, &state).await?;
     measured
@@ -72,7 +72,7 @@ async fn measure(args: &TabletsArgs, home: &Home, state: &mut State) -> Result<(
     .await?;
     screen::line(&format!("made and loaded in {:.1} s", begun.elapsed().as_secs_f64()));
     for (signal, how) in [(Signal::TERM, "stop and start"), (Signal::KILL, "kill -9 and start")] {
-        restart(home, state, (signal, how), (&mut session, tables)).await?;
+        restart(home, state, signal, how, &mut session, tables).await?;
     }
     tokio::time::sleep(IDLE).await;
     memory(backend(state)?, "idle");
@@ -103,11 +103,13 @@ fn memory(node: &Node, when: &str) {
 async fn restart(
     home: &Home,
     state: &mut State,
-    (signal, how): (Signal, &str),
-    (session, tables): (&mut Session, u64),
+    signal: Signal,
+    how: &str,
+    session: &mut Session,
+    tables: u64,
 ) -> Result<()> {
     progress::chapter(how);
-    cluster::end(backend(state)?, signal, WITHIN).await?;
+    cluster::end(backend(state)?, signal, TIMEOUT).await?;
     let begun = Instant::now();
     cluster::start_missing(home, state).await?;
     for table in [0, tables - 1] {
@@ -118,7 +120,7 @@ async fn restart(
                 Ok(rows) => format!("{rows:?}"),
                 Err(error) => error.to_string(),
             };
-            if begun.elapsed() > WITHIN || !backend(state)?.is_running() {
+            if begun.elapsed() > TIMEOUT || !backend(state)?.is_running() {
                 return Err(Error::timeout(format!("the backend does not come back: {failure}")));
             }
             tokio::time::sleep(RETRY).await;
@@ -143,7 +145,7 @@ async fn small_loads(session: &mut Session, loads: u64) -> Result<()> {
         let first = load * ROWS;
         let rows: Vec<String> = (first..first + ROWS).map(|k| format!("({k}, {}, 'text of {k}')", k % 1_000)).collect();
         session.query(&format!("INSERT INTO bench.small VALUES {}", rows.join(", "))).await?;
-        if load % LOOK_EVERY == 0 || load + 1 == loads {
+        if load % LOADS_PER_SAMPLE == 0 || load + 1 == loads {
             most = rowsets(session).await?.max(most);
         }
     }
@@ -151,7 +153,7 @@ async fn small_loads(session: &mut Session, loads: u64) -> Result<()> {
     let at_once = scan(session, "small").await?;
     let settled = Instant::now();
     let (mut now, mut same_since) = (rowsets(session).await?, Instant::now());
-    while same_since.elapsed() < IDLE && settled.elapsed() < WITHIN {
+    while same_since.elapsed() < IDLE && settled.elapsed() < TIMEOUT {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let found = rowsets(session).await?;
         if found != now {

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_millis(500);
 /// Interval between progress lines when there is no terminal.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the frontend may be unreachable, as during a restart, before the wait fails.
-const AWAY_LIMIT: Duration = Duration::from_secs(60);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A job that finished successfully.
 #[derive(Debug)]
@@ -31,20 +31,20 @@ pub async fn follow(session: &mut Session, show: &str, what: &str) -> Result<End
 }
 
 /// Like [`follow`], but prints progress lines to standard error if it is not a terminal.
-pub(crate) async fn follow_aloud(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
+pub(crate) async fn follow_with_progress(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
     let aloud = !std::io::stderr().is_terminal();
     let mut last = Instant::now();
     let mut tell = |row: &Row, new_state: bool| {
-        if aloud && (new_state || last.elapsed() >= TELL_EVERY) {
+        if aloud && (new_state || last.elapsed() >= PROGRESS_INTERVAL) {
             last = Instant::now();
-            screen::complain(&format!("{what}: {}", sentence(row)));
+            screen::stderr_line(&format!("{what}: {}", progress_line(row)));
         }
     };
     until_end(session, show, what, &mut tell).await
 }
 
 /// Format a job's state, bytes, rate and remaining time.
-fn sentence(row: &Row) -> String {
+fn progress_line(row: &Row) -> String {
     let shown = |column: &str| Some(row.get(column)).filter(|text| !matches!(*text, "" | "NULL"));
     let bytes = |column: &str| shown(column)?.parse::<u64>().ok().map(indicatif::HumanBytes);
     let mut text = row.get("State").to_owned();
@@ -99,7 +99,7 @@ async fn until_end(
                     _ => {}
                 }
             }
-            Err(error) if last_seen.elapsed() > AWAY_LIMIT || !error.kind().is_transient() => return Err(error),
+            Err(error) if last_seen.elapsed() > OUTAGE_TIMEOUT || !error.kind().is_transient() => return Err(error),
             Err(_) => {}
         }
         tokio::time::sleep(pause).await;
@@ -137,9 +137,9 @@ mod tests {
     fn the_progress_line_shows_the_available_fields() {
         let row =
             Row::of(&[("State", "UPLOADING"), ("BytesDone", "1048576"), ("BytesTotal", "2097152"), ("Rate", "NULL")]);
-        assert_eq!(sentence(&row), "UPLOADING, 1.00 MiB of 2.00 MiB");
+        assert_eq!(progress_line(&row), "UPLOADING, 1.00 MiB of 2.00 MiB");
         let row = Row::of(&[("State", "PENDING"), ("Rate", "3 MB/s"), ("TimeLeft", "00:01")]);
-        assert_eq!(sentence(&row), "PENDING, 3 MB/s, 00:01 left");
+        assert_eq!(progress_line(&row), "PENDING, 3 MB/s, 00:01 left");
     }
 
     #[test]

@@ -10,7 +10,8 @@ use toml::{Table, Value};
 pub(crate) fn render(
     home: &Home,
     node: &Node,
-    (local_roots, helper): (&[PathBuf], Option<&str>),
+    local_roots: &[PathBuf],
+    helper: Option<&str>,
     measured: bool,
 ) -> Result<String> {
     let data = text(&home.data(&node.name))?;
@@ -69,11 +70,11 @@ mod tests {
         let addresses = Addresses { mysql: Some("h:1".into()), http: "h:2".into(), grpc: "h:3".into() };
         let rendered = |role, helper| {
             let node = Node::new(role, 1, addresses.clone());
-            super::render(&home, &node, (&["/c/repos".into()], helper), false).unwrap()
+            super::render(&home, &node, &["/c/repos".into()], helper, false).unwrap()
         };
         let render = |role| rendered(role, Some("h:3"));
         let backend = Node::new(Role::Backend, 1, addresses.clone());
-        let measured = super::render(&home, &backend, (&[], None), true).unwrap();
+        let measured = super::render(&home, &backend, &[], None, true).unwrap();
         assert!(measured.contains("compaction_workers = 0") && !render(Role::Backend).contains("compaction"));
         let first = render(Role::Frontend);
         assert!(

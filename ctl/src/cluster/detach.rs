@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Start a new session and exec the program. Returns only on failure.
-pub(crate) fn become_program(program: &[String]) -> Result<()> {
+pub(crate) fn exec_detached(program: &[String]) -> Result<()> {
     let (name, arguments) = program.split_first().ok_or_else(|| Error::invalid("no program named"))?;
     rustix::process::setsid().map_err(std::io::Error::from).context(|| "open a new session")?;
     let failure = Command::new(name).args(arguments).exec();

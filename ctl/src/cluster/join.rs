@@ -36,9 +36,9 @@ pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<
 }
 
 /// Timeout for asking one frontend which is the leader.
-const LEADER_LIMIT: Duration = Duration::from_secs(4);
+const LEADER_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for registering a new frontend with the first one.
-const ADD_LIMIT: Duration = Duration::from_secs(30);
+const ADD_FRONTEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Login as root, with the password from the environment, and over TLS if the frontend's configuration requires it.
 fn login(home: &Home, address: &str) -> Login {
@@ -48,7 +48,7 @@ fn login(home: &Home, address: &str) -> Login {
 
 /// Register a frontend before its first start.
 pub(crate) async fn add_frontend(home: &Home, state: &State, node: &Node) -> Result<()> {
-    let deadline = Instant::now() + ADD_LIMIT;
+    let deadline = Instant::now() + ADD_FRONTEND_TIMEOUT;
     let mut session = Session::new(login(home, state.mysql()?));
     loop {
         let failed = match session.query("SHOW FRONTENDS").await {
@@ -145,7 +145,7 @@ pub async fn leader(home: &Home, state: &State) -> Option<String> {
     for node in state.of_role(Role::Frontend).filter(|node| node.is_running()) {
         let Some(address) = &node.addresses.mysql else { continue };
         let mut session = Session::new(login(home, address));
-        let asked = tokio::time::timeout(LEADER_LIMIT, session.query("SHOW FRONTENDS")).await;
+        let asked = tokio::time::timeout(LEADER_QUERY_TIMEOUT, session.query("SHOW FRONTENDS")).await;
         let Ok(Ok(rows)) = asked else { continue };
         let leads = |row: &&Row| is_true(row.get("IsMaster")) && is_true(row.get("Alive"));
         if let Some(row) = rows.iter().find(leads) {

@@ -21,7 +21,7 @@ use state::{Home, Node, Role, State};
 use std::time::Duration;
 
 /// Timeout for a killed process to exit.
-const KILL_LIMIT: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
     match command {
@@ -35,7 +35,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
 
 async fn up(args: &UpArgs) -> Result<()> {
     let (home, state) = create(args, false).await?;
-    greet(&home, &state)
+    print_connection_help(&home, &state)
 }
 
 /// Create a cluster and return when it is alive. `measured`: for measurements, see `config::render`.
@@ -52,7 +52,7 @@ pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
     for node in &nodes {
         process::find_program(&node.role.program())?;
     }
-    ports::require_free(&wanted(nodes.iter()), "stop what uses them, or choose other ports with --port-base")?;
+    ports::require_free(&required_ports(nodes.iter()), "stop what uses them, or choose other ports with --port-base")?;
     let mut local_roots = vec![home.repos()];
     for extra in &args.repos {
         local_roots.push(std::path::absolute(extra).context(|| format!("directory {}", extra.display()))?);
@@ -68,11 +68,11 @@ pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
     for node in &state.processes {
         fsx::create_dir(&home.data(&node.name))?;
         let helper = state.of_role(Role::Frontend).next().map(|first| first.addresses.grpc.as_str());
-        let text = config::render(&home, node, (&state.local_roots, helper), measured)?;
+        let text = config::render(&home, node, &state.local_roots, helper, measured)?;
         fsx::write_durably(&home.config(&node.name), text.as_bytes())?;
     }
     home.save(&state)?;
-    let ready = interrupt::unless(launch(&home, &mut state, Duration::from_secs(args.timeout))).await;
+    let ready = interrupt::run_until_signal(launch(&home, &mut state, Duration::from_secs(args.timeout))).await;
     if ready.is_err() {
         // Stop all processes if `up` failed or was interrupted. Logs and data are kept for diagnosis, and `start` can
         // retry.
@@ -87,9 +87,9 @@ async fn start(args: &StartArgs) -> Result<()> {
     let mut state = home.load()?;
     let _lock = home.lock()?;
     let stopped = state.processes.iter().filter(|node| !node.is_running());
-    ports::require_free(&wanted(stopped), "stop what uses them and try again")?;
+    ports::require_free(&required_ports(stopped), "stop what uses them and try again")?;
     launch(&home, &mut state, Duration::from_secs(args.timeout)).await?;
-    greet(&home, &state)
+    print_connection_help(&home, &state)
 }
 
 async fn stop(args: &StopArgs) -> Result<()> {
@@ -133,7 +133,7 @@ fn purge(home: &Home, state: &State) -> Result<()> {
 
 /// Stop a cluster and remove its files.
 pub async fn destroy(home: &Home, state: &State) -> Result<()> {
-    halt(state, KILL_LIMIT).await?;
+    halt(state, KILL_TIMEOUT).await?;
     purge(home, state)
 }
 
@@ -146,7 +146,7 @@ async fn status(args: &StatusArgs) -> Result<()> {
     for node in &state.processes {
         let config = home.config(&node.name);
         let alive = node.is_running() && http::is_healthy(&client, &node.addresses.http, &config).await;
-        seen.push(Seen { node, alive, leader: alive && leads(node, leader.as_deref()) });
+        seen.push(NodeStatus { node, alive, leader: alive && leads(node, leader.as_deref()) });
     }
     screen::line(&match args.output {
         Output::Json => json(&home, &state, &seen)?,
@@ -159,7 +159,7 @@ async fn status(args: &StatusArgs) -> Result<()> {
     Err(Error::unavailable(format!("not alive: {}", down.join(", "))))
 }
 
-struct Seen<'a> {
+struct NodeStatus<'a> {
     node: &'a Node,
     alive: bool,
     leader: bool,
@@ -169,7 +169,7 @@ fn leads(node: &Node, leader: Option<&str>) -> bool {
     node.role == Role::Frontend && leader.is_some() && node.addresses.mysql.as_deref() == leader
 }
 
-fn json(home: &Home, state: &State, seen: &[Seen<'_>]) -> Result<String> {
+fn json(home: &Home, state: &State, seen: &[NodeStatus<'_>]) -> Result<String> {
     let processes: Vec<serde_json::Value> = seen
         .iter()
         .map(|seen| {
@@ -195,7 +195,7 @@ fn json(home: &Home, state: &State, seen: &[Seen<'_>]) -> Result<String> {
     serde_json::to_string_pretty(&answer).map_err(|error| Error::bug(format!("status: {error}")))
 }
 
-fn text(seen: &[Seen<'_>]) -> String {
+fn text(seen: &[NodeStatus<'_>]) -> String {
     let rows: Vec<Vec<String>> = seen
         .iter()
         .map(|seen| {
@@ -280,9 +280,9 @@ async fn halt(state: &State, limit: Duration) -> Result<()> {
             if process.ended_within(limit).await {
                 continue;
             }
-            screen::complain(&format!("{} did not stop in {} s and is killed", node.name, limit.as_secs()));
+            screen::stderr_line(&format!("{} did not stop in {} s and is killed", node.name, limit.as_secs()));
             process.signal(Signal::KILL)?;
-            if !process.ended_within(KILL_LIMIT).await {
+            if !process.ended_within(KILL_TIMEOUT).await {
                 let text = format!("{} (process {}) cannot be killed", node.name, process.pid);
                 return Err(Error::unavailable(text));
             }
@@ -291,7 +291,7 @@ async fn halt(state: &State, limit: Duration) -> Result<()> {
     Ok(())
 }
 
-fn wanted<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<(String, String)> {
+fn required_ports<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<(String, String)> {
     nodes
         .flat_map(|node| {
             let purpose = |name: &str| format!("{name} of {}", node.name);
@@ -300,7 +300,7 @@ fn wanted<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<(String, String)> {
         .collect()
 }
 
-fn greet(home: &Home, state: &State) -> Result<()> {
+fn print_connection_help(home: &Home, state: &State) -> Result<()> {
     let mysql = state.mysql()?;
     let (host, port) = mysql.rsplit_once(':').unwrap_or((mysql, ""));
     screen::line(&format!("cluster in {} is alive: {} processes", home.dir().display(), state.processes.len()));

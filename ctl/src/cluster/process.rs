@@ -53,7 +53,7 @@ impl Identity {
     }
 
     /// Reset the peak memory counter, `VmHWM`.
-    pub fn forget_peak(self) -> Result<()> {
+    pub fn reset_peak_memory(self) -> Result<()> {
         let path = format!("/proc/{}/clear_refs", self.pid);
         std::fs::write(&path, "5").context(|| format!("write {path}"))
     }

@@ -202,13 +202,13 @@ impl Home {
             let found = state.format;
             return Err(Error::not_supported(format!("{} has format {found}, this is {FORMAT}", path.display())));
         }
-        self.check_place(&state)?;
+        self.check_not_moved(&state)?;
         Ok(state)
     }
 
     /// Reject a directory that was moved or copied. Its configuration files refer to the old path, where the processes
     /// would find no data, or another cluster's.
-    fn check_place(&self, state: &State) -> Result<()> {
+    fn check_not_moved(&self, state: &State) -> Result<()> {
         // The first root is `repos` in the directory where the cluster was created.
         let Some(made) = state.local_roots.first().and_then(|repos| repos.parent()) else { return Ok(()) };
         let same = |old: PathBuf| std::fs::canonicalize(&self.dir).is_ok_and(|new| new == old);

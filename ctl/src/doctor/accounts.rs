@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 /// The built-in accounts: all privileges, from any host, and initially no password.
 const BUILT_IN: [&str; 2] = ["'root'@'%'", "'admin'@'%'"];
 /// The frontend options for the listeners that accept logins.
-const DOORS: [&str; 2] = ["mysql_listen", "http_listen"];
+const LOGIN_LISTENERS: [&str; 2] = ["mysql_listen", "http_listen"];
 
 /// Check the accounts, given the rows of SHOW ALL GRANTS and ADMIN SHOW FRONTEND CONFIG.
 pub(super) fn judge(grants: &[Row], config: &[Row]) -> Vec<Finding> {
-    let closed = |door: &&str| {
-        let address = config.iter().find(|row| row.get("Key") == *door).map(|row| row.get("Value"));
+    let closed = |option: &&str| {
+        let address = config.iter().find(|row| row.get("Key") == *option).map(|row| row.get("Value"));
         address.and_then(|text| text.parse::<SocketAddr>().ok()).is_some_and(|address| address.ip().is_loopback())
     };
-    let only_here = DOORS.iter().all(closed);
+    let only_here = LOGIN_LISTENERS.iter().all(closed);
     let one = |row: &Row| {
         let name = row.get("UserIdentity");
         match (row.get("Password"), only_here) {
@@ -49,7 +49,8 @@ mod tests {
             ("0.0.0.0:1", "127.0.0.1:2", Level::Warning),
             ("127.0.0.1:1", "10.0.0.1:2", Level::Warning),
         ] {
-            let config = [(DOORS[0], mysql), (DOORS[1], http)].map(|(key, at)| Row::of(&[("Key", key), ("Value", at)]));
+            let config = [(LOGIN_LISTENERS[0], mysql), (LOGIN_LISTENERS[1], http)]
+                .map(|(key, at)| Row::of(&[("Key", key), ("Value", at)]));
             let levels: Vec<Level> = judge(&grants, &config).iter().map(|finding| finding.level).collect();
             assert_eq!(levels, [Level::Ok, level], "{mysql} {http}");
         }

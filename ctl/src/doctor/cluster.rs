@@ -12,13 +12,13 @@ const FULL_PROBLEM: f64 = 92.0;
 
 /// The results of the SHOW statements.
 #[derive(Debug, Default)]
-pub(crate) struct Shown {
+pub(crate) struct ClusterStatus {
     pub(crate) frontends: Vec<Row>,
     pub(crate) backends: Vec<Row>,
     pub(crate) brokers: Vec<Row>,
     pub(crate) repositories: Vec<Row>,
     /// Replica status of the inspected tables.
-    pub(crate) tables: Vec<TableShown>,
+    pub(crate) tables: Vec<TableStatus>,
     /// The totals row of SHOW PROC "/cluster_health/tablet_health"; empty if the frontend does not support it.
     pub(crate) health: Vec<Row>,
     /// Number of tables that were not inspected.
@@ -26,7 +26,7 @@ pub(crate) struct Shown {
 }
 
 #[derive(Debug, Default, Clone)]
-pub(crate) struct TableShown {
+pub(crate) struct TableStatus {
     /// `database.table`.
     pub(crate) name: String,
     /// Smallest and largest number of replicas of its partitions.
@@ -38,7 +38,7 @@ pub(crate) struct TableShown {
 }
 
 /// All findings about the cluster.
-pub(crate) fn judge(shown: &Shown, own_version: &str) -> Vec<Finding> {
+pub(crate) fn judge(shown: &ClusterStatus, own_version: &str) -> Vec<Finding> {
     let mut findings = frontends(&shown.frontends);
     findings.extend(shown.backends.iter().flat_map(backend));
     let alive = shown.backends.iter().filter(|row| is_true(row.get("Alive"))).count();
@@ -153,7 +153,7 @@ fn clock(row: &Row) -> Option<Finding> {
     Some(judge_clock(&about, ahead_ms, "the frontend"))
 }
 
-fn versions(shown: &Shown, own: &str) -> Option<Finding> {
+fn versions(shown: &ClusterStatus, own: &str) -> Option<Finding> {
     let rows = shown.frontends.iter().chain(&shown.backends).chain(&shown.brokers);
     let seen: BTreeSet<&str> = rows.map(|row| row.get("Version")).filter(|version| !version.is_empty()).collect();
     let list = seen.iter().copied().collect::<Vec<_>>().join(", ");
@@ -187,7 +187,7 @@ fn repository(row: &Row) -> Finding {
     }
 }
 
-fn tables(shown: &Shown, alive: usize) -> Vec<Finding> {
+fn tables(shown: &ClusterStatus, alive: usize) -> Vec<Finding> {
     let mut findings = Vec::new();
     for table in &shown.tables {
         let about = &table.name;
@@ -279,13 +279,13 @@ mod tests {
         ])
     }
 
-    fn well() -> Shown {
-        Shown {
+    fn well() -> ClusterStatus {
+        ClusterStatus {
             frontends: vec![frontend("true", "true"), frontend("false", "true"), frontend("false", "true")],
             backends: vec![backend_row("true", "10.00 %", "1"), backend_row("true", "10.00 %", "1")],
             brokers: vec![Row::of(&[("Name", "b"), ("Alive", "true"), ("Waiting", "0"), ("Version", "1")])],
             repositories: vec![Row::of(&[("RepoName", "r"), ("ErrMsg", "NULL"), ("Location", "s3://x")])],
-            tables: vec![TableShown { name: "d.t".to_owned(), replicas: (2, 2), bad: 0, behind: 0 }],
+            tables: vec![TableStatus { name: "d.t".to_owned(), replicas: (2, 2), bad: 0, behind: 0 }],
             health: vec![health_row("0", "0")],
             tables_left_out: 0,
         }
@@ -295,7 +295,7 @@ mod tests {
         Row::of(&[("TabletNum", "9"), ("ReplicaMissingNum", missing), ("UnrecoverableNum", unrecoverable)])
     }
 
-    fn found(shown: &Shown) -> (Level, String) {
+    fn found(shown: &ClusterStatus) -> (Level, String) {
         let findings = judge(shown, "1");
         let bad: Vec<String> =
             findings.iter().filter(|f| f.level > Level::Ok).map(|f| format!("{}: {}", f.about, f.found)).collect();
@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn every_kind_of_fault_is_reported() {
-        type Spoil = fn(&mut Shown);
+        type Spoil = fn(&mut ClusterStatus);
         let cases: [(Level, &str, Spoil); 19] = [
             (Level::Problem, "there is no leader", |s| s.frontends[0] = frontend("false", "true")),
             (Level::Problem, "unreachable from the other frontends", |s| s.frontends[1] = frontend("false", "false")),
@@ -359,6 +359,6 @@ mod tests {
         shown.tables_left_out = 3;
         assert!(found(&shown).1.contains("1 with one replica, such as d.t; tables: 3 more were not"));
         assert!(judge(&well(), "2").iter().any(|f| f.found.contains("this cofferctl is 2")));
-        assert!(versions(&Shown::default(), "1").is_none());
+        assert!(versions(&ClusterStatus::default(), "1").is_none());
     }
 }

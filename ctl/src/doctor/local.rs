@@ -2,8 +2,8 @@
 //! and the open-file limits of running processes.
 
 use super::finding::Finding;
+use super::permissions::Writer;
 use super::reach;
-use super::writer::Writer;
 use coffer_proto::authority::Authority;
 use coffer_proto::tls::{self, TlsConfig};
 use coffer_stdx::{Error, Result};
@@ -24,7 +24,7 @@ const ROLES: [(&str, &[&str]); 3] = [
 ];
 
 /// Check this machine's configuration files and the paths that they refer to.
-pub(crate) fn look(config_dir: &Path) -> Vec<Finding> {
+pub(crate) fn check_machine(config_dir: &Path) -> Vec<Finding> {
     let (mut findings, running) = (Vec::new(), running());
     for (role, options) in ROLES {
         let path = config_dir.join(format!("{role}.toml"));
@@ -91,7 +91,7 @@ fn secret_file(text: &str, option: &str) -> Option<String> {
 fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     let file = &secret_file(text, "cluster_secret_file")?;
     Some(match coffer_proto::secret::metrics_token_of(Path::new(file)) {
-        Ok(_) => match reader.and_then(|reader| reader.kept_out(Path::new(file))) {
+        Ok(_) => match reader.and_then(|reader| reader.read_blocker(Path::new(file))) {
             Some((found, advice)) => Finding::problem("secret", file, found, &advice),
             None => Finding::ok("secret", file, "is long enough, and only its owner can read it"),
         },
@@ -113,7 +113,7 @@ fn metadata_key(text: &str, reader: Option<&Writer>) -> Option<Finding> {
         Ok(seen) if seen.permissions().mode() & 0o077 != 0 => {
             Finding::problem("secret", file, "other users can access it", &format!("chmod 600 {file}"))
         }
-        Ok(_) => match reader.and_then(|reader| reader.kept_out(Path::new(file))) {
+        Ok(_) => match reader.and_then(|reader| reader.read_blocker(Path::new(file))) {
             Some((found, advice)) => Finding::problem("secret", file, found, &advice),
             None => Finding::ok("secret", file, "only its owner can read it"),
         },
@@ -144,9 +144,9 @@ fn certificates(text: &str, about: &str) -> Option<Finding> {
     if unseen(&config.key_file) {
         return None;
     }
-    let ends = || Authority::read(&config.ca_file)?.file_ends_within(&config.cert_file, reach::ENDS_SOON);
+    let ends = || Authority::read(&config.ca_file)?.file_ends_within(&config.cert_file, reach::EXPIRY_WARNING);
     Some(match tls::check(&config) {
-        Ok(()) if config.between_processes() && ends().is_ok_and(|ends| ends) => reach::ends_soon(about),
+        Ok(()) if config.between_processes() && ends().is_ok_and(|ends| ends) => reach::expiry_warning(about),
         Ok(()) => Finding::ok("tls", about, "the certificate matches its key"),
         Err(error) => {
             let advice = "create the certificate and key with cofferctl certs, and give the key mode 600 and owner \
@@ -180,7 +180,7 @@ fn directory(dir: &Path, writer: Option<&Writer>) -> Finding {
             "is mounted read-only",
             "check the kernel log for disk errors, then remount it read-write",
         ),
-        Ok(stat) => match writer.and_then(|writer| writer.hindered(dir)) {
+        Ok(stat) => match writer.and_then(|writer| writer.write_blocker(dir)) {
             Some((found, advice)) => Finding::problem("disks", &about, found, &advice),
             None => space(&about, (stat.f_bavail, stat.f_blocks), (stat.f_favail, stat.f_files)),
         },
@@ -258,7 +258,7 @@ mod tests {
         write("fe.toml", "meta_dir = [");
         write("be.toml", &format!("data_dirs = [{data:?}, {:?}]", dir.path().join("gone")));
         write("broker.toml", &format!("local_roots = [{:?}]", dir.path().join("be.toml")));
-        let findings = look(dir.path());
+        let findings = check_machine(dir.path());
         let of = |part: &str| findings.iter().find(|f| format!("{} {}", f.about, f.found).contains(part)).unwrap();
         assert_eq!(of("fe.toml").level, Level::Problem);
         assert_eq!(of("/gone").level, Level::Problem);

@@ -8,14 +8,14 @@ mod cluster;
 mod finding;
 mod local;
 mod membership;
+mod permissions;
 mod reach;
-mod writer;
 
 use crate::cli::{DoctorArgs, Output};
 use crate::cluster::state::Home;
 use crate::screen;
 use crate::sql::{Login, Row, Session, TLS_REQUIRED};
-use cluster::{Shown, TableShown};
+use cluster::{ClusterStatus, TableStatus};
 use coffer_proto::authority::Authority;
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, Result};
@@ -28,7 +28,7 @@ use std::process::ExitCode;
 const MAX_TABLES: usize = 500;
 
 pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
-    let mut findings = local::look(&args.config_dir);
+    let mut findings = local::check_machine(&args.config_dir);
     let mysql = match &args.dir {
         Some(dir) => Some(Home::new(dir)?.load()?.mysql()?.to_owned()),
         None => args.mysql.clone(),
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     if let Some(address) = mysql {
         let login = args.login.at(&address);
         let own = args.cert.clone().zip(args.key.clone()).or_else(|| local::certificate(&args.config_dir));
-        findings.extend(of_cluster(login, own, &args.config_dir).await?);
+        findings.extend(check_cluster(login, own, &args.config_dir).await?);
     } else {
         findings.extend(local::processes(|_| true));
     }
@@ -60,10 +60,10 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
 }
 
 /// Check a cluster. `own` is the client certificate and key file to present to the gRPC ports.
-async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &Path) -> Result<Vec<Finding>> {
+async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &Path) -> Result<Vec<Finding>> {
     let address = login.address.clone();
     let shown = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-    let authority = login.ca.as_deref().map(|ca| Authority::showing(ca, shown)).transpose()?;
+    let authority = login.ca.as_deref().map(|ca| Authority::with_client_certificate(ca, shown)).transpose()?;
     let certificates = authority.map(|authority| Certificates { authority, own: own.is_some() });
     let mut session = Session::new(login);
     let shown = match gather(&mut session).await {
@@ -91,17 +91,17 @@ async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &
     let ports = ports(&shown);
     let here = membership::local_ports(ports.iter().map(|port| port.address.as_str()));
     findings.extend(local::processes(|pid| membership::is_member(pid, &here, config_dir)));
-    findings.extend(reach::look(ports, certificates).await);
+    findings.extend(reach::probe_ports(ports, certificates).await);
     Ok(findings)
 }
 
-async fn gather(session: &mut Session) -> Result<Shown> {
-    let mut shown = Shown {
+async fn gather(session: &mut Session) -> Result<ClusterStatus> {
+    let mut shown = ClusterStatus {
         frontends: session.query("SHOW FRONTENDS").await?,
         backends: session.query("SHOW BACKENDS").await?,
         brokers: session.query("SHOW BROKER").await?,
         repositories: session.query("SHOW REPOSITORIES").await?,
-        ..Shown::default()
+        ..ClusterStatus::default()
     };
     // Older frontends do not support this path.
     let health = session.query("SHOW PROC \"/cluster_health/tablet_health\"").await.unwrap_or_default();
@@ -118,7 +118,7 @@ async fn gather(session: &mut Session) -> Result<Shown> {
             let table = table.cells().first().and_then(|(_, name)| name.clone()).unwrap_or_default();
             if shown.tables.len() >= MAX_TABLES {
                 shown.tables_left_out += 1;
-            } else if let Ok(seen) = look_at_table(session, &database, &table).await {
+            } else if let Ok(seen) = inspect_table(session, &database, &table).await {
                 shown.tables.push(seen);
             }
         }
@@ -126,13 +126,13 @@ async fn gather(session: &mut Session) -> Result<Shown> {
     Ok(shown)
 }
 
-async fn look_at_table(session: &mut Session, database: &str, table: &str) -> Result<TableShown> {
+async fn inspect_table(session: &mut Session, database: &str, table: &str) -> Result<TableStatus> {
     let of = format!("FROM `{database}`.`{table}`");
     let partitions = session.query(&format!("SHOW PARTITIONS {of}")).await?;
     let numbers = partitions.iter().filter_map(|row| row.get("ReplicationNum").parse::<usize>().ok());
     let numbers: Vec<usize> = numbers.collect();
     let smallest_and_largest = (numbers.iter().min().copied(), numbers.iter().max().copied());
-    Ok(TableShown {
+    Ok(TableStatus {
         name: format!("{database}.{table}"),
         replicas: (smallest_and_largest.0.unwrap_or(0), smallest_and_largest.1.unwrap_or(0)),
         bad: session.query(&format!("SHOW TABLETS {of} WHERE State = \"BAD\"")).await?.len(),
@@ -141,7 +141,7 @@ async fn look_at_table(session: &mut Session, database: &str, table: &str) -> Re
 }
 
 /// Every port listed in the SHOW rows.
-fn ports(shown: &Shown) -> Vec<Port> {
+fn ports(shown: &ClusterStatus) -> Vec<Port> {
     let of = |rows: &[Row], kind: &str, name: &str, ports: &[(&'static str, &str)]| -> Vec<Port> {
         let mut found = Vec::new();
         for row in rows {
@@ -172,11 +172,11 @@ mod tests {
 
     #[test]
     fn every_port_is_named_with_its_node() {
-        let shown = Shown {
+        let shown = ClusterStatus {
             frontends: vec![Row::of(&[("Host", "f"), ("QueryPort", "1"), ("HttpPort", "2"), ("EditLogPort", "3")])],
             backends: vec![Row::of(&[("Host", "b"), ("HeartbeatPort", "4"), ("HttpPort", "0")])],
             brokers: vec![Row::of(&[("Host", "k"), ("Port", "5")])],
-            ..Shown::default()
+            ..ClusterStatus::default()
         };
         let all: Vec<String> =
             ports(&shown).iter().map(|p| format!("{} {} {}", p.node, p.purpose, p.address)).collect();

@@ -11,16 +11,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of ports probed concurrently.
-const AT_ONCE: usize = 32;
+const CONCURRENT_PROBES: usize = 32;
 /// Clock skew at which a warning is reported.
 const CLOCK_WARNING_MS: i64 = 2_000;
 /// Clock skew at which a problem is reported. S3 signatures fail at 15 minutes.
 const CLOCK_PROBLEM_MS: i64 = 60_000;
 
 /// A certificate that expires within this time gets a warning.
-pub(super) const ENDS_SOON: Duration = Duration::from_secs(30 * 86_400);
+pub(super) const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
 
 /// A port of a node.
 #[derive(Debug, Clone)]
@@ -42,20 +42,20 @@ pub(crate) struct Certificates {
 }
 
 /// Probe every port and read the clock from the HTTP ports. If a CA is given, also check the certificates.
-pub(crate) async fn look(ports: Vec<Port>, certificates: Option<Certificates>) -> Vec<Finding> {
-    let tried = stream::iter(ports).map(|port| look_at(port, certificates.as_ref())).buffered(AT_ONCE);
+pub(crate) async fn probe_ports(ports: Vec<Port>, certificates: Option<Certificates>) -> Vec<Finding> {
+    let tried = stream::iter(ports).map(|port| probe_port(port, certificates.as_ref())).buffered(CONCURRENT_PROBES);
     tried.collect::<Vec<_>>().await.into_iter().flatten().collect()
 }
 
-async fn look_at(port: Port, certificates: Option<&Certificates>) -> Vec<Finding> {
+async fn probe_port(port: Port, certificates: Option<&Certificates>) -> Vec<Finding> {
     let about = format!("{} {} {}", port.node, port.purpose, port.address);
-    let connected = tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(&port.address)).await;
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&port.address)).await;
     let open = match connected {
         Ok(Ok(open)) => Ok(open),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!(
             "no answer within {} s: a firewall drops the connection, or the host is down",
-            CONNECT_LIMIT.as_secs()
+            CONNECT_TIMEOUT.as_secs()
         )),
     };
     let open = match open {
@@ -69,19 +69,19 @@ async fn look_at(port: Port, certificates: Option<&Certificates>) -> Vec<Finding
     match (port.purpose, certificates) {
         // The frontend's certificate was already checked at login, and the MySQL protocol starts in plain text.
         ("MySQL", _) => {}
-        (_, Some(certificates)) => findings.extend(secure(&port, &about, open, certificates).await),
-        ("HTTP", None) => findings.extend(plain(&port, &about).await),
+        (_, Some(certificates)) => findings.extend(probe_tls(&port, &about, open, certificates).await),
+        ("HTTP", None) => findings.extend(probe_plain_http(&port, &about).await),
         (_, None) => {}
     }
     findings
 }
 
 /// Check a port's certificate and, for an HTTP port, the node's clock.
-async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certificates) -> Vec<Finding> {
+async fn probe_tls(port: &Port, about: &str, open: TcpStream, certificates: &Certificates) -> Vec<Finding> {
     let host = port.address.rsplit_once(':').map_or(port.address.as_str(), |(host, _)| host);
-    let greeted = match tokio::time::timeout(CONNECT_LIMIT, certificates.authority.greet(host, open)).await {
+    let greeted = match tokio::time::timeout(CONNECT_TIMEOUT, certificates.authority.handshake(host, open)).await {
         Ok(greeted) => greeted,
-        Err(_) => Err(Refused::Other(format!("no TLS handshake within {} s", CONNECT_LIMIT.as_secs()))),
+        Err(_) => Err(Refused::Other(format!("no TLS handshake within {} s", CONNECT_TIMEOUT.as_secs()))),
     };
     let mut stream = match greeted {
         Ok(stream) => stream,
@@ -94,26 +94,26 @@ async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certif
                           ports";
             let mut findings = vec![Finding::warning("tls", about, format!("does not use TLS: {error}"), advice)];
             if port.purpose == "HTTP" {
-                findings.extend(plain(port, about).await);
+                findings.extend(probe_plain_http(port, about).await);
             }
             return findings;
         }
     };
-    let ends = certificates.authority.ends_within(&stream, ENDS_SOON).then(|| ends_soon(about));
+    let ends = certificates.authority.ends_within(&stream, EXPIRY_WARNING).then(|| expiry_warning(about));
     let mut findings = vec![Finding::ok("tls", about, "presents a certificate signed by the CA")];
     if port.purpose == "HTTP" {
-        findings.push(judge_answer(port, about, health(&port.address, stream).await));
+        findings.push(judge_answer(port, about, fetch_clock_skew(&port.address, stream).await));
     } else if certificates.own {
-        let went = tokio::time::timeout(CONNECT_LIMIT, authority::goes_on(&mut stream)).await;
-        findings = vec![judge_greeting(about, went.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())))];
+        let went = tokio::time::timeout(CONNECT_TIMEOUT, authority::check_http2(&mut stream)).await;
+        findings = vec![judge_handshake(about, went.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())))];
     }
     findings.extend(ends);
     findings
 }
 
 /// Warns about an expiring certificate. Those issued together expire together, disconnecting all processes at once.
-pub(super) fn ends_soon(about: &str) -> Finding {
-    let found = format!("the certificate expires within {} days", ENDS_SOON.as_secs() / 86_400);
+pub(super) fn expiry_warning(about: &str) -> Finding {
+    let found = format!("the certificate expires within {} days", EXPIRY_WARNING.as_secs() / 86_400);
     Finding::warning(
         "tls",
         about,
@@ -123,7 +123,7 @@ pub(super) fn ends_soon(about: &str) -> Finding {
 }
 
 /// Report whether a gRPC port accepted the client certificate.
-fn judge_greeting(about: &str, went: std::io::Result<()>) -> Finding {
+fn judge_handshake(about: &str, went: std::io::Result<()>) -> Finding {
     let advice = "install certificates from the same CA on every machine (cofferctl certs), then restart the process";
     match went {
         Ok(()) => {
@@ -136,9 +136,9 @@ fn judge_greeting(about: &str, went: std::io::Result<()>) -> Finding {
 }
 
 /// Check a node's clock over plain HTTP.
-async fn plain(port: &Port, about: &str) -> Option<Finding> {
-    let open = tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(&port.address)).await.ok()?.ok()?;
-    Some(judge_answer(port, about, health(&port.address, open).await))
+async fn probe_plain_http(port: &Port, about: &str) -> Option<Finding> {
+    let open = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&port.address)).await.ok()?.ok()?;
+    Some(judge_answer(port, about, fetch_clock_skew(&port.address, open).await))
 }
 
 fn judge_answer(port: &Port, about: &str, off_ms: Option<i64>) -> Finding {
@@ -150,11 +150,11 @@ fn judge_answer(port: &Port, about: &str, off_ms: Option<i64>) -> Finding {
 }
 
 /// Milliseconds by which the peer's clock is ahead of the local one; 0 if within the measurement error.
-async fn health<S: AsyncRead + AsyncWrite + Unpin>(address: &str, stream: S) -> Option<i64> {
+async fn fetch_clock_skew<S: AsyncRead + AsyncWrite + Unpin>(address: &str, stream: S) -> Option<i64> {
     let before = now_ms();
-    let answer = http::ask(stream, address, "/api/health").await?;
+    let answer = http::raw_get(stream, address, "/api/health").await?;
     let after = now_ms();
-    Some(off_by(before, after, http_date(header_date(&answer)?)?.checked_mul(1_000)?))
+    Some(minimum_skew(before, after, http_date(header_date(&answer)?)?.checked_mul(1_000)?))
 }
 
 fn header_date(answer: &[u8]) -> Option<&str> {
@@ -170,7 +170,7 @@ fn now_ms() -> i64 {
 
 /// The smallest possible skew, given that the peer's clock read the second starting at `shown` at some local time
 /// between `before` and `after`.
-fn off_by(before: i64, after: i64, shown: i64) -> i64 {
+fn minimum_skew(before: i64, after: i64, shown: i64) -> i64 {
     if shown > after {
         shown - after
     } else if shown + 1_000 < before {
@@ -234,10 +234,10 @@ mod tests {
 
     #[test]
     fn clock_skew_is_a_lower_bound() {
-        assert_eq!(off_by(10_500, 10_600, 10_000), 0);
-        assert_eq!(off_by(10_500, 11_100, 11_000), 0);
-        assert_eq!(off_by(10_500, 10_600, 15_000), 4_400);
-        assert_eq!(off_by(10_500, 10_600, 5_000), -4_500);
+        assert_eq!(minimum_skew(10_500, 10_600, 10_000), 0);
+        assert_eq!(minimum_skew(10_500, 11_100, 11_000), 0);
+        assert_eq!(minimum_skew(10_500, 10_600, 15_000), 4_400);
+        assert_eq!(minimum_skew(10_500, 10_600, 5_000), -4_500);
         let level = |off| judge_clock("n", off, "m").level;
         assert_eq!(
             (level(0), level(1_999), level(-2_000), level(60_000)),
@@ -251,7 +251,8 @@ mod tests {
         let open = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = |address: String| Port { node: "broker b".to_owned(), purpose: "gRPC", address };
         let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let findings = look(vec![port(open.local_addr().unwrap().to_string()), port(closed.to_string())], None).await;
+        let findings =
+            probe_ports(vec![port(open.local_addr().unwrap().to_string()), port(closed.to_string())], None).await;
         assert_eq!(findings.iter().map(|f| f.level).collect::<Vec<_>>(), [Level::Ok, Level::Problem]);
     }
 }

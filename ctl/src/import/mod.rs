@@ -41,19 +41,19 @@ use tokio::sync::Semaphore;
 pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode> {
     let (begun, as_json) = (Instant::now(), args.output == Output::Json);
     if as_json {
-        screen::speak_to_a_program();
+        screen::reserve_stdout();
     }
-    let report = interrupt::unless(import(args)).await.map_err(|error| match error.kind() {
+    let report = interrupt::run_until_signal(import(args)).await.map_err(|error| match error.kind() {
         ErrorKind::Cancelled => Error::cancelled(format!("{}; run the same command to resume", error.message())),
         _ => error,
     });
     if let (Err(error), true) = (&report, as_json) {
-        screen::answer_error(error);
+        screen::json_error(error);
     }
     let report = report?;
     screen::line(&report.summary());
     if as_json {
-        screen::answer(&report.json(begun.elapsed()).to_string());
+        screen::stdout_line(&report.json(begun.elapsed()).to_string());
     }
     Ok(ExitCode::from(report.exit_code()))
 }

@@ -24,8 +24,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 /// Timeout for connecting, and for the frontend's response, which may wait for an election.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 type Body = UnsyncBoxBody<Bytes, Error>;
 
@@ -81,7 +81,7 @@ impl Client {
         let mut url = self.frontend.clone();
         url.set_path("/api/health");
         let request = Request::get(url.path()).header(HOST, address(&url)).body(empty());
-        let answer = within_limit(&url, self.send(&url, request.map_err(invalid_request)?)).await;
+        let answer = with_timeout(&url, self.send(&url, request.map_err(invalid_request)?)).await;
         answer.map(drop).map_err(|error| {
             Error::new(error.kind(), format!("{}; set --to-http to the frontend's HTTP address", error.message()))
         })
@@ -97,7 +97,7 @@ impl Client {
         if let Ok(mut path) = url.path_segments_mut() {
             path.clear().extend(["api", load.database, load.table, "_stream_load"]);
         }
-        let redirect = within_limit(&url, self.send(&url, self.request(&url, load, empty())?)).await?;
+        let redirect = with_timeout(&url, self.send(&url, self.request(&url, load, empty())?)).await?;
         // The redirect URL contains the password, so keep it out of error messages.
         let location = redirect.headers().get(LOCATION).and_then(|value| Url::parse(value.to_str().ok()?).ok());
         let Some(backend) = location.filter(|backend| backend.scheme() == url.scheme()) else {
@@ -124,20 +124,20 @@ impl Client {
         let address = address(url);
         let failed = |cause: String| Error::unavailable(format!("{}://{address}: {cause}", url.scheme()));
         let connecting = async { TcpStream::connect(&address).await.map_err(|error| failed(error.to_string())) };
-        let stream = within_limit(url, connecting).await?;
+        let stream = with_timeout(url, connecting).await?;
         stream.set_nodelay(true)?;
         // Keepalive probes end the wait for a host that has disappeared.
         rustix::net::sockopt::set_socket_keepalive(&stream, true).map_err(std::io::Error::from)?;
-        rustix::net::sockopt::set_tcp_keepidle(&stream, ANSWER_LIMIT).map_err(std::io::Error::from)?;
+        rustix::net::sockopt::set_tcp_keepidle(&stream, RESPONSE_TIMEOUT).map_err(std::io::Error::from)?;
         if url.scheme() == "http" {
             return exchange(stream, request).await.map_err(|error| failed(causes(&*error)));
         }
         let authority = self.authority.as_ref().ok_or_else(|| Error::invalid("HTTPS needs --to-ca"))?;
         let greeting = async {
-            let greeted = authority.greet(url.host_str().unwrap_or_default(), stream).await;
+            let greeted = authority.handshake(url.host_str().unwrap_or_default(), stream).await;
             greeted.map_err(|(Refused::Certificate(why) | Refused::Other(why))| failed(format!("TLS: {why}")))
         };
-        exchange(within_limit(url, greeting).await?, request).await.map_err(|error| failed(causes(&*error)))
+        exchange(with_timeout(url, greeting).await?, request).await.map_err(|error| failed(causes(&*error)))
     }
 }
 
@@ -149,7 +149,7 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let answer = async move {
         let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok(Response::from_parts(head, Limited::new(body, MAX_ANSWER_BYTES).collect().await?.to_bytes()))
+        Ok(Response::from_parts(head, Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
     };
     // Connection errors surface through the request future.
     let driver = async {
@@ -162,9 +162,9 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-async fn within_limit<T>(url: &Url, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timeout(format!("{} did not answer within {} s", address(url), ANSWER_LIMIT.as_secs()));
-    tokio::time::timeout(ANSWER_LIMIT, work).await.map_err(late)?
+async fn with_timeout<T>(url: &Url, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("{} did not answer within {} s", address(url), RESPONSE_TIMEOUT.as_secs()));
+    tokio::time::timeout(RESPONSE_TIMEOUT, work).await.map_err(late)?
 }
 
 fn outcome(response: &Response<Bytes>) -> Result<Outcome> {

@@ -7,7 +7,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 
 /// Timeout for an open load to end. The leader aborts a load within 75 s of its backend's death.
-const LOAD_END_LIMIT: Duration = Duration::from_secs(120);
+const LOAD_END_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
 /// Number of backends that can accept new replicas; `None` if the account may not list them.
@@ -45,7 +45,7 @@ pub(super) async fn loaded_rows(session: &mut Session, database: &str, label: &s
         if loads.iter().all(|row| row.get("TransactionStatus") == "ABORTED") {
             return Ok(None);
         }
-        if begun.elapsed() > LOAD_END_LIMIT {
+        if begun.elapsed() > LOAD_END_TIMEOUT {
             return Err(Error::timeout(format!(
                 "load {label} is still open; run the import again after it ends: {show}"
             )));

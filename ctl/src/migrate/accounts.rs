@@ -23,7 +23,7 @@ pub(super) async fn copy(
     );
     let restored = target.query(&restore).await;
     if let Err(error) = source.drop_snapshot(repository, label).await {
-        screen::complain(&format!("warning: snapshot {label} stays in the repository: {error}"));
+        screen::stderr_line(&format!("warning: snapshot {label} stays in the repository: {error}"));
     }
     let rows = restored?;
     let not_copied = rows.iter().filter_map(|row| {

@@ -3,7 +3,7 @@
 use super::compare::{self, Columns, Compared, Outcome, by_versions, differences};
 use super::plan::Partitions;
 use super::progress::State;
-use super::side::{Cluster, unless_gone};
+use super::side::{Cluster, default_if_dropped};
 use super::snapshot::Marks;
 use crate::screen;
 use coffer_stdx::{Error, Result};
@@ -16,8 +16,8 @@ const WHOLE_TABLE_TRIES: usize = 2;
 pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &State) -> Result<Vec<Compared>> {
     let mut compared = Vec::new();
     for (table, snapshot) in &state.snapshot {
-        screen::complain(&format!("comparing {}.{table}", state.request.database));
-        let mut both = Both { source, target, database: &state.request.database, table, snapshot };
+        screen::stderr_line(&format!("comparing {}.{table}", state.request.database));
+        let mut both = TableComparison { source, target, database: &state.request.database, table, snapshot };
         compared.extend(both.compare(state.before.get(table).map(|before| &before.columns)).await?);
     }
     for (view, before) in &state.views {
@@ -28,7 +28,7 @@ pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &Stat
     if state.request.tables.is_empty() {
         let there = source.tables(&state.request.database, &mut BTreeMap::new()).await?;
         let later = there.iter().filter(|(table, _)| !state.tables.contains(table));
-        compared.extend(later.flat_map(|(table, partitions)| compare::made_later(table, partitions)));
+        compared.extend(later.flat_map(|(table, partitions)| compare::added_after_plan(table, partitions)));
     }
     Ok(compared)
 }
@@ -43,7 +43,7 @@ async fn definition(at: &mut Cluster, database: &str, view: &str) -> Result<Opti
 }
 
 /// Compares one table between the two clusters.
-struct Both<'a> {
+struct TableComparison<'a> {
     source: &'a mut Cluster,
     target: &'a mut Cluster,
     database: &'a str,
@@ -51,19 +51,19 @@ struct Both<'a> {
     snapshot: &'a Marks,
 }
 
-impl Both<'_> {
+impl TableComparison<'_> {
     async fn compare(&mut self, before: Option<&Columns>) -> Result<Vec<Compared>> {
-        let target = unless_gone(self.target.columns(self.database, self.table).await)?;
+        let target = default_if_dropped(self.target.columns(self.database, self.table).await)?;
         if target.is_empty() {
             return Ok(by_versions(self.table, self.snapshot, &self.of_source().await?, &Partitions::new()));
         }
         // Ignore an error only if the table was dropped. Otherwise just the row counts would be compared.
         let source = match self.of_source().await?.is_empty() {
-            true => unless_gone(self.source.columns(self.database, self.table).await)?,
+            true => default_if_dropped(self.source.columns(self.database, self.table).await)?,
             false => self.source.columns(self.database, self.table).await?,
         };
         let mut found = self.partitions(&compare::shared(&source, &target)).await?;
-        found.iter_mut().for_each(Compared::hold_against_snapshot);
+        found.iter_mut().for_each(Compared::check_snapshot_row_count);
         found.extend(compare::columns(self.table, before, &source, &target));
         Ok(found)
     }
@@ -77,7 +77,7 @@ impl Both<'_> {
             let (outcome, rows) = self.contents(None, columns).await?;
             // A concurrent load changes the versions and invalidates the comparison.
             if self.versions().await?.iter().all(|now| now.outcome == Outcome::Equal) {
-                self.give(&mut found, &outcome, rows).await?;
+                self.apply_table_outcome(&mut found, &outcome, rows).await?;
                 return Ok(found);
             }
         }
@@ -109,7 +109,7 @@ impl Both<'_> {
     }
 
     async fn of_source(&mut self) -> Result<Partitions> {
-        unless_gone(self.source.partitions(self.database, self.table).await)
+        default_if_dropped(self.source.partitions(self.database, self.table).await)
     }
 
     async fn versions(&mut self) -> Result<Vec<Compared>> {
@@ -142,7 +142,7 @@ impl Both<'_> {
     }
 
     /// Apply a table's outcome to each of its partitions, and count their rows if there are several.
-    async fn give(&mut self, found: &mut [Compared], outcome: &Outcome, rows: u64) -> Result<()> {
+    async fn apply_table_outcome(&mut self, found: &mut [Compared], outcome: &Outcome, rows: u64) -> Result<()> {
         let single = found.len() == 1;
         for one in found {
             one.outcome = outcome.clone();

@@ -58,12 +58,12 @@ impl Outcome {
     }
 
     /// Whether the source changed after the snapshot, so that the target needs to catch up.
-    pub(super) fn is_later(&self) -> bool {
+    pub(super) fn source_changed(&self) -> bool {
         !matches!(self, Outcome::Equal | Outcome::TargetChanged { source: None }) && !self.is_wrong()
     }
 
     /// The outcome as text for the report.
-    pub(super) fn word(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match self {
             Outcome::Equal => "equal".to_owned(),
             Outcome::Different { what } => format!("DIFFERENT: {}", what.join(", ")),
@@ -74,7 +74,9 @@ impl Outcome {
             Outcome::Dropped => "dropped at the source after the snapshot".to_owned(),
             Outcome::AlteredAfter { what } => format!("altered after the snapshot: {}", what.join(", ")),
             Outcome::TargetChanged { source: None } => "CHANGED at the target after the restore".to_owned(),
-            Outcome::TargetChanged { source: Some(source) } => format!("{}, and CHANGED at the target", source.word()),
+            Outcome::TargetChanged { source: Some(source) } => {
+                format!("{}, and CHANGED at the target", source.describe())
+            }
             Outcome::Missing => "MISSING at the target".to_owned(),
         }
     }
@@ -122,7 +124,7 @@ impl Compared {
     }
 
     /// Flag a target with more rows than the snapshot's files. Fewer is valid, because of DELETE and merged keys.
-    pub(super) fn hold_against_snapshot(&mut self) {
+    pub(super) fn check_snapshot_row_count(&mut self) {
         if self.is_only_counted() && self.snapshot_rows.is_some() && self.rows > self.snapshot_rows {
             self.outcome = Outcome::Different { what: vec!["more rows than the snapshot".to_owned()] };
         }
@@ -138,11 +140,11 @@ pub(super) fn by_versions(table: &str, snapshot: &Marks, source: &Partitions, ta
     let one = |name: &String| {
         let (mark, now) = (snapshot.get(name), source.get(name));
         let outcome = match (mark, target.get(name)) {
-            (None, _) => of_both(now.map(|_| Outcome::AddedAfter), loaded(name)),
+            (None, _) => combine_changes(now.map(|_| Outcome::AddedAfter), loaded(name)),
             (Some(_), None) => Outcome::Missing,
             (Some(mark), Some(there)) => {
                 let changed = there.version != mark.version || mark.target_id.is_some_and(|id| id != there.id);
-                of_both(went_on(mark, now), changed)
+                combine_changes(source_change(mark, now), changed)
             }
         };
         Compared {
@@ -156,7 +158,7 @@ pub(super) fn by_versions(table: &str, snapshot: &Marks, source: &Partitions, ta
 }
 
 /// How a source partition changed after the snapshot, if it did.
-fn went_on(mark: &Mark, now: Option<&Partition>) -> Option<Outcome> {
+fn source_change(mark: &Mark, now: Option<&Partition>) -> Option<Outcome> {
     let Some(now) = now else { return Some(Outcome::Dropped) };
     if now.version < mark.version || mark.source_id.is_some_and(|id| id != now.id) {
         return Some(Outcome::ReplacedAfter);
@@ -164,7 +166,7 @@ fn went_on(mark: &Mark, now: Option<&Partition>) -> Option<Outcome> {
     (now.version > mark.version).then_some(Outcome::LoadedAfter).or(now.unpublished.then_some(Outcome::Unpublished))
 }
 
-fn of_both(source: Option<Outcome>, target_changed: bool) -> Outcome {
+fn combine_changes(source: Option<Outcome>, target_changed: bool) -> Outcome {
     if target_changed {
         Outcome::TargetChanged { source: source.map(Box::new) }
     } else {
@@ -184,9 +186,10 @@ pub(super) fn columns(table: &str, before: Option<&Columns>, source: &Columns, t
     }
     let unlike = |other: &Columns| differences(&Vec::from_iter(source.clone()), &Vec::from_iter(other.clone()));
     let outcome = match before {
-        Some(before) => {
-            of_both((source != before).then(|| Outcome::AlteredAfter { what: unlike(before) }), target != before)
-        }
+        Some(before) => combine_changes(
+            (source != before).then(|| Outcome::AlteredAfter { what: unlike(before) }),
+            target != before,
+        ),
         None => Outcome::Different { what: unlike(target) },
     };
     Some(Compared::new(table, COLUMNS, outcome))
@@ -205,7 +208,7 @@ pub(super) fn view(name: &str, before: &str, source: Option<&str>, target: Optio
 }
 
 /// Entries for a table or view that was created at the source after planning. A view has no partitions.
-pub(super) fn made_later(table: &str, source: &Partitions) -> Vec<Compared> {
+pub(super) fn added_after_plan(table: &str, source: &Partitions) -> Vec<Compared> {
     if source.is_empty() {
         return vec![Compared::new(table, VIEW, Outcome::AddedAfter)];
     }
@@ -256,8 +259,8 @@ mod tests {
         );
         assert_eq!((found[1].snapshot_version, found[1].source_version), (Some(3), Some(5)));
         assert!(found.iter().filter(|c| c.outcome.is_wrong()).all(|c| c.partition == "f"));
-        assert_eq!(found.iter().filter(|c| c.outcome.is_later()).count(), 4);
-        assert!(found.iter().all(|c| !c.outcome.word().is_empty()));
+        assert_eq!(found.iter().filter(|c| c.outcome.source_changed()).count(), 4);
+        assert!(found.iter().all(|c| !c.outcome.describe().is_empty()));
     }
 
     #[test]
@@ -278,11 +281,11 @@ mod tests {
 
     #[test]
     fn a_table_added_later_is_listed_with_its_partitions() {
-        let found = made_later("t", &partitions(&[("a", 1), ("b", 4)]));
+        let found = added_after_plan("t", &partitions(&[("a", 1), ("b", 4)]));
         let said: Vec<_> = found.iter().map(|one| (one.partition.as_str(), one.source_version)).collect();
         assert_eq!(said, [("a", Some(1)), ("b", Some(4))]);
-        assert_eq!(made_later("v", &Partitions::new())[0].partition, VIEW);
-        assert!(found.iter().all(|one| one.outcome == Outcome::AddedAfter && one.outcome.is_later()));
+        assert_eq!(added_after_plan("v", &Partitions::new())[0].partition, VIEW);
+        assert!(found.iter().all(|one| one.outcome == Outcome::AddedAfter && one.outcome.source_changed()));
     }
 
     #[test]
@@ -315,8 +318,8 @@ mod tests {
     #[test]
     fn a_change_at_the_target_hides_no_load_at_the_source() {
         let outcome = now((1, 4), (1, 4)).outcome;
-        assert!(outcome.is_later());
-        assert_eq!(outcome.word(), "loaded after the snapshot, and CHANGED at the target");
+        assert!(outcome.source_changed());
+        assert_eq!(outcome.describe(), "loaded after the snapshot, and CHANGED at the target");
     }
 
     #[test]
@@ -325,7 +328,7 @@ mod tests {
             [(9, Some(10), false), (10, Some(10), false), (11, Some(10), true), (11, None, false)]
         {
             let mut one = Compared { rows: Some(rows), snapshot_rows, ..now((1, 4), (1, 3)) };
-            one.hold_against_snapshot();
+            one.check_snapshot_row_count();
             assert_eq!(one.outcome.is_wrong(), wrong, "{one:?}");
         }
     }
@@ -337,7 +340,7 @@ mod tests {
         let new = of([("k", "int"), ("n", "bigint"), ("z", "int")]);
         assert_eq!(shared(&new, &old), ["k"]);
         let outcome = |before, source, target| columns("t", before, source, target).map(|one| one.outcome);
-        assert_eq!(outcome(Some(&old), &new, &old).unwrap().word(), "altered after the snapshot: n, z, s");
+        assert_eq!(outcome(Some(&old), &new, &old).unwrap().describe(), "altered after the snapshot: n, z, s");
         assert_eq!(outcome(Some(&old), &old, &new), Some(Outcome::TargetChanged { source: None }));
         assert_eq!(outcome(Some(&old), &new, &new), None);
         assert!(outcome(None, &new, &old).unwrap().is_wrong());
@@ -352,7 +355,7 @@ mod tests {
             let marks = crate::migrate::snapshot::inferred(&side(false), &side(false), &side(false));
             let outcome = |unpublished| by_versions("t", &marks, &side(unpublished), &side(false)).remove(0).outcome;
             assert_eq!((outcome(false), outcome(true)), (Outcome::Equal, Outcome::Unpublished));
-            assert!(outcome(true).is_later());
+            assert!(outcome(true).source_changed());
         }
     }
 }

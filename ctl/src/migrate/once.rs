@@ -5,9 +5,9 @@
 
 use super::left_behind::{self, Carried};
 use super::plan::{self, Request};
-use super::progress::{self, Before, Moved, Next, Seen, State, Step};
+use super::progress::{self, JobStats, JobStatus, Next, State, Step, TableBeforeBackup};
 use super::report::{self, Report, Verdict};
-use super::side::{Cluster, refusal, unless_gone};
+use super::side::{Cluster, default_if_dropped, refusal};
 use super::{accounts, check, database, properties, snapshot};
 use crate::cli::{MigrateArgs, Output};
 use crate::client::{self, job, seconds_now};
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Exit code of a migration that finished although its source changed after the snapshot.
-const SOURCE_WENT_ON: u8 = 3;
+const EXIT_SOURCE_CHANGED: u8 = 3;
 /// Maximum label prefix. Leaves room for a suffix within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 185;
 
@@ -35,8 +35,8 @@ pub(super) async fn run(
     let mut run = Run { source, target, path };
     let state = State::load(&run.path)?;
     if let Some(state) = &state {
-        state.must_be(&request, args.label.as_deref(), &run.path)?;
-        screen::complain(&format!("going on with {} in {}", state.label, dir.display()));
+        state.check_same_migration(&request, args.label.as_deref(), &run.path)?;
+        screen::stderr_line(&format!("going on with {} in {}", state.label, dir.display()));
     }
     let mut state = match state {
         Some(state) => state,
@@ -64,7 +64,7 @@ pub(super) async fn run(
     }
     run.advance(&mut state).await?;
     let compared = check::all(&mut run.source, &mut run.target, &state).await?;
-    let none = Moved::default();
+    let none = JobStats::default();
     let mut report = Report::new(&state, &none, &compared);
     report.left_behind = run.finish(&state, args.accounts).await?;
     report::save(dir, &report, &report.text())?;
@@ -72,7 +72,7 @@ pub(super) async fn run(
     Ok(match report.result {
         Verdict::Equal => ExitCode::SUCCESS,
         Verdict::Different | Verdict::TargetChanged => ExitCode::FAILURE,
-        Verdict::EqualButSourceWentOn | Verdict::NotCompared => ExitCode::from(SOURCE_WENT_ON),
+        Verdict::EqualButSourceWentOn | Verdict::NotCompared => ExitCode::from(EXIT_SOURCE_CHANGED),
     })
 }
 
@@ -92,8 +92,8 @@ impl Run {
     /// Inspect both clusters and build the plan, including any objections.
     async fn plan(&mut self, request: &Request, label: &str) -> Result<plan::Plan> {
         let database = &request.database;
-        let mut from = self.source.look(database, &request.repository).await?;
-        let to = self.target.look(database, &request.to_repository).await?;
+        let mut from = self.source.inspect(database, &request.repository).await?;
+        let to = self.target.inspect(database, &request.to_repository).await?;
         let first = plan::plan(request, &from, &to);
         let read = first.tables.iter().filter(|name| !first.views.contains_key(*name)).cloned();
         from.unreadable = self.source.unreadable(database, &read.collect::<Vec<_>>()).await;
@@ -101,7 +101,7 @@ impl Run {
             from.label_taken = self.source.snapshot(&request.repository, label).await?.is_some();
         }
         let plan = plan::plan(request, &from, &to);
-        screen::complain(&report::plan(&plan, request, label));
+        screen::stderr_line(&report::plan(&plan, request, label));
         Ok(plan)
     }
 
@@ -112,14 +112,14 @@ impl Run {
             return Err(Error::invalid(objections.join("; ")));
         }
         let seen = match state.step {
-            Step::Restoring => self.target.seen(&show_restore(state)).await?,
-            _ => Seen::Nothing,
+            Step::Restoring => self.target.job_status(&show_restore(state)).await?,
+            _ => JobStatus::Nothing,
         };
-        state.restore_with(given, seen)?;
+        state.set_restore_properties(given, seen)?;
         state.save(&self.path)
     }
 
-    fn note(&self, state: &mut State, step: Step) -> Result<()> {
+    fn record_step(&self, state: &mut State, step: Step) -> Result<()> {
         state.step = step;
         state.save(&self.path).context(|| "note how far the migration got".to_owned())
     }
@@ -128,21 +128,21 @@ impl Run {
     async fn advance(&mut self, state: &mut State) -> Result<()> {
         if state.step == Step::BackingUp {
             self.back_up(state).await?;
-            self.note(state, Step::BackedUp)?;
+            self.record_step(state, Step::BackedUp)?;
         }
         if state.step == Step::BackedUp {
             // Check for conflicts now: from the next step on, tables at the target may come from this migration.
-            self.nothing_in_the_way(state).await?;
-            self.note(state, Step::Restoring)?;
+            self.check_no_name_conflicts(state).await?;
+            self.record_step(state, Step::Restoring)?;
         }
         if state.step == Step::Restoring {
             self.restore(state).await?;
             self.add_properties(&state.request.database).await?;
-            self.note(state, Step::Restored)?;
+            self.record_step(state, Step::Restored)?;
         }
         if state.snapshot.is_empty() {
-            self.mark(state).await?;
-            self.note(state, Step::Restored)?;
+            self.record_snapshot_contents(state).await?;
+            self.record_step(state, Step::Restored)?;
         }
         Ok(())
     }
@@ -151,23 +151,23 @@ impl Run {
         let (database, label) = (state.request.database.clone(), state.label.clone());
         let repository = state.request.repository.clone();
         let show = client::show_backup(&database, &label);
-        let seen = self.source.seen(&show).await?;
+        let seen = self.source.job_status(&show).await?;
         let snapshot = self.source.snapshot(&repository, &label).await?;
         let next = progress::next_of_backup(seen, snapshot.is_some());
         if next == Next::Send {
-            for table in state.stored() {
+            for table in state.base_tables() {
                 let columns = self.source.columns(&database, &table).await?;
                 let partitions = self.source.partitions(&database, &table).await?;
-                state.before.insert(table, Before { columns, partitions });
+                state.before.insert(table, TableBeforeBackup { columns, partitions });
             }
-            self.note(state, Step::BackingUp)?;
+            self.record_step(state, Step::BackingUp)?;
             let tables: Vec<String> = state.tables.iter().map(|table| format!("`{table}`")).collect();
             let on = tables.join(", ");
             self.source.query(&format!("BACKUP SNAPSHOT `{database}`.`{label}` TO `{repository}` ON ({on})")).await?;
         }
-        if next != Next::GoOn || seen == Seen::Finished {
-            let ended = job::follow_aloud(&mut self.source.session, &show, "backup").await?;
-            state.backup = Some(Moved::of(&ended.row));
+        if next != Next::Continue || seen == JobStatus::Finished {
+            let ended = job::follow_with_progress(&mut self.source.session, &show, "backup").await?;
+            state.backup = Some(JobStats::of(&ended.row));
         }
         let timestamp = self.source.snapshot(&repository, &label).await?;
         state.timestamp =
@@ -176,8 +176,8 @@ impl Run {
     }
 
     /// Fail if tables with the migrated names were created at the target after planning.
-    async fn nothing_in_the_way(&mut self, state: &State) -> Result<()> {
-        let there = self.there(state).await?;
+    async fn check_no_name_conflicts(&mut self, state: &State) -> Result<()> {
+        let there = self.tables_at_target(state).await?;
         if there.is_empty() {
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl Run {
     }
 
     /// The migrated tables that exist at the target.
-    async fn there(&mut self, state: &State) -> Result<Vec<String>> {
+    async fn tables_at_target(&mut self, state: &State) -> Result<Vec<String>> {
         let database = &state.request.database;
         self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{database}`")).await?;
         let tables = self.target.query(&format!("SHOW TABLES FROM `{database}`")).await?;
@@ -198,11 +198,11 @@ impl Run {
 
     async fn restore(&mut self, state: &mut State) -> Result<()> {
         let label = &state.label;
-        let there = self.there(state).await?;
+        let there = self.tables_at_target(state).await?;
         let show = show_restore(state);
-        match progress::next_of_restore(self.target.seen(&show).await?, !there.is_empty()) {
+        match progress::next_of_restore(self.target.job_status(&show).await?, !there.is_empty()) {
             Next::Send => self.send_restore(state).await?,
-            Next::Follow | Next::GoOn => {}
+            Next::Follow | Next::Continue => {}
             Next::Refuse => {
                 return Err(Error::conflict(format!(
                     "the target has tables {} and knows no restore {label}: drop them, then run this again",
@@ -210,8 +210,8 @@ impl Run {
                 )));
             }
         }
-        let ended = job::follow_aloud(&mut self.target.session, &show, "restore").await?;
-        state.restore = Some(Moved::of(&ended.row));
+        let ended = job::follow_with_progress(&mut self.target.session, &show, "restore").await?;
+        state.restore = Some(JobStats::of(&ended.row));
         Ok(())
     }
 
@@ -238,16 +238,16 @@ impl Run {
 
     /// Record the snapshot's partitions. The target's tables may have changed since the restore, so they cannot be
     /// relied on.
-    async fn mark(&mut self, state: &mut State) -> Result<()> {
+    async fn record_snapshot_contents(&mut self, state: &mut State) -> Result<()> {
         let (database, timestamp) = (&state.request.database, state.timestamp.as_deref().unwrap_or_default());
         let details = self.target.details(&state.request.to_repository, &state.label, timestamp).await?;
         let mut listed = snapshot::listed(&details).unwrap_or_default();
-        for table in state.stored() {
-            let target = unless_gone(self.target.partitions(database, &table).await)?;
+        for table in state.base_tables() {
+            let target = default_if_dropped(self.target.partitions(database, &table).await)?;
             let mut marks = match listed.remove(&table) {
                 Some(marks) => marks,
                 None => {
-                    let source = unless_gone(self.source.partitions(database, &table).await)?;
+                    let source = default_if_dropped(self.source.partitions(database, &table).await)?;
                     let before = state.before.get(&table).cloned().unwrap_or_default();
                     snapshot::inferred(&before.partitions, &source, &target)
                 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Percentage of the target's free space that a migration may use.
-const SPACE_SHARE: u64 = 90;
+const MAX_SPACE_PERCENT: u64 = 90;
 
 /// The migration's options. They are saved in the state file, so they contain no passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub(super) type Partitions = BTreeMap<String, Partition>;
 
 /// A repository, as SHOW REPOSITORIES prints it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RepositoryStatus {
     pub(super) location: String,
     /// The repository's name at that location.
     pub(super) remote_name: String,
@@ -60,7 +60,7 @@ pub(super) struct Side {
     pub(super) version: String,
     pub(super) cluster_id: String,
     /// The repository, if it is registered in the cluster.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<RepositoryStatus>,
     /// Tables and views of the database; `None` when there is no such database.
     pub(super) tables: Option<BTreeMap<String, Partitions>>,
     /// View definitions by name.
@@ -189,7 +189,8 @@ fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
         if source.read_only {
             object(format!("repository {} is read only at the source", request.repository));
         }
-        let at = |place: &Place| (place.location.trim_end_matches('/').to_owned(), place.remote_name.clone());
+        let at =
+            |place: &RepositoryStatus| (place.location.trim_end_matches('/').to_owned(), place.remote_name.clone());
         if at(source) != at(target) {
             object(format!(
                 "the repositories are not the same: {} ({}) at the source, {} ({}) at the target",
@@ -219,7 +220,7 @@ fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
             taken.join(", ")
         ));
     }
-    if plan.target_bytes > to.free_bytes / 100 * SPACE_SHARE {
+    if plan.target_bytes > to.free_bytes / 100 * MAX_SPACE_PERCENT {
         let text = format!("{} are needed at the target, {} are free", size(plan.target_bytes), size(to.free_bytes));
         plan.objections.push(text);
     }
@@ -235,7 +236,7 @@ fn notes(plan: &mut Plan, from: &Side, to: &Side) {
 }
 
 /// Parse a size such as `1.234 GB`, as SHOW prints it, into bytes.
-pub(super) fn bytes_of(shown: &str) -> u64 {
+pub(super) fn parse_size(shown: &str) -> u64 {
     let (number, unit) = shown.trim().split_once(' ').unwrap_or((shown.trim(), ""));
     let power = ["B", "KB", "MB", "GB", "TB", "PB"].iter().position(|known| *known == unit).unwrap_or(0);
     let number = number.parse::<f64>().unwrap_or(0.0);
@@ -269,7 +270,11 @@ pub(super) mod tests {
     }
 
     fn sides() -> (Side, Side) {
-        let place = Place { location: "s3://x/".to_owned(), remote_name: "r".to_owned(), ..Place::default() };
+        let place = RepositoryStatus {
+            location: "s3://x/".to_owned(),
+            remote_name: "r".to_owned(),
+            ..RepositoryStatus::default()
+        };
         let tables = [("t", partitions(&[("p", 2), ("q", 3)])), ("u", partitions(&[("u", 1)]))];
         let from = Side {
             version: "1".to_owned(),
@@ -280,7 +285,7 @@ pub(super) mod tests {
             free_bytes: 1 << 30,
             ..Side::default()
         };
-        let place = Place { location: "s3://x".to_owned(), read_only: true, ..place };
+        let place = RepositoryStatus { location: "s3://x".to_owned(), read_only: true, ..place };
         let to = Side { cluster_id: "b".to_owned(), place: Some(place), tables: Some(BTreeMap::new()), ..from.clone() };
         (from, to)
     }
@@ -324,10 +329,10 @@ pub(super) mod tests {
             ("the source knows no repository r: CREATE REPOSITORY", |_, from, _| from.place = None),
             ("target knows no repository r: CREATE READ ONLY REPOSITORY", |_, _, to| to.place = None),
             ("does not answer: gone", |_, _, to| {
-                to.place = Some(Place { error: "gone".to_owned(), ..to.place.clone().unwrap() });
+                to.place = Some(RepositoryStatus { error: "gone".to_owned(), ..to.place.clone().unwrap() });
             }),
             ("not the same: s3://x/ (r) at the source, s3://y (r)", |_, _, to| {
-                to.place = Some(Place { location: "s3://y".to_owned(), ..to.place.clone().unwrap() });
+                to.place = Some(RepositoryStatus { location: "s3://y".to_owned(), ..to.place.clone().unwrap() });
             }),
             ("read only at the source", |_, from, _| from.place.as_mut().unwrap().read_only = true),
             ("with this label already", |_, from, _| from.label_taken = true),
@@ -364,7 +369,7 @@ pub(super) mod tests {
     #[test]
     fn show_sizes_are_parsed() {
         for (shown, bytes) in [("0.000 ", 0), ("17.000 B", 17), ("1.500 KB", 1_536), ("5.000 GB", 5 << 30), ("x", 0)] {
-            assert_eq!(bytes_of(shown), bytes, "{shown}");
+            assert_eq!(parse_size(shown), bytes, "{shown}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub(super) enum Step {
 
 /// Statistics of a finished job.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Moved {
+pub(super) struct JobStats {
     /// Total bytes of the job.
     pub(super) bytes: u64,
     /// Row count; backups only.
@@ -44,21 +44,21 @@ pub(super) struct Moved {
     pub(super) warnings: String,
 }
 
-impl Moved {
+impl JobStats {
     /// Read the statistics from the SHOW row of a finished job.
-    pub(super) fn of(row: &Row) -> Moved {
+    pub(super) fn of(row: &Row) -> JobStats {
         let number = |column: &str| row.get(column).parse::<u64>().unwrap_or(0);
         let time = |column: &str| row.get(column).parse::<jiff::civil::DateTime>().ok();
         let times = time("CreateTime").zip(time("FinishedTime"));
         let seconds = times.map_or(0.0, |(begun, ended)| ended.duration_since(begun).as_secs_f64().max(0.0));
         let warnings = Some(row.get("Warnings")).filter(|text| *text != "NULL").unwrap_or_default().to_owned();
-        Moved { bytes: number("BytesTotal"), rows: number("Rows"), seconds, warnings }
+        JobStats { bytes: number("BytesTotal"), rows: number("Rows"), seconds, warnings }
     }
 }
 
 /// A table at the source just before BACKUP was sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Before {
+pub(super) struct TableBeforeBackup {
     pub(super) columns: Columns,
     pub(super) partitions: Partitions,
 }
@@ -78,13 +78,13 @@ pub(super) struct State {
     pub(super) timestamp: Option<String>,
     /// Statistics of the backup, once it has finished.
     #[serde(default)]
-    pub(super) backup: Option<Moved>,
+    pub(super) backup: Option<JobStats>,
     /// Statistics of the restore, once it has finished.
     #[serde(default)]
-    pub(super) restore: Option<Moved>,
+    pub(super) restore: Option<JobStats>,
     /// The tables before the backup.
     #[serde(default)]
-    pub(super) before: BTreeMap<String, Before>,
+    pub(super) before: BTreeMap<String, TableBeforeBackup>,
     /// The snapshot's partitions by table; recorded after the restore.
     #[serde(default)]
     pub(super) snapshot: BTreeMap<String, Marks>,
@@ -124,13 +124,13 @@ impl State {
     }
 
     /// The tables to migrate, excluding views.
-    pub(super) fn stored(&self) -> Vec<String> {
+    pub(super) fn base_tables(&self) -> Vec<String> {
         self.tables.iter().filter(|name| !self.views.contains_key(*name)).cloned().collect()
     }
 
     /// Change the restore properties. Fails if the target has already accepted a restore with the old ones.
-    pub(super) fn restore_with(&mut self, properties: &[(String, String)], seen: Seen) -> Result<()> {
-        if self.step == Step::Restored || matches!(seen, Seen::Running | Seen::Finished) {
+    pub(super) fn set_restore_properties(&mut self, properties: &[(String, String)], seen: JobStatus) -> Result<()> {
+        if self.step == Step::Restored || matches!(seen, JobStatus::Running | JobStatus::Finished) {
             let old = self.request.restore_properties.iter().map(|(key, value)| format!("{key}={value}"));
             return Err(Error::invalid(format!(
                 "the target has accepted restore {} with properties [{}]: give --restore-property as then",
@@ -143,7 +143,7 @@ impl State {
     }
 
     /// Fail unless the request is for the same migration, ignoring the restore properties.
-    pub(super) fn must_be(&self, request: &Request, label: Option<&str>, path: &Path) -> Result<()> {
+    pub(super) fn check_same_migration(&self, request: &Request, label: Option<&str>, path: &Path) -> Result<()> {
         let request = Request { restore_properties: self.request.restore_properties.clone(), ..request.clone() };
         if self.request == request && label.is_none_or(|label| label == self.label) {
             return Ok(());
@@ -168,7 +168,7 @@ impl State {
 
 /// A job's state, as reported by its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum JobStatus {
     /// The cluster has no job with this label.
     Nothing,
     Running,
@@ -185,28 +185,28 @@ pub(super) enum Next {
     /// Wait for the job.
     Follow,
     /// The job is done; continue with the next step.
-    GoOn,
+    Continue,
     /// The target has tables that this migration did not restore.
     Refuse,
 }
 
 /// The next action for BACKUP. A snapshot with the label counts as success even if the job's record is gone.
-pub(super) fn next_of_backup(seen: Seen, snapshot: bool) -> Next {
+pub(super) fn next_of_backup(seen: JobStatus, snapshot: bool) -> Next {
     match seen {
-        Seen::Running => Next::Follow,
-        Seen::Finished => Next::GoOn,
-        Seen::Nothing | Seen::Cancelled if snapshot => Next::GoOn,
-        Seen::Nothing | Seen::Cancelled => Next::Send,
+        JobStatus::Running => Next::Follow,
+        JobStatus::Finished => Next::Continue,
+        JobStatus::Nothing | JobStatus::Cancelled if snapshot => Next::Continue,
+        JobStatus::Nothing | JobStatus::Cancelled => Next::Send,
     }
 }
 
 /// The next action for RESTORE, which must not replace tables that it did not create.
-pub(super) fn next_of_restore(seen: Seen, tables_there: bool) -> Next {
+pub(super) fn next_of_restore(seen: JobStatus, tables_there: bool) -> Next {
     match seen {
-        Seen::Running => Next::Follow,
-        Seen::Finished => Next::GoOn,
-        Seen::Nothing | Seen::Cancelled if tables_there => Next::Refuse,
-        Seen::Nothing | Seen::Cancelled => Next::Send,
+        JobStatus::Running => Next::Follow,
+        JobStatus::Finished => Next::Continue,
+        JobStatus::Nothing | JobStatus::Cancelled if tables_there => Next::Refuse,
+        JobStatus::Nothing | JobStatus::Cancelled => Next::Send,
     }
 }
 
@@ -219,17 +219,17 @@ mod tests {
 
     #[test]
     fn job_status_decides_the_next_action() {
-        assert_eq!(next_of_backup(Seen::Nothing, false), Next::Send);
-        assert_eq!(next_of_backup(Seen::Cancelled, false), Next::Send);
-        assert_eq!(next_of_backup(Seen::Nothing, true), Next::GoOn);
-        assert_eq!(next_of_backup(Seen::Running, false), Next::Follow);
-        assert_eq!(next_of_backup(Seen::Finished, true), Next::GoOn);
-        assert_eq!(next_of_restore(Seen::Nothing, false), Next::Send);
-        assert_eq!(next_of_restore(Seen::Cancelled, false), Next::Send);
-        assert_eq!(next_of_restore(Seen::Nothing, true), Next::Refuse);
-        assert_eq!(next_of_restore(Seen::Cancelled, true), Next::Refuse);
-        assert_eq!(next_of_restore(Seen::Running, false), Next::Follow);
-        assert_eq!(next_of_restore(Seen::Finished, true), Next::GoOn);
+        assert_eq!(next_of_backup(JobStatus::Nothing, false), Next::Send);
+        assert_eq!(next_of_backup(JobStatus::Cancelled, false), Next::Send);
+        assert_eq!(next_of_backup(JobStatus::Nothing, true), Next::Continue);
+        assert_eq!(next_of_backup(JobStatus::Running, false), Next::Follow);
+        assert_eq!(next_of_backup(JobStatus::Finished, true), Next::Continue);
+        assert_eq!(next_of_restore(JobStatus::Nothing, false), Next::Send);
+        assert_eq!(next_of_restore(JobStatus::Cancelled, false), Next::Send);
+        assert_eq!(next_of_restore(JobStatus::Nothing, true), Next::Refuse);
+        assert_eq!(next_of_restore(JobStatus::Cancelled, true), Next::Refuse);
+        assert_eq!(next_of_restore(JobStatus::Running, false), Next::Follow);
+        assert_eq!(next_of_restore(JobStatus::Finished, true), Next::Continue);
     }
 
     #[test]
@@ -243,11 +243,11 @@ mod tests {
         state.save(&path).unwrap();
         let read = State::load(&path).unwrap().unwrap();
         assert_eq!(read, state);
-        read.must_be(&request(), None, &path).unwrap();
-        read.must_be(&request(), Some("l"), &path).unwrap();
-        assert!(read.must_be(&request(), Some("other"), &path).is_err());
+        read.check_same_migration(&request(), None, &path).unwrap();
+        read.check_same_migration(&request(), Some("l"), &path).unwrap();
+        assert!(read.check_same_migration(&request(), Some("other"), &path).is_err());
         let other = Request { database: "e".to_owned(), ..request() };
-        assert!(read.must_be(&other, None, &path).unwrap_err().message().contains("another migration"));
+        assert!(read.check_same_migration(&other, None, &path).unwrap_err().message().contains("another migration"));
         std::fs::write(&path, "{").unwrap();
         assert!(State::load(&path).is_err());
         let newer = serde_json::to_string(&state).unwrap().replace("\"format\":2", "\"format\":9");
@@ -259,16 +259,20 @@ mod tests {
     fn properties_may_change_until_a_restore_is_accepted() {
         let other = Request { restore_properties: given("replication_num=1"), ..request() };
         for (step, seen, taken) in [
-            (Step::BackingUp, Seen::Nothing, true),
-            (Step::Restoring, Seen::Nothing, true),
-            (Step::Restoring, Seen::Cancelled, true),
-            (Step::Restoring, Seen::Running, false),
-            (Step::Restoring, Seen::Finished, false),
-            (Step::Restored, Seen::Nothing, false),
+            (Step::BackingUp, JobStatus::Nothing, true),
+            (Step::Restoring, JobStatus::Nothing, true),
+            (Step::Restoring, JobStatus::Cancelled, true),
+            (Step::Restoring, JobStatus::Running, false),
+            (Step::Restoring, JobStatus::Finished, false),
+            (Step::Restored, JobStatus::Nothing, false),
         ] {
             let mut state = State { step, ..State::new(request(), "l".to_owned(), &Plan::default()) };
-            state.must_be(&other, None, Path::new("state.json")).unwrap();
-            assert_eq!(state.restore_with(&other.restore_properties, seen).is_ok(), taken, "{step:?} {seen:?}");
+            state.check_same_migration(&other, None, Path::new("state.json")).unwrap();
+            assert_eq!(
+                state.set_restore_properties(&other.restore_properties, seen).is_ok(),
+                taken,
+                "{step:?} {seen:?}"
+            );
             assert_eq!(state.request == other, taken);
         }
     }
@@ -276,6 +280,6 @@ mod tests {
     #[test]
     fn job_statistics_are_read_from_its_row() {
         let row = Row::of(&[("CreateTime", "2026-01-01 23:59:30"), ("FinishedTime", "2026-01-02 00:01:00")]);
-        assert_eq!(Moved::of(&row), Moved { seconds: 90.0, ..Moved::default() });
+        assert_eq!(JobStats::of(&row), JobStats { seconds: 90.0, ..JobStats::default() });
     }
 }

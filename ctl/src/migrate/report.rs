@@ -3,7 +3,7 @@
 use super::compare::{COLUMNS, Compared, Outcome};
 use super::left_behind;
 use super::plan::{Plan, Request, size};
-use super::progress::{Moved, State};
+use super::progress::{JobStats, State};
 use crate::cli::Output;
 use crate::screen;
 use coffer_stdx::{Error, Result, fsx};
@@ -39,7 +39,7 @@ impl Verdict {
             Verdict::Different
         } else if any(|one| matches!(one.outcome, Outcome::TargetChanged { .. })) {
             Verdict::TargetChanged
-        } else if !partitions.is_empty() && !any(|one| one.outcome.is_later()) {
+        } else if !partitions.is_empty() && !any(|one| one.outcome.source_changed()) {
             Verdict::Equal
         } else if any(|one| one.outcome == Outcome::Equal && one.rows > Some(0)) {
             Verdict::EqualButSourceWentOn
@@ -66,8 +66,8 @@ pub(super) struct Report<'a> {
     pub(super) request: &'a Request,
     pub(super) label: &'a str,
     pub(super) timestamp: &'a str,
-    pub(super) backup: &'a Moved,
-    pub(super) restore: &'a Moved,
+    pub(super) backup: &'a JobStats,
+    pub(super) restore: &'a JobStats,
     /// The result for every partition.
     pub(super) partitions: &'a [Compared],
     /// Partitions that changed at the source after the snapshot and must be reloaded or checked.
@@ -80,8 +80,8 @@ pub(super) struct Report<'a> {
 
 impl<'a> Report<'a> {
     /// Build the report from the state and the comparison. `none` stands in for missing job statistics.
-    pub(super) fn new(state: &'a State, none: &'a Moved, partitions: &'a [Compared]) -> Report<'a> {
-        let later: Vec<&Compared> = partitions.iter().filter(|one| one.outcome.is_later()).collect();
+    pub(super) fn new(state: &'a State, none: &'a JobStats, partitions: &'a [Compared]) -> Report<'a> {
+        let later: Vec<&Compared> = partitions.iter().filter(|one| one.outcome.source_changed()).collect();
         Report {
             result: Verdict::of(partitions),
             request: &state.request,
@@ -113,7 +113,7 @@ impl<'a> Report<'a> {
                 version(one.source_version),
                 version(one.snapshot_rows),
                 version(one.rows),
-                one.outcome.word(),
+                one.outcome.describe(),
             ]
         });
         let header =
@@ -130,7 +130,7 @@ impl<'a> Report<'a> {
                 } else {
                     format!(", version {from} -> {to}")
                 };
-                format!("  {}.{}: {}{versions}", one.table, one.partition, one.outcome.word())
+                format!("  {}.{}: {}{versions}", one.table, one.partition, one.outcome.describe())
             }));
             lines.extend([CATCH_UP.to_owned(), String::new()]);
         }
@@ -168,7 +168,7 @@ impl<'a> Report<'a> {
     }
 }
 
-fn moved(what: &str, moved: &Moved) -> String {
+fn moved(what: &str, moved: &JobStats) -> String {
     if moved.seconds < 1.0 {
         return format!("{what}: {} in under a second", size(moved.bytes));
     }
@@ -250,9 +250,9 @@ mod tests {
     fn report_of(partitions: &[Compared]) -> (serde_json::Value, String, serde_json::Value) {
         let mut state = State::new(request(), "l".to_owned(), &Plan::default());
         state.timestamp = Some("2026-01-01-00-00-00".to_owned());
-        state.backup = Some(Moved { bytes: 10 << 20, rows: 7, seconds: 2.0, warnings: String::new() });
-        state.restore = Some(Moved { warnings: "no dynamic partitions".to_owned(), ..Moved::default() });
-        let none = Moved::default();
+        state.backup = Some(JobStats { bytes: 10 << 20, rows: 7, seconds: 2.0, warnings: String::new() });
+        state.restore = Some(JobStats { warnings: "no dynamic partitions".to_owned(), ..JobStats::default() });
+        let none = JobStats::default();
         let report = Report::new(&state, &none, partitions);
         (serde_json::json!(report.result), report.text(), serde_json::to_value(&report).unwrap())
     }

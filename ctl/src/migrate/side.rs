@@ -2,8 +2,8 @@
 
 use super::compare::{Columns, Fingerprint};
 use super::database::{self, Properties};
-use super::plan::{Partition, Partitions, Place, Side, bytes_of};
-use super::progress::Seen;
+use super::plan::{Partition, Partitions, RepositoryStatus, Side, parse_size};
+use super::progress::JobStatus;
 use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::BTreeMap;
@@ -57,13 +57,13 @@ impl Cluster {
     }
 
     /// Collect the cluster state that planning needs.
-    pub(super) async fn look(&mut self, database: &str, repository: &str) -> Result<Side> {
+    pub(super) async fn inspect(&mut self, database: &str, repository: &str) -> Result<Side> {
         let frontends = self.query("SHOW FRONTENDS").await?;
         let first = |column: &str| frontends.first().map(|row| row.get(column).to_owned()).unwrap_or_default();
         let backends = self.query("SHOW BACKENDS").await?;
         let alive = || backends.iter().filter(|row| row.get("Alive") == "true");
         let repositories = self.query("SHOW REPOSITORIES").await?;
-        let place = repositories.iter().find(|row| row.get("RepoName") == repository).map(|row| Place {
+        let place = repositories.iter().find(|row| row.get("RepoName") == repository).map(|row| RepositoryStatus {
             location: row.get("Location").to_owned(),
             remote_name: row.get("RemoteName").to_owned(),
             read_only: row.get("IsReadOnly") == "true",
@@ -83,7 +83,7 @@ impl Cluster {
             views,
             busy,
             backends: alive().count() as u64,
-            free_bytes: alive().map(|row| bytes_of(row.get("AvailCapacity"))).sum(),
+            free_bytes: alive().map(|row| parse_size(row.get("AvailCapacity"))).sum(),
             ..Side::default()
         })
     }
@@ -123,7 +123,7 @@ impl Cluster {
             version: number(row, "VisibleVersion"),
             unpublished: number(row, "CommittedVersion") > number(row, "VisibleVersion"),
             rows: number(row, "RowCount"),
-            bytes: bytes_of(row.get("DataSize")),
+            bytes: parse_size(row.get("DataSize")),
             replicas: number(row, "ReplicationNum"),
         };
         Ok(rows.iter().map(|row| (row.get("PartitionName").to_owned(), one(row))).collect())
@@ -168,13 +168,13 @@ impl Cluster {
     }
 
     /// The state of the last job that a SHOW statement lists.
-    pub(super) async fn seen(&mut self, show: &str) -> Result<Seen> {
+    pub(super) async fn job_status(&mut self, show: &str) -> Result<JobStatus> {
         let state = self.query(show).await?.last().map(|row| row.get("State").to_owned());
         Ok(match state.as_deref() {
-            None => Seen::Nothing,
-            Some("FINISHED") => Seen::Finished,
-            Some("CANCELLED") => Seen::Cancelled,
-            Some(_) => Seen::Running,
+            None => JobStatus::Nothing,
+            Some("FINISHED") => JobStatus::Finished,
+            Some("CANCELLED") => JobStatus::Cancelled,
+            Some(_) => JobStatus::Running,
         })
     }
 
@@ -195,7 +195,7 @@ impl Cluster {
 }
 
 /// Map a non-transient error, taken to mean that the table was dropped, to an empty result.
-pub(super) fn unless_gone<T: Default>(answer: Result<T>) -> Result<T> {
+pub(super) fn default_if_dropped<T: Default>(answer: Result<T>) -> Result<T> {
     match answer {
         Err(error) if !error.kind().is_transient() => Ok(T::default()),
         answer => answer,

@@ -23,15 +23,15 @@ pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
         RepositoryCommand::Verify(args) => &args.at,
         RepositoryCommand::Export(args) => &args.of.at,
     };
-    match interrupt::unless(execute(command, at)).await {
+    match interrupt::run_until_signal(execute(command, at)).await {
         Ok(outcome) => {
-            screen::answer(&if at.output == Output::Json { outcome.json.to_string() } else { outcome.text });
+            screen::stdout_line(&if at.output == Output::Json { outcome.json.to_string() } else { outcome.text });
             outcome.verdict.into()
         }
         Err(error) => {
-            screen::complain(&format!("cofferctl: {error}"));
+            screen::stderr_line(&format!("cofferctl: {error}"));
             if at.output == Output::Json {
-                screen::answer_error(&error);
+                screen::json_error(&error);
             }
             verdict(&error).into()
         }

@@ -22,14 +22,14 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     let spec = StorageSpec { location: args.location.clone(), properties, ..StorageSpec::default() };
     // The servers' `local_roots` confine SQL users. Here the file permissions of the caller apply.
     let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
-    let store = coffer_store::open_aside(&spec, &access).await?;
+    let store = coffer_store::open_nonblocking(&spec, &access).await?;
     let names = repositories_at(&*store).await?;
     match misplaced(&*store, &args.location).await? {
         Some(problem) if names.is_empty() => {
             return Err(Error::invalid(format!("there is no repository at the location: {problem}")));
         }
         Some(problem) => {
-            screen::complain(&format!("cofferctl: warning: this repository lies inside another; {problem}"))
+            screen::stderr_line(&format!("cofferctl: warning: this repository lies inside another; {problem}"))
         }
         None => {}
     }

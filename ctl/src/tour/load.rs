@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 
 /// Chunks of text buffered ahead of the network.
-const PIECES_AHEAD: usize = 8;
+const CHUNKS_AHEAD: usize = 8;
 
 /// A stream load client for one database.
 #[derive(Debug, Clone)]
@@ -64,18 +64,19 @@ impl Loader {
     pub async fn load(&self, part: Part<'_>, bar: &ProgressBar) -> Result<u64> {
         let Part { table, scale, part: number, parts, label } = part;
         let write = move |give: &mut dyn FnMut(Bytes) -> bool| table.write_part(scale, number, parts, give);
-        self.load_rows((table.name(), label), bar, write).await
+        self.load_rows(table.name(), label, bar, write).await
     }
 
     /// Load the rows that `write` generates into a table under a label. `write` returns the row count.
     pub async fn load_rows(
         &self,
-        (table, label): (&str, &str),
+        table: &str,
+        label: &str,
         bar: &ProgressBar,
         write: impl FnOnce(&mut dyn FnMut(Bytes) -> bool) -> Result<u64> + Send + 'static,
     ) -> Result<u64> {
         let target = self.target(table, label).await?;
-        let (sender, receiver) = mpsc::channel::<Bytes>(PIECES_AHEAD);
+        let (sender, receiver) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
         let writer = tokio::task::spawn_blocking(move || write(&mut |piece| sender.blocking_send(piece).is_ok()));
         let bar = bar.clone();
         let pieces = futures::stream::unfold(receiver, move |mut receiver| {

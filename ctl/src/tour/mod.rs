@@ -21,7 +21,7 @@ const REPOSITORY: &str = "tour_repo";
 
 /// The cluster, database and repository that the tour uses.
 #[derive(Debug)]
-pub struct Place {
+pub struct TourConfig {
     /// The frontend's MySQL address and credentials.
     pub login: Login,
     /// The frontend's HTTP address.
@@ -36,9 +36,9 @@ pub struct Place {
     pub properties: Vec<(String, String)>,
 }
 
-impl Place {
+impl TourConfig {
     /// Build from the options, with defaults from the cluster's directory.
-    pub(crate) fn new(args: &TourArgs) -> Result<Place> {
+    pub(crate) fn new(args: &TourArgs) -> Result<TourConfig> {
         let home = args.dir.as_deref().map(Home::new).transpose()?;
         let state = home.as_ref().map(Home::load).transpose()?;
         let frontend = state.as_ref().and_then(|state| state.of_role(Role::Frontend).next());
@@ -48,7 +48,7 @@ impl Place {
             args.http.clone().or_else(|| Some(frontend?.addresses.http.clone())).ok_or_else(|| need("--http"))?;
         let local = home.as_ref().map(|home| format!("file://{}", home.repos().join("tour").display()));
         let location = args.location.clone().or(local).ok_or_else(|| need("--location"))?;
-        Ok(Place {
+        Ok(TourConfig {
             login: Login { address: mysql, user: args.user.clone(), password: args.password.clone(), ca: None },
             http,
             broker: args.broker.clone(),
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
         return Err(Error::invalid(format!("scale factor {}: must be above 0 and at most 1000", args.scale)));
     }
     let begun = Instant::now();
-    let place = Place::new(args)?;
+    let place = TourConfig::new(args)?;
     let mut session = Session::new(place.login.clone());
     let label = format!("tour_{}", client::seconds_now());
 
@@ -98,7 +98,7 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
     progress::chapter("lose the tables");
     for table in Table::ALL {
         // FORCE skips the recycle bin, whose files the restore would reuse.
-        say_and_run(&mut session, &format!("DROP TABLE {}.{} FORCE", place.database, table.name())).await?;
+        print_and_run(&mut session, &format!("DROP TABLE {}.{} FORCE", place.database, table.name())).await?;
     }
 
     progress::chapter("restore the incremental backup");
@@ -110,11 +110,11 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
 }
 
 /// Drop and recreate both tables.
-pub async fn create_tables(session: &mut Session, place: &Place, buckets: u32, replicas: usize) -> Result<()> {
+pub async fn create_tables(session: &mut Session, place: &TourConfig, buckets: u32, replicas: usize) -> Result<()> {
     let database = &place.database;
-    say_and_run(session, &format!("CREATE DATABASE IF NOT EXISTS {database}")).await?;
+    print_and_run(session, &format!("CREATE DATABASE IF NOT EXISTS {database}")).await?;
     for table in Table::ALL {
-        say_and_run(session, &format!("DROP TABLE IF EXISTS {database}.{}", table.name())).await?;
+        print_and_run(session, &format!("DROP TABLE IF EXISTS {database}.{}", table.name())).await?;
         session.query(&table.create(database, buckets, replicas)).await?;
         let parts = session.query(&format!("SHOW PARTITIONS FROM {database}.{}", table.name())).await?.len();
         screen::line(&format!(
@@ -126,7 +126,7 @@ pub async fn create_tables(session: &mut Session, place: &Place, buckets: u32, r
 }
 
 /// Load both tables; returns the number of rows.
-pub async fn load_tables(place: &Place, scale: f64, label: &str) -> Result<u64> {
+pub async fn load_tables(place: &TourConfig, scale: f64, label: &str) -> Result<u64> {
     let loader = place.loader()?;
     let mut all = 0;
     for table in Table::ALL {
@@ -152,7 +152,7 @@ pub async fn load_tables(place: &Place, scale: f64, label: &str) -> Result<u64> 
 }
 
 /// Load the last of 101 parts of a data set that is 1% larger; returns the number of rows.
-async fn load_more(place: &Place, scale: f64, label: &str) -> Result<u64> {
+async fn load_more(place: &TourConfig, scale: f64, label: &str) -> Result<u64> {
     let loader = place.loader()?;
     let mut all = 0;
     for table in Table::ALL {
@@ -178,7 +178,7 @@ fn savings(snapshot: &Row) -> Result<String> {
 }
 
 /// Take a backup of type `kind` of both tables; returns its row of SHOW SNAPSHOT.
-async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -> Result<Row> {
+async fn backup(session: &mut Session, place: &TourConfig, label: &str, kind: &str) -> Result<Row> {
     let database = &place.database;
     let tables = Table::ALL.map(Table::name).join(", ");
     let statement =
@@ -193,23 +193,23 @@ async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -
 }
 
 /// Create the repository, or reuse it if it already exists at the same location; returns its name.
-pub async fn ensure_repository<'a>(session: &mut Session, place: &Place, name: &'a str) -> Result<&'a str> {
+pub async fn ensure_repository<'a>(session: &mut Session, place: &TourConfig, name: &'a str) -> Result<&'a str> {
     let known = session.query("SHOW REPOSITORIES").await?;
     if let Some(row) = known.iter().find(|row| row.get("RepoName") == name) {
         if row.get("Location") == place.location {
             screen::line(&format!("repository {name} is there already, at {}", place.location));
             return Ok(name);
         }
-        say_and_run(session, &format!("DROP REPOSITORY {name}")).await?;
+        print_and_run(session, &format!("DROP REPOSITORY {name}")).await?;
     }
-    let Place { broker, location, properties, .. } = place;
+    let TourConfig { broker, location, properties, .. } = place;
     let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION \"{location}\"");
     screen::line(&create);
     session.query(&format!("{create}{}", properties_clause(properties))).await?;
     Ok(name)
 }
 
-async fn restore(session: &mut Session, place: &Place, label: &str) -> Result<()> {
+async fn restore(session: &mut Session, place: &TourConfig, label: &str) -> Result<()> {
     let database = &place.database;
     let statement = format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}");
     screen::line(&format!("{statement};"));
@@ -271,7 +271,7 @@ fn conclude(before: &[Fingerprint], after: &[Fingerprint], loaded: u64, begun: I
 }
 
 /// Print a statement and run it. Only for statements without secrets.
-pub async fn say_and_run(session: &mut Session, statement: &str) -> Result<()> {
+pub async fn print_and_run(session: &mut Session, statement: &str) -> Result<()> {
     screen::line(&format!("{statement};"));
     session.query(statement).await.map(|_| ())
 }

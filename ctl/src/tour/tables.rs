@@ -6,7 +6,7 @@ use std::fmt::Write;
 use tpchgen::generators::{LineItemGenerator, OrderGenerator};
 
 /// Approximate size of the chunks in which text is emitted.
-const PIECE: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// One load request carries about this much text.
 const PART_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
 /// Maximum number of load requests per table; each creates one rowset per tablet.
@@ -105,7 +105,7 @@ impl Table {
     }
 
     /// The CREATE TABLE statement without partitions.
-    pub fn create_whole(self, database: &str, buckets: u32, replicas: usize) -> String {
+    pub fn create_unpartitioned(self, database: &str, buckets: u32, replicas: usize) -> String {
         self.create_with(database, "", buckets, replicas)
     }
 
@@ -157,14 +157,14 @@ impl Table {
 /// Write the rows without the generator's trailing separator, which a load does not accept.
 fn write_rows<R: std::fmt::Display>(rows: impl Iterator<Item = R>, mut give: impl FnMut(Bytes) -> bool) -> u64 {
     let mut count = 0;
-    let mut text = String::with_capacity(PIECE + 1024);
+    let mut text = String::with_capacity(CHUNK_BYTES + 1024);
     for row in rows {
         let _ = write!(text, "{row}");
         text.pop();
         text.push('\n');
         count += 1;
-        if text.len() >= PIECE {
-            let piece = std::mem::replace(&mut text, String::with_capacity(PIECE + 1024));
+        if text.len() >= CHUNK_BYTES {
+            let piece = std::mem::replace(&mut text, String::with_capacity(CHUNK_BYTES + 1024));
             if !give(Bytes::from(piece)) {
                 return count;
             }

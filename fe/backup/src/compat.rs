@@ -45,3 +45,22 @@ pub(crate) mod in_plan {
     #[deprecated(note = "moved to `submit::restore::sizes`")]
     pub use crate::submit::restore::sizes::replicas_with_files;
 }
+
+/// Re-exported by `submit::restore::plan`.
+pub(crate) mod in_submit_restore_plan {
+    use crate::submit::restore::properties::Overwrite;
+    use crate::submit::restore::select::SelectedView;
+    use coffer_fe_meta::catalog::database::Database;
+    use coffer_fe_meta::catalog::job::RestoreView;
+    use coffer_fe_meta::error::Result;
+
+    /// The former name of `plan_views`.
+    #[deprecated(note = "use `plan_views`")]
+    pub fn views(
+        selected: Vec<SelectedView>,
+        (from, database): (&str, &Database),
+        overwrite: Overwrite,
+    ) -> Result<Vec<RestoreView>> {
+        crate::submit::restore::plan::plan_views(selected, from, database, overwrite)
+    }
+}

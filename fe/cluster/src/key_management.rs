@@ -5,7 +5,7 @@
 //! text stays in the log until the next snapshot.
 
 use crate::backends::Backends;
-use crate::keyring::{Vault, is_plain_secret};
+use crate::keyring::{Keyring, is_plain_secret};
 use coffer_fe_meta::command::{AlteredRepository, Command};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
@@ -13,16 +13,16 @@ use coffer_fe_raft::{FIRST_NODE, Meta, NodeId};
 use coffer_stdx::shutdown::Shutdown;
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Loads the key. If there is none and no secret is encrypted yet, the founding frontend or a lone frontend creates it.
 /// Others wait for a copy, so that a cluster has only one key.
-pub fn begin(meta: &Meta, vault: &Vault) -> Result<()> {
-    if vault.load()? || !meta.leadership().borrow().leading || lacks_a_key(meta, vault) {
+pub fn begin(meta: &Meta, keyring: &Keyring) -> Result<()> {
+    if keyring.load()? || !meta.leadership().borrow().leading || lacks_a_key(meta, keyring) {
         return Ok(());
     }
     let frontends = meta.view(|state| state.frontends.len());
-    if makes_a_key(meta.node_id(), frontends) { vault.create() } else { Ok(()) }
+    if makes_a_key(meta.node_id(), frontends) { keyring.create() } else { Ok(()) }
 }
 
 /// Whether a frontend creates a key when it is the leader and finds none.
@@ -31,15 +31,15 @@ fn makes_a_key(node: NodeId, frontends: usize) -> bool {
 }
 
 /// Whether any secret is encrypted with a key that this frontend lacks.
-fn lacks_a_key(meta: &Meta, vault: &Vault) -> bool {
-    meta.view(|state| state.repositories.values().any(|one| vault.lacks_key_of(&one.properties)))
+fn lacks_a_key(meta: &Meta, keyring: &Keyring) -> bool {
+    meta.view(|state| state.repositories.values().any(|one| keyring.lacks_key_of(&one.properties)))
 }
 
 /// Loads a key that was copied here and encrypts plain-text secrets, until shutdown.
 pub async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
     let mut said = false;
     while !shutdown.is_begun() {
-        match look(&meta, backends.vault()).await {
+        match check_keys(&meta, backends.keyring()).await {
             Ok(()) => said = false,
             Err(error) if !said => {
                 tracing::warn!(%error, "secrets of repositories");
@@ -47,52 +47,52 @@ pub async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
             }
             Err(_) => {}
         }
-        meta.complain(complaint(&meta, backends.vault()));
+        meta.complain(missing_key_warning(&meta, backends.keyring()));
         tokio::select! {
             () = shutdown.begun() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
 /// Why this frontend, as leader, could not use or create repositories with secrets; empty if it could. Every frontend
 /// except the key's creator reports this in advance, while there is still time to copy the key.
-fn complaint(meta: &Meta, vault: &Vault) -> String {
+fn missing_key_warning(meta: &Meta, keyring: &Keyring) -> String {
     let frontends = meta.view(|state| state.frontends.len());
-    let waits = || !makes_a_key(meta.node_id(), frontends) && !vault.is_ready() && !vault.load().unwrap_or(false);
-    match lacks_a_key(meta, vault) || waits() {
-        true => format!("it has no metadata key for repository secrets: {}", vault.advice()),
+    let waits = || !makes_a_key(meta.node_id(), frontends) && !keyring.is_ready() && !keyring.load().unwrap_or(false);
+    match lacks_a_key(meta, keyring) || waits() {
+        true => format!("it has no metadata key for repository secrets: {}", keyring.advice()),
         false => String::new(),
     }
 }
 
-async fn look(meta: &Meta, vault: &Vault) -> Result<()> {
-    let mut lacks = lacks_a_key(meta, vault);
+async fn check_keys(meta: &Meta, keyring: &Keyring) -> Result<()> {
+    let mut lacks = lacks_a_key(meta, keyring);
     if lacks {
-        lacks = !vault.load()? || lacks_a_key(meta, vault);
+        lacks = !keyring.load()? || lacks_a_key(meta, keyring);
     }
     if lacks {
-        let advice = vault.advice();
+        let advice = keyring.advice();
         return Err(Error::not_found(format!(
             "this frontend lacks the key for the encrypted secrets in the metadata: {advice}"
         )));
     }
-    seal_what_is_plain(meta, vault).await
+    seal_plain_secrets(meta, keyring).await
 }
 
-async fn seal_what_is_plain(meta: &Meta, vault: &Vault) -> Result<()> {
+async fn seal_plain_secrets(meta: &Meta, keyring: &Keyring) -> Result<()> {
     if !meta.leadership().borrow().leading {
         return Ok(());
     }
-    if !vault.is_ready() {
-        begin(meta, vault)?;
+    if !keyring.is_ready() {
+        begin(meta, keyring)?;
     }
-    if !vault.is_ready() {
-        let advice = vault.advice();
+    if !keyring.is_ready() {
+        let advice = keyring.advice();
         return Err(Error::not_found(format!("this frontend has no metadata key: {advice}")));
     }
     for change in meta.view(plain) {
-        let properties = vault.seal(&change.properties)?;
+        let properties = keyring.seal(&change.properties)?;
         let repository = change.repository;
         meta.propose(Command::AlterRepository(AlteredRepository { properties, ..change })).await?;
         tracing::info!(%repository, "encrypted the secrets that an older version stored in plain text");
@@ -136,18 +136,20 @@ mod tests {
         meta.propose(Command::CreateRepository(new)).await.unwrap();
         let dir = tempfile::tempdir().unwrap();
         let [kept, other] = ["metadata.key", "other.key"].map(|name| dir.path().join(name));
-        let vault = Vault::at(kept.clone());
+        let keyring = Keyring::at(kept.clone());
         assert_eq!(meta.view(plain).len(), 1);
-        seal_what_is_plain(&meta, &vault).await.unwrap();
+        seal_plain_secrets(&meta, &keyring).await.unwrap();
         let now = meta.view(|state| state.find_repository("r").unwrap().clone());
         assert!(meta.view(plain).is_empty() && now.limits.is_none());
-        assert_eq!((now.properties["s3.region"].as_str(), vault.open(&now.properties).unwrap()), ("x", properties));
-        let lost = Vault::at(other.clone());
-        let told = look(&meta, &lost).await.unwrap_err();
+        assert_eq!((now.properties["s3.region"].as_str(), keyring.open(&now.properties).unwrap()), ("x", properties));
+        let lost = Keyring::at(other.clone());
+        let told = check_keys(&meta, &lost).await.unwrap_err();
         assert!(!lost.is_ready() && told.message().contains("other.key"), "a new key would open nothing: {told}");
-        assert!(complaint(&meta, &lost).contains("other.key") && complaint(&meta, &vault).is_empty());
+        assert!(
+            missing_key_warning(&meta, &lost).contains("other.key") && missing_key_warning(&meta, &keyring).is_empty()
+        );
         std::fs::copy(kept, other).unwrap();
-        look(&meta, &lost).await.unwrap();
+        check_keys(&meta, &lost).await.unwrap();
         assert!(lost.is_ready(), "a key that is copied is read");
     }
 

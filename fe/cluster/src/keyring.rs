@@ -13,6 +13,7 @@
 //! The file is replaced atomically (write, fsync, rename). Losing every copy of the key loses only the sealed secrets,
 //! which ALTER REPOSITORY can set again.
 
+pub use crate::compat::in_keyring::*;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coffer_fe_meta::error::{Context, Error, ErrorKind, Result};
@@ -34,7 +35,7 @@ const SEALED: &str = "sealed:1:";
 const ID: &str = "coffer 2026-11 id of a metadata key";
 
 /// The keys of this frontend.
-pub struct Vault {
+pub struct Keyring {
     path: PathBuf,
     /// A second key file, read in addition to `path`.
     inner: Option<PathBuf>,
@@ -48,7 +49,7 @@ struct Key {
 }
 
 /// Omits the keys.
-impl fmt::Debug for Vault {
+impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Vault").field("path", &self.path).finish_non_exhaustive()
     }
@@ -67,15 +68,15 @@ impl Key {
     }
 }
 
-impl Vault {
+impl Keyring {
     /// A keyring for the key file at `path`. It is empty until [loaded](Self::load).
-    pub fn at(path: PathBuf) -> Vault {
-        Vault { path, inner: None, keys: RwLock::default() }
+    pub fn at(path: PathBuf) -> Keyring {
+        Keyring { path, inner: None, keys: RwLock::default() }
     }
 
     /// Also reads keys from `inner`, if that is a different file.
-    pub fn or_at(self, inner: PathBuf) -> Vault {
-        Vault { inner: Some(inner).filter(|inner| *inner != self.path), ..self }
+    pub fn or_at(self, inner: PathBuf) -> Keyring {
+        Keyring { inner: Some(inner).filter(|inner| *inner != self.path), ..self }
     }
 
     /// Reads the key files. Returns false if there is no key.
@@ -285,31 +286,31 @@ mod tests {
     #[test]
     fn secrets_are_sealed_and_opened_and_nothing_else_is_touched() {
         let dir = tempfile::tempdir().unwrap();
-        let vault = Vault::at(dir.path().join("metadata.key"));
+        let keyring = Keyring::at(dir.path().join("metadata.key"));
         let plain = properties(&[("s3.secret_key", "hunter2"), ("s3.region", "sealed:1:x"), ("password", "")]);
-        assert!(!vault.load().unwrap() && vault.seal(&plain).unwrap_err().message().contains("metadata.key"));
-        vault.create().unwrap();
-        let mode = std::fs::metadata(&vault.path).unwrap().permissions().mode();
+        assert!(!keyring.load().unwrap() && keyring.seal(&plain).unwrap_err().message().contains("metadata.key"));
+        keyring.create().unwrap();
+        let mode = std::fs::metadata(&keyring.path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let sealed = vault.seal(&plain).unwrap();
+        let sealed = keyring.seal(&plain).unwrap();
         assert!(sealed["s3.secret_key"].starts_with(SEALED) && !format!("{sealed:?}").contains("hunter2"));
         assert_eq!((sealed["s3.region"].as_str(), sealed["password"].as_str()), ("sealed:1:x", ""));
-        assert_ne!(vault.seal(&plain).unwrap(), sealed, "a nonce is used once");
-        assert_eq!(vault.seal(&sealed).unwrap(), sealed, "what is sealed stays");
-        assert_eq!(vault.open(&sealed).unwrap(), plain);
-        assert_eq!(vault.open(&plain).unwrap(), plain, "from before there was a key");
-        let again = Vault::at(vault.path.clone());
+        assert_ne!(keyring.seal(&plain).unwrap(), sealed, "a nonce is used once");
+        assert_eq!(keyring.seal(&sealed).unwrap(), sealed, "what is sealed stays");
+        assert_eq!(keyring.open(&sealed).unwrap(), plain);
+        assert_eq!(keyring.open(&plain).unwrap(), plain, "from before there was a key");
+        let again = Keyring::at(keyring.path.clone());
         assert!(again.load().unwrap() && again.open(&sealed).unwrap() == plain);
-        let text = std::fs::read_to_string(&vault.path).unwrap();
-        assert!(!format!("{vault:?}").contains(text.lines().last().unwrap()));
-        vault.create().unwrap();
-        assert_eq!(std::fs::read_to_string(&vault.path).unwrap(), text, "a key is made once");
+        let text = std::fs::read_to_string(&keyring.path).unwrap();
+        assert!(!format!("{keyring:?}").contains(text.lines().last().unwrap()));
+        keyring.create().unwrap();
+        assert_eq!(std::fs::read_to_string(&keyring.path).unwrap(), text, "a key is made once");
     }
 
     #[test]
     fn a_wrong_key_name_or_ciphertext_fails_to_decrypt() {
         let dir = tempfile::tempdir().unwrap();
-        let [one, other] = ["one", "other"].map(|name| Vault::at(dir.path().join(name)));
+        let [one, other] = ["one", "other"].map(|name| Keyring::at(dir.path().join(name)));
         one.create().unwrap();
         other.create().unwrap();
         let sealed = one.seal(&properties(&[("token", "hunter2")])).unwrap();
@@ -326,7 +327,7 @@ mod tests {
         }
         let cut = properties(&[("token", &format!("{}{}", &text[..18], "AAAA"))]);
         assert_eq!(one.open(&cut).unwrap_err().kind(), ErrorKind::Corrupt);
-        let both = [&other, &one].map(|vault| std::fs::read_to_string(&vault.path).unwrap()).concat();
+        let both = [&other, &one].map(|keyring| std::fs::read_to_string(&keyring.path).unwrap()).concat();
         std::fs::write(&other.path, both).unwrap();
         assert!(other.load().unwrap() && !other.lacks_key_of(&sealed));
         assert_eq!(other.open(&sealed).unwrap(), properties(&[("token", "hunter2")]));
@@ -338,39 +339,39 @@ mod tests {
     fn a_key_in_the_old_location_still_decrypts() {
         let dir = tempfile::tempdir().unwrap();
         let [outside, inner] = ["etc/metadata.key", "metadata.key"].map(|name| dir.path().join(name));
-        let vault = || Vault::at(outside.clone()).or_at(inner.clone());
+        let keyring = || Keyring::at(outside.clone()).or_at(inner.clone());
         // The operator provided no key, and the process cannot write outside the metadata directory.
-        let first = vault();
+        let first = keyring();
         assert!(!first.load().unwrap());
         first.create().unwrap();
         assert!(inner.exists() && !outside.exists());
         let sealed = first.seal(&properties(&[("token", "hunter2")])).unwrap();
-        let again = vault();
+        let again = keyring();
         assert!(again.load().unwrap() && !again.lacks_key_of(&sealed));
         // The operator adds a key at the configured path. The new key encrypts, and both decrypt.
         std::fs::create_dir(dir.path().join("etc")).unwrap();
-        Vault::at(outside.clone()).create().unwrap();
-        let both = vault();
+        Keyring::at(outside.clone()).create().unwrap();
+        let both = keyring();
         assert!(both.load().unwrap() && !both.lacks_key_of(&sealed));
         let new = both.seal(&properties(&[("token", "hunter3")])).unwrap();
         assert!(first.lacks_key_of(&new));
         // Alternatively, the operator moves the old key there.
         std::fs::rename(&inner, &outside).unwrap();
-        let moved = vault();
+        let moved = keyring();
         assert!(moved.load().unwrap() && !moved.lacks_key_of(&sealed) && moved.lacks_key_of(&new));
     }
 
     #[test]
     fn a_key_file_must_be_private_and_well_formed() {
         let dir = tempfile::tempdir().unwrap();
-        let vault = Vault::at(dir.path().join("k"));
-        vault.create().unwrap();
-        std::fs::set_permissions(&vault.path, std::fs::Permissions::from_mode(0o640)).unwrap();
-        assert!(vault.load().unwrap_err().message().contains("chmod 600"));
-        std::fs::set_permissions(&vault.path, std::fs::Permissions::from_mode(0o600)).unwrap();
+        let keyring = Keyring::at(dir.path().join("k"));
+        keyring.create().unwrap();
+        std::fs::set_permissions(&keyring.path, std::fs::Permissions::from_mode(0o640)).unwrap();
+        assert!(keyring.load().unwrap_err().message().contains("chmod 600"));
+        std::fs::set_permissions(&keyring.path, std::fs::Permissions::from_mode(0o600)).unwrap();
         for text in ["", "# x\n", "abc\n"] {
-            std::fs::write(&vault.path, text).unwrap();
-            assert_eq!(vault.load().unwrap_err().kind(), ErrorKind::Corrupt, "{text:?}");
+            std::fs::write(&keyring.path, text).unwrap();
+            assert_eq!(keyring.load().unwrap_err().kind(), ErrorKind::Corrupt, "{text:?}");
         }
     }
 }

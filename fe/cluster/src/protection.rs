@@ -60,7 +60,7 @@ pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Resu
 pub async fn connect(spec: &StorageSpec, access: &LocalAccess) -> Result<(Arc<dyn Store>, Credential)> {
     let (spec, key) = keyed::split(spec);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
-    Ok((coffer_store::open_aside(&spec, access).await?, credential))
+    Ok((coffer_store::open_nonblocking(&spec, access).await?, credential))
 }
 
 /// The Object Lock settings for new snapshots, if any.

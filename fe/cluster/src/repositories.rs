@@ -108,7 +108,7 @@ impl<'a> Repositories<'a> {
     /// Returns the store of a repository, which need not exist yet, and its credential from the catalog.
     pub async fn connect(self, record: &Repository, purpose: Purpose<'_>) -> Result<(Arc<dyn Store>, Credential)> {
         let turn = purpose.task().map_or(0, |task| u64::from(task.turn));
-        let spec = self.meta.view(|state| self.backends.storage(state, record, (&self.config.host, turn)))?;
+        let spec = self.meta.view(|state| self.backends.storage_spec(state, record, &self.config.host, turn))?;
         let mut spec = match purpose.task() {
             None => StorageSpec { patience_ms: Timeouts::current().broker_call_ms, ..spec },
             Some(task) => {

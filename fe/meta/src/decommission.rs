@@ -3,13 +3,14 @@
 use crate::catalog::job::{BackupJob, BackupState, RestoreJob};
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::{Partition, Table, Tablet};
+pub use crate::compat::in_decommission::*;
 use crate::jobs::{JobRef, RunningJob};
 use crate::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId};
 
 /// A partition with its context, whether live or in the recycle bin.
 #[derive(Debug, Clone, Copy)]
-pub struct Lot<'a> {
+pub struct PartitionRef<'a> {
     /// The database of a table that is not in the recycle bin.
     pub db: Option<DbId>,
     /// The partition's table.
@@ -20,7 +21,7 @@ pub struct Lot<'a> {
     pub partition: &'a Partition,
 }
 
-impl Lot<'_> {
+impl PartitionRef<'_> {
     /// The version that a copy needs in order to replace a replica, normally the visible one. It is the committed one
     /// if the replica is `lost`, since a load may be waiting for that replica, and in the recycle bin, where no load
     /// becomes visible.
@@ -65,7 +66,7 @@ impl Leftovers {
 
 impl State {
     /// All partitions, including those in the recycle bin.
-    pub fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
+    pub fn all_partitions(&self) -> impl Iterator<Item = PartitionRef<'_>> {
         let live = self.databases.values().flat_map(|database| {
             database.tables.values().flat_map(move |table| of_table(table, Some(database.id), table.group()))
         });
@@ -76,9 +77,10 @@ impl State {
     /// The remaining references to a backend.
     pub fn leftovers(&self, backend: BackendId) -> Leftovers {
         let mut left = Leftovers::default();
-        for lot in self.lots() {
-            let here = lot.partition.tablets.iter().filter(|tablet| tablet.replicas.contains(&backend)).count() as u64;
-            *(if lot.db.is_some() { &mut left.replicas } else { &mut left.in_bin }) += here;
+        for placed in self.all_partitions() {
+            let here =
+                placed.partition.tablets.iter().filter(|tablet| tablet.replicas.contains(&backend)).count() as u64;
+            *(if placed.db.is_some() { &mut left.replicas } else { &mut left.in_bin }) += here;
         }
         let uses_backend = |job: &JobRef<'_>| match job {
             JobRef::Backup(job) => backup_on(job, backend),
@@ -90,15 +92,17 @@ impl State {
     }
 }
 
-fn of_table<'a>(table: &'a Table, db: Option<DbId>, group: Option<&'a str>) -> impl Iterator<Item = Lot<'a>> {
-    table.partitions.values().map(move |partition| Lot { db, table: table.id, group, partition })
+fn of_table<'a>(table: &'a Table, db: Option<DbId>, group: Option<&'a str>) -> impl Iterator<Item = PartitionRef<'a>> {
+    table.partitions.values().map(move |partition| PartitionRef { db, table: table.id, group, partition })
 }
 
-fn of_dropped(what: &Dropped) -> Vec<Lot<'_>> {
+fn of_dropped(what: &Dropped) -> Vec<PartitionRef<'_>> {
     match what {
         Dropped::Database(database) => database.tables.values().flat_map(|table| of_table(table, None, None)).collect(),
         Dropped::Table { table, .. } => of_table(table, None, None).collect(),
-        Dropped::Partition { table, partition, .. } => vec![Lot { db: None, table: *table, group: None, partition }],
+        Dropped::Partition { table, partition, .. } => {
+            vec![PartitionRef { db: None, table: *table, group: None, partition }]
+        }
         Dropped::View { .. } => Vec::new(),
     }
 }

@@ -46,7 +46,7 @@ pub const ADOPTION: u32 = 9;
 pub const RECOVERY: u32 = 10;
 
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
-fn since(state: &State, command: &Command) -> u32 {
+fn required_version(state: &State, command: &Command) -> u32 {
     match command {
         Command::Settle(_) => RECOVERY,
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
@@ -66,9 +66,11 @@ fn since(state: &State, command: &Command) -> u32 {
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
         Command::Verify { .. } | Command::RestoreGlobal { .. } => PROTECTION,
         Command::Schedule { change, .. } => schedule_since(change),
-        Command::CreateRepository(new) if new.properties.keys().any(|name| protects(name)) => PROTECTION,
-        Command::AlterRepository(change) if change.properties.keys().any(|name| protects(name)) => PROTECTION,
-        Command::Once { command, .. } => since(state, command),
+        Command::CreateRepository(new) if new.properties.keys().any(|name| is_protection_property(name)) => PROTECTION,
+        Command::AlterRepository(change) if change.properties.keys().any(|name| is_protection_property(name)) => {
+            PROTECTION
+        }
+        Command::Once { command, .. } => required_version(state, command),
         Command::Define(definition) => definition_since(definition),
         // No wildcard arm, so that each new command must be assigned a version.
         Command::Bootstrap { .. }
@@ -171,7 +173,7 @@ fn is_adopted(schema: &Schema, properties: &BTreeMap<String, String>) -> bool {
 
 /// Whether a property needs `PROTECTION`. An older frontend would leak it, even a master key, to the storage or a
 /// broker.
-fn protects(property: &str) -> bool {
+fn is_protection_property(property: &str) -> bool {
     property.starts_with("encryption.") || property.starts_with("object_lock.")
 }
 
@@ -179,13 +181,13 @@ fn needs_column_history(state: &State, restore: &NewRestore) -> bool {
     restore.targets.iter().any(|target| {
         let existing = target.into.and_then(|into| state.databases.get(&restore.db)?.tables.get(&into));
         let schema = &target.table.schema;
-        schema.has_widened_sums() || existing.is_some_and(|table| table.schema.stored_otherwise(schema).is_some())
+        schema.has_widened_sums() || existing.is_some_and(|table| table.schema.first_storage_mismatch(schema).is_some())
     })
 }
 
 /// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {
-    if since(state, command) <= state.rules {
+    if required_version(state, command) <= state.rules {
         return Ok(());
     }
     Err(Error::not_supported(

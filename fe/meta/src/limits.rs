@@ -1,6 +1,7 @@
 //! The frontend's limits, each with its unit in the name or comment. Limits on replicated state are constants rather
 //! than options, because every frontend must reach the same decision.
 
+pub use crate::compat::in_limits::*;
 use std::time::Duration;
 
 /// Maximum databases per cluster.
@@ -81,7 +82,7 @@ pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const HEARTBEAT: Duration = Duration::from_millis(150);
 /// Timeout for one AppendEntries round trip, after which it is resent. Much longer than the heartbeat interval, because
 /// replies are slow on a busy machine and a leader that gets none steps down.
-pub const APPEND_WITHIN: Duration = Duration::from_millis(400);
+pub const APPEND_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long after the leader's last message a frontend refuses to vote for another candidate.
 pub const LEADER_LEASE: Duration = Duration::from_millis(800);
 /// Range of the random delay between the expiry of the leader's lease and a frontend's pre-vote.
@@ -89,7 +90,7 @@ pub const ELECTION_WAIT: (Duration, Duration) = (Duration::from_millis(200), Dur
 /// Range of the random delay before a frontend stands for election again.
 pub const ELECTION_PAUSE: (Duration, Duration) = (Duration::from_millis(800), Duration::from_millis(1_200));
 /// Timeout for a vote request, including the time to persist the vote.
-pub const VOTE_WITHIN: Duration = Duration::from_millis(750);
+pub const VOTE_TIMEOUT: Duration = Duration::from_millis(750);
 /// A leader steps down when it has not heard from a majority for this long.
 pub const STEP_DOWN_AFTER: Duration = Duration::from_millis(1_500);
 /// A frontend treats the leader as unreachable when calls to it have failed for this long, even if heartbeats arrive.
@@ -97,25 +98,25 @@ pub const LEADER_SILENT: Duration = Duration::from_secs(3);
 /// Total time a statement may wait for a leader, excluding its execution time.
 pub const LEADER_WAIT: Duration = Duration::from_secs(15);
 /// Timeout for one read index request to the leader.
-pub const BARRIER_WITHIN: Duration = Duration::from_secs(1);
+pub const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval for operations that need a leader.
-pub const LEADER_AGAIN: Duration = Duration::from_millis(50);
+pub const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Startup completes after this time even if no leader has contacted the frontend.
-pub const READY_WITHIN: Duration = Duration::from_secs(5);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a status request to another frontend.
-pub const STATUS_WITHIN: Duration = Duration::from_secs(1);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum bytes of a statement forwarded to the leader. The MySQL server accepts no larger one.
 pub const MAX_FORWARDED_BYTES: usize = 80 << 20;
 /// Maximum rows that the leader returns for a forwarded query.
 pub const MAX_FORWARDED_ROWS: usize = 1_000_000;
 /// How long a new frontend tries to reach its helper in order to join.
-pub const JOIN_WITHIN: Duration = Duration::from_secs(60);
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum bytes of a Raft message. Large enough for the largest log entry.
 pub const MAX_RAFT_MESSAGE_BYTES: u64 = 512 << 20;
 /// Size of the chunks in which a metadata snapshot is sent to another frontend.
 pub const SNAPSHOT_PIECE_BYTES: u64 = 1 << 20;
 /// Timeout for sending one snapshot chunk, and for installing the snapshot.
-pub const SNAPSHOT_PIECE_WITHIN: Duration = Duration::from_secs(60);
+pub const SNAPSHOT_PIECE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A follower that lags by more entries than this is sent a snapshot.
 pub const MAX_LAG_ENTRIES: u64 = 20_000;
 /// Maximum lag, in entries, at which a new follower is promoted to voter.

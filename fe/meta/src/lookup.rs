@@ -8,6 +8,7 @@ use crate::catalog::schedule::Schedule;
 use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::catalog::view::View;
+pub use crate::compat::in_lookup::*;
 use crate::error::{self, Error, Result};
 use crate::feature_version;
 use crate::jobs::JobRef;
@@ -149,7 +150,7 @@ impl State {
         let partitions =
             database.tables.values().flat_map(|table| table.partitions.values().map(move |one| (table.id, one)));
         let loading = partitions.filter(|(_, one)| one.committed_version > one.visible_version);
-        loading.filter(|(table, one)| job.takes(*table, one)).count()
+        loading.filter(|(table, one)| job.removes_partition(*table, one)).count()
     }
 
     /// Every view, also those in the recycle bin, with the database that it is or was in.
@@ -209,7 +210,7 @@ impl State {
 }
 
 /// The error for a job that conflicts with one already running in the database.
-pub fn job_in_the_way(job: &RunningJob, label: &str) -> Error {
+pub fn job_conflict(job: &RunningJob, label: &str) -> Error {
     Error::conflict(format!(
         "Can only run one backup or restore job of a database at same time, current running: label = {} jobId = {}, \
          to run label = {label}",

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::HashMap;
 
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct EncodedTarget {
     table: Table,
     into: Option<TableId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -41,7 +41,7 @@ pub(super) fn serialize<S: Serializer>(targets: &[RestoreTarget], serializer: S)
 
 /// For `#[serde(with)]`.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<RestoreTarget>, D::Error> {
-    let written = Vec::<Written>::deserialize(deserializer)?;
+    let written = Vec::<EncodedTarget>::deserialize(deserializer)?;
     written
         .into_iter()
         .map(|one| read(one).ok_or_else(|| D::Error::custom("tablets of a restore do not add up")))
@@ -55,11 +55,11 @@ fn is_plan(target: &RestoreTarget) -> bool {
         && target.sources.iter().map(|(at, _)| at.0).eq(0..target.sources.len() as u64)
 }
 
-fn write(target: &RestoreTarget) -> Written {
+fn write(target: &RestoreTarget) -> EncodedTarget {
     let RestoreTarget { table, into, sources, replaces } = target;
     if !is_plan(target) {
         let (table, sources) = (table.clone(), sources.clone());
-        return Written { table, into: *into, sources, replaces: *replaces, packed: None };
+        return EncodedTarget { table, into: *into, sources, replaces: *replaces, packed: None };
     }
     let mut packed = Packed::default();
     let mut known: HashMap<&[BackendId], usize> = HashMap::new();
@@ -95,12 +95,12 @@ fn write(target: &RestoreTarget) -> Written {
         partitions: table.partitions.iter().map(|(id, partition)| (*id, bare(partition))).collect(),
         ..*table
     };
-    Written { table, into: *into, sources: Vec::new(), replaces: *replaces, packed: Some(packed) }
+    EncodedTarget { table, into: *into, sources: Vec::new(), replaces: *replaces, packed: Some(packed) }
 }
 
 /// Decodes a target; `None` if its counts are inconsistent.
-fn read(written: Written) -> Option<RestoreTarget> {
-    let Written { mut table, into, mut sources, replaces, packed } = written;
+fn read(written: EncodedTarget) -> Option<RestoreTarget> {
+    let EncodedTarget { mut table, into, mut sources, replaces, packed } = written;
     if let Some(packed) = packed {
         let count = packed.runs.iter().try_fold(0u64, |sum, (_, count)| sum.checked_add(*count))?;
         if count != packed.at.len() as u64 || packed.buckets.len() != table.partitions.len() {

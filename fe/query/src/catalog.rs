@@ -2,7 +2,7 @@
 
 use crate::scan::pin::{Pinned, PinnedTable};
 use crate::scan::source::Source;
-use crate::scan::statistics::Known;
+use crate::scan::statistics::StatisticsCache;
 use crate::scan::table::CofferTable;
 use crate::system::{INFORMATION_SCHEMA, System};
 use async_trait::async_trait;
@@ -49,11 +49,16 @@ struct Database {
     tables: BTreeMap<String, PinnedTable>,
     views: ViewSlots,
     source: Arc<dyn Source>,
-    known: Arc<Known>,
+    known: Arc<StatisticsCache>,
 }
 
 impl Catalog {
-    pub(crate) fn new(pinned: Pinned, (source, known): (&Arc<dyn Source>, &Arc<Known>), views: &ViewSlots) -> Catalog {
+    pub(crate) fn new(
+        pinned: Pinned,
+        source: &Arc<dyn Source>,
+        known: &Arc<StatisticsCache>,
+        views: &ViewSlots,
+    ) -> Catalog {
         let database = |name: &String, tables: &BTreeMap<_, _>| {
             let (tables, views) = (tables.clone(), views.clone());
             let (source, known) = (Arc::clone(source), Arc::clone(known));

@@ -18,7 +18,7 @@ use datafusion::arrow::util::display::{ArrayFormatter, DurationFormat, FormatOpt
 
 /// Field metadata key for the declared fractional digits of a DATETIME(n) column.
 pub(crate) const FRACTION: &str = "coffer.fraction";
-pub(crate) const ROWS_AT_A_TIME: usize = 1_024;
+pub(crate) const ROWS_PER_CHUNK: usize = 1_024;
 
 /// The n of a DATETIME(n) field.
 pub fn declared_fraction(field: &Field) -> Option<u8> {

@@ -205,7 +205,7 @@ async fn conditions_are_applied_by_backends() {
 #[tokio::test]
 async fn count_min_and_max_are_read_from_metadata_where_they_are_exact() {
     let (engine, memory, _) = engine().await;
-    memory.tell_facts();
+    memory.enable_facts();
     assert_eq!(one(&engine, "SELECT count(*), count(id), min(id), max(id) FROM t").await, "4|3|1|12");
     assert_eq!(one(&engine, "SELECT count(*), min(id) FROM t PARTITION (high)").await, "2|11");
     assert_eq!(one(&engine, "SELECT count(*), max(id) FROM empty").await, "0|NULL");

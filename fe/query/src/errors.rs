@@ -15,7 +15,7 @@ const SUBQUERY_OF_VALUES: &str = "ScalarSubqueryExpr evaluated before";
 const UNKNOWN_EXPRESSION: &str = "Unsupported ast node in sqltorel";
 
 /// DataFusion's message for a subquery that it could not turn into a join.
-const SUBQUERY_WITHIN: &str = "logical expression ScalarSubquery";
+const NESTED_SUBQUERY: &str = "logical expression ScalarSubquery";
 
 /// How functions and Arrow report that the strings of one array pass 2 GiB.
 const STRING_OVERFLOWS: [&str; 3] = ["string size overflow", "offset overflow", "Offset overflow"];
@@ -70,7 +70,7 @@ pub(crate) fn from_engine(error: &DataFusionError) -> Error {
             let name: String = node.chars().take_while(char::is_ascii_alphanumeric).collect();
             Error::not_supported(format!("the expression {name} is not supported"))
         }
-        DataFusionError::NotImplemented(text) if text.contains(SUBQUERY_WITHIN) => subquery_not_supported(),
+        DataFusionError::NotImplemented(text) if text.contains(NESTED_SUBQUERY) => subquery_not_supported(),
         DataFusionError::NotImplemented(text) => Error::not_supported(format!("{} (not supported)", clean(text))),
         DataFusionError::ResourcesExhausted(text) => Error::limit(format!(
             "the query needs too much memory for the limit query_memory_mb; process fewer rows or raise it: {}",

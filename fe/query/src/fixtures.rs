@@ -40,7 +40,7 @@ pub(super) struct Memory {
     opened: Mutex<Vec<(String, u64)>>,
     layouts: Mutex<Vec<String>>,
     conditions: Mutex<Vec<Option<ScanCondition>>>,
-    tells: AtomicBool,
+    facts_enabled: AtomicBool,
 }
 
 impl Memory {
@@ -68,8 +68,8 @@ impl Memory {
     }
 
     /// Enables statistics replies for tablets of the form `(id INT, ...)`.
-    pub(super) fn tell_facts(&self) {
-        self.tells.store(true, Ordering::Relaxed);
+    pub(super) fn enable_facts(&self) {
+        self.facts_enabled.store(true, Ordering::Relaxed);
     }
 
     /// The pushed-down conditions, in request order.
@@ -95,7 +95,7 @@ impl Source for Memory {
     }
 
     async fn facts(&self, _: &str, ticket: ScanTicket) -> Result<ScanFacts> {
-        if !self.tells.load(Ordering::Relaxed) {
+        if !self.facts_enabled.load(Ordering::Relaxed) {
             return Err(Error::unavailable("a backend that does not answer"));
         }
         let whole = |value: i32| {

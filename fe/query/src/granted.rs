@@ -11,7 +11,7 @@ pub(crate) struct Granted {
     pub(crate) on: Scope,
     pub(crate) privilege: Privilege,
     /// Whether the account may grant it to others.
-    pub(crate) passed_on: bool,
+    pub(crate) grantable: bool,
 }
 
 /// The privileges that `who` may see.
@@ -29,8 +29,12 @@ pub(crate) fn granted(state: &State, who: &Who) -> Vec<Granted> {
             };
             let held = rights.parts().iter().filter_map(|grants| grants.on(&on)).flatten().collect::<BTreeSet<_>>();
             let passed_on = rights.holds_on(Privilege::Grant, &on);
-            let one =
-                |privilege: &&Privilege| Granted { to: to.clone(), on: on.clone(), privilege: **privilege, passed_on };
+            let one = |privilege: &&Privilege| Granted {
+                to: to.clone(),
+                on: on.clone(),
+                privilege: **privilege,
+                grantable: passed_on,
+            };
             shown.extend(held.iter().map(one));
         }
     }

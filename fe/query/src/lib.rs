@@ -78,7 +78,7 @@ use rewrite::lenient::{LenientCasts, Strict};
 use scan::pin::Pinned;
 use scan::runtime_filter_rule::SendKeys;
 use scan::source::Source;
-use scan::statistics::Known;
+use scan::statistics::StatisticsCache;
 use serde::{Deserialize, Serialize};
 use sizing::{MERGE_FAN_IN, MIN_PARTITIONS};
 use statement::Parsed;
@@ -86,7 +86,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use thread_pool::{Lane, YieldOften};
+use thread_pool::{QueryRuntime, YieldOften};
 
 /// Rows per batch between operators.
 const BATCH_ROWS: usize = 8_192;
@@ -136,11 +136,11 @@ impl Request {
 struct Executor {
     source: Arc<dyn Source>,
     /// Cache of table statistics from backends.
-    known: Arc<Known>,
+    known: Arc<StatisticsCache>,
     /// The state that every session starts from. Its type is erased to keep builds fast: otherwise the compiler proves
     /// `Send` and `Sync` for DataFusion's recursive plan types again in every async trait method that can reach an engine.
     base: Arc<dyn Borrow<SessionState> + Send + Sync>,
-    lane: Arc<Lane>,
+    lane: Arc<QueryRuntime>,
 }
 
 impl Executor {
@@ -155,7 +155,7 @@ impl Executor {
             .and_then(base_state)
             .map_err(|error| from_engine(&error))?;
         sizing::fit(&mut base.config_mut().options_mut().execution, memory::spill_threshold(pool_bytes));
-        Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(Lane::new()?) })
+        Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(QueryRuntime::new()?) })
     }
 
     fn base(&self) -> &SessionState {
@@ -199,10 +199,10 @@ impl Executor {
         let state = self.base().clone();
         let current = caller.database.as_deref();
         let wanted = parsed.tables(&state, current)?;
-        if !rewrite::groups::are_full(&caller.variables) {
+        if !rewrite::groups::only_full_group_by(&caller.variables) {
             parsed.visit(&mut rewrite::groups::Loose);
         }
-        let mut beneath = views::beneath(metadata, &state, &wanted, current).await?;
+        let mut beneath = views::resolve_views(metadata, &state, &wanted, current).await?;
         let target = if wanted.catalog { Target::Catalog } else { Target::Tables };
         let mut pinned = metadata.lookup(Lookup::new(target, &wanted, current)).await?;
         pinned.processes.clone_from(&caller.processes);
@@ -234,7 +234,7 @@ impl Executor {
             config.set_extension(Arc::new(Strict));
         }
         let context = SessionContext::new_with_state(builder.build());
-        context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, (&self.source, &self.known), &views)));
+        context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, &self.source, &self.known, &views)));
         let now_us = i64::try_from(request.now_ms).unwrap_or(0) * 1_000;
         for function in functions::session::of_session(caller, now_us) {
             context.register_udf(function);

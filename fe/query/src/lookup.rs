@@ -68,8 +68,8 @@ impl Snapshot {
                 });
                 Ok(Pinned { views: views.collect(), ..Pinned::default() })
             }
-            Target::Tables => Pinned::named(state, &names, &lookup.parts, (current, &self.who)),
-            Target::Catalog => Pinned::everything(state, &names, (current, &self.who)),
+            Target::Tables => Pinned::named(state, &names, &lookup.parts, current, &self.who),
+            Target::Catalog => Pinned::everything(state, &names, current, &self.who),
             Target::TablesOfView => {
                 let mut pinned = Pinned::default();
                 pinned.add(state, &names, &lookup.parts, current).map(|()| pinned)

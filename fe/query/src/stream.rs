@@ -35,7 +35,7 @@ impl QueryStream {
 
     /// The result as chunks of rows.
     pub fn into_rows(self) -> BoxStream<'static, Result<Vec<Row>>> {
-        self.into_slices(encode::ROWS_AT_A_TIME).and_then(|slice| std::future::ready(encode::rows(&slice))).boxed()
+        self.into_slices(encode::ROWS_PER_CHUNK).and_then(|slice| std::future::ready(encode::rows(&slice))).boxed()
     }
 
     /// The result as batches of at most `rows` rows.

@@ -146,7 +146,7 @@ fn privileges(grants: &[Granted], table: &str) -> Vec<Row> {
         };
         let mut row = vec![text(&granted.to), text("def")];
         row.extend(place);
-        row.extend([text(granted.privilege.name()), text(if granted.passed_on { "YES" } else { "NO" })]);
+        row.extend([text(granted.privilege.name()), text(if granted.grantable { "YES" } else { "NO" })]);
         Some(row)
     };
     grants.iter().filter_map(row).collect()
@@ -192,13 +192,12 @@ fn tables(pinned: &Pinned) -> Vec<Row> {
 
 fn columns_of_table<'a>(database: &'a str, table: &'a PinnedTable) -> impl Iterator<Item = Row> + 'a {
     let columns = table.table.schema.columns.iter().enumerate();
-    columns
-        .map(move |(at, column)| column_row((database, &table.table.name), (at + 1, Some(&table.table.schema)), column))
+    columns.map(move |(at, column)| column_row(database, &table.table.name, at + 1, Some(&table.table.schema), column))
 }
 
 fn columns_of_view((database, view): &(String, View)) -> Vec<Row> {
     let columns = view.columns.iter().enumerate();
-    columns.map(|(at, column)| column_row((database, &view.name), (at + 1, None), column)).collect()
+    columns.map(|(at, column)| column_row(database, &view.name, at + 1, None, column)).collect()
 }
 
 fn view_row((database, view): &(String, View)) -> Row {
@@ -242,8 +241,10 @@ fn partitions_of(database: &str, table: &PinnedTable) -> Vec<Row> {
 
 /// A row of `columns`. `schema` is the table's schema, or `None` for a view.
 fn column_row(
-    (database, table): (&str, &str),
-    (position, schema): (usize, Option<&coffer_table::Schema>),
+    database: &str,
+    table: &str,
+    position: usize,
+    schema: Option<&coffer_table::Schema>,
     column: &Column,
 ) -> Row {
     let aggregate = schema.and_then(|schema| schema.aggregate(position - 1));
@@ -351,7 +352,7 @@ mod tests {
             past: coffer_table::Past::default(),
         };
         let wide = |table| columns_of(table).unwrap().len();
-        assert_eq!(column_row(("d", "t"), (1, Some(&schema)), &column).len(), wide("columns"));
+        assert_eq!(column_row("d", "t", 1, Some(&schema), &column).len(), wide("columns"));
         let rows = tables(&Pinned::default());
         assert!(rows.len() == table_names().len() && rows.iter().all(|row| row.len() == wide("tables")));
         assert!(schemata(&Pinned::default()).iter().all(|row| row.len() == wide("schemata")));

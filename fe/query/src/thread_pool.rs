@@ -36,14 +36,14 @@ fn cores() -> usize {
 
 /// The Tokio runtime for queries. Dropping it aborts the tasks that still run.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct QueryRuntime {
     handle: Handle,
     runtime: Option<Runtime>,
 }
 
-impl Lane {
+impl QueryRuntime {
     /// Starts one worker thread per core.
-    pub(super) fn new() -> Result<Lane> {
+    pub(super) fn new() -> Result<QueryRuntime> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .worker_threads(cores())
@@ -52,7 +52,7 @@ impl Lane {
             .thread_stack_size(limits::THREAD_STACK_BYTES)
             .build()
             .map_err(|error| Error::limit(format!("start the threads of queries: {error}")))?;
-        Ok(Lane { handle: runtime.handle().clone(), runtime: Some(runtime) })
+        Ok(QueryRuntime { handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 
     /// Maximum address space of the runtime's thread stacks.
@@ -96,7 +96,7 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
+impl Drop for QueryRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

@@ -32,7 +32,7 @@ const MAX_VIEWS: usize = 64;
 const MAX_KEPT_BYTES: usize = 1 << 20;
 
 /// A view that a statement reads, directly or indirectly. Its dependencies are listed before it.
-pub(super) struct Beneath {
+pub(super) struct ResolvedView {
     database: String,
     view: View,
     parsed: Parsed,
@@ -53,12 +53,12 @@ pub struct Described {
 }
 
 /// The views that `wanted` refers to, directly or indirectly, in dependency order.
-pub(super) async fn beneath(
+pub(super) async fn resolve_views(
     metadata: &dyn Metadata,
     session: &SessionState,
     wanted: &Wanted,
     current: Option<&str>,
-) -> Result<Vec<Beneath>> {
+) -> Result<Vec<ResolvedView>> {
     let mut found = Vec::new();
     visit(metadata, session, wanted, current, &mut Vec::new(), &mut found).await?;
     Ok(found)
@@ -70,7 +70,7 @@ async fn visit(
     wanted: &Wanted,
     current: Option<&str>,
     path: &mut Vec<(String, String)>,
-    found: &mut Vec<Beneath>,
+    found: &mut Vec<ResolvedView>,
 ) -> Result<()> {
     if wanted.names.is_empty() {
         return Ok(());
@@ -91,13 +91,13 @@ async fn visit(
         let wanted = parsed.tables(session, Some(&database))?;
         Box::pin(visit(metadata, session, &wanted, Some(&database), path, found)).await?;
         path.pop();
-        found.push(Beneath { database, view, parsed, wanted });
+        found.push(ResolvedView { database, view, parsed, wanted });
     }
     Ok(())
 }
 
 /// Pins the tables that the views read, and rewrites the views' column references to their declared case.
-pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &mut [Beneath]) -> Result<()> {
+pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &mut [ResolvedView]) -> Result<()> {
     for one in beneath {
         let shown = |error: Error| {
             let text = format!("View '{}.{}': {}", one.database, one.view.name, error.message());
@@ -115,9 +115,9 @@ pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &
 }
 
 /// Plans the views in dependency order, registering each for those that follow.
-pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: Vec<Beneath>) -> Result<()> {
+pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: Vec<ResolvedView>) -> Result<()> {
     for one in beneath {
-        let Beneath { database, view, parsed, .. } = one;
+        let ResolvedView { database, view, parsed, .. } = one;
         let plan = plan_either_way(context, parsed).await;
         let plan = plan.and_then(|plan| renamed(plan, &view)).map_err(|error| {
             let text = format!("View '{database}.{}': {}", view.name, error.message());
@@ -166,7 +166,7 @@ impl Executor {
                 return Err(Error::not_supported("views of information_schema are not supported"));
             }
             let query = qualified(&mut parsed.clone(), &wanted, current)?;
-            let views = beneath(metadata.as_ref(), executor.base(), &wanted, current).await?;
+            let views = resolve_views(metadata.as_ref(), executor.base(), &wanted, current).await?;
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
             let headings = parsed.take_headings();
             // Check privileges on the stored text, without a current database, because it must mean the same in every

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 /// Maximum reads queued for the next read index request.
 const MAX_WAITING: usize = 4_096;
 
-type Ask = oneshot::Sender<Result<()>>;
+type Waiter = oneshot::Sender<Result<()>>;
 
 /// The queue of waiting reads, shared by all clones.
 #[derive(Clone)]
 pub(super) struct Barrier {
-    asks: mpsc::Sender<Ask>,
+    asks: mpsc::Sender<Waiter>,
     /// Why the last read index request failed.
-    trouble: watch::Receiver<Option<Error>>,
+    last_error: watch::Receiver<Option<Error>>,
 }
 
 impl Barrier {
@@ -29,7 +29,7 @@ impl Barrier {
         let (asks, waiting) = mpsc::channel(MAX_WAITING);
         let (trouble, seen) = watch::channel(None);
         tokio::spawn(run(core, waiting, trouble));
-        Barrier { asks, trouble: seen }
+        Barrier { asks, last_error: seen }
     }
 
     /// Waits until the local state is current.
@@ -41,13 +41,13 @@ impl Barrier {
             answer.await.map_err(|_| gone())?
         };
         tokio::time::timeout_at(deadline, passing).await.unwrap_or_else(|_| {
-            let trouble = self.trouble.borrow().clone();
+            let trouble = self.last_error.borrow().clone();
             Err(no_leader(&trouble.unwrap_or_else(|| Error::timeout("the leader does not answer in time"))))
         })
     }
 }
 
-async fn run(core: Core, mut waiting: mpsc::Receiver<Ask>, trouble: watch::Sender<Option<Error>>) {
+async fn run(core: Core, mut waiting: mpsc::Receiver<Waiter>, trouble: watch::Sender<Option<Error>>) {
     let mut asks = Vec::new();
     while waiting.recv_many(&mut asks, MAX_WAITING).await > 0 {
         let answer = round(&core, &trouble).await;
@@ -75,7 +75,7 @@ async fn round(core: &Core, trouble: &watch::Sender<Option<Error>>) -> Result<()
             return Err(no_leader(&error));
         }
         trouble.send_replace(Some(error));
-        tokio::time::sleep(limits::LEADER_AGAIN).await;
+        tokio::time::sleep(limits::LEADER_RETRY_INTERVAL).await;
     }
 }
 

@@ -7,9 +7,9 @@
 //! A sole voter becomes the leader before startup ends. Other frontends wait for the leader to contact and update them.
 
 use crate::core::Core;
-use crate::directory::{Found, Fresh, Home};
-use crate::election::{Candidate, OverPeers};
-use crate::election_timer::Hearing;
+use crate::directory::{Found, Fresh, MetaDir};
+use crate::election::{Candidate, GrpcPreVoteClient};
+use crate::election_timer::ElectionTimer;
 use crate::handle::{Meta, Opening};
 use crate::leadership::{self, Leadership};
 use crate::network::Network;
@@ -45,23 +45,23 @@ impl Meta {
 /// Opens the directory and starts Raft.
 async fn open(opening: Opening) -> Result<Meta> {
     let dir = opening.dir.clone();
-    let home = Arc::new(match Home::find(&dir)? {
+    let home = Arc::new(match MetaDir::find(&dir)? {
         Found::Known(home) => {
             if let Some(helper) = &opening.helper {
-                same_cluster(&home, helper, &dir).await?;
+                check_same_cluster(&home, helper, &dir).await?;
             }
             home
         }
         Found::Fresh(fresh) => match &opening.helper {
-            None if is_loopback(&opening.address) => fresh.found()?,
-            None => return Err(nobody_s(&dir, &opening.address)),
+            None if is_loopback(&opening.address) => fresh.create_cluster()?,
+            None => return Err(no_cluster_error(&dir, &opening.address)),
             Some(helper) => join(fresh, helper, &opening.address).await?,
         },
     });
     let (log, machine) = storage::open(&home).await?;
     let shared = machine.shared();
     let counters = log.counters();
-    shared.count(Arc::clone(&counters));
+    shared.set_log_counters(Arc::clone(&counters));
     let node_id = home.identity.node_id;
     let peers = Peers::new(home.identity.cluster_id.clone(), node_id);
     let network = Network { peers: peers.clone() };
@@ -71,13 +71,13 @@ async fn open(opening: Opening) -> Result<Meta> {
     tokio::spawn(bound_log_bytes(raft.clone(), counters));
     let (sender, leadership) = watch::channel(Leadership::default());
     if home.is_new()? {
-        tokio::spawn(settle(raft.clone(), Arc::clone(&home)));
+        tokio::spawn(clear_new_marker_when_applied(raft.clone(), Arc::clone(&home)));
     }
-    let hearing = Hearing::new();
-    let ask = OverPeers { peers: peers.clone(), address: opening.address.clone() };
-    tokio::spawn(Candidate { raft: raft.clone(), hearing: hearing.clone(), ask }.run());
-    let core = Core { raft, shared, leadership, peers, node_id, home, hearing };
-    let alone = start(&core, &opening.address).await.map_err(|error| core.shared.why(error))?;
+    let timer = ElectionTimer::new();
+    let ask = GrpcPreVoteClient { peers: peers.clone(), address: opening.address.clone() };
+    tokio::spawn(Candidate { raft: raft.clone(), timer: timer.clone(), ask }.run());
+    let core = Core { raft, shared, leadership, peers, node_id, home, timer };
+    let alone = start(&core, &opening.address).await.map_err(|error| core.shared.stop_cause(error))?;
     tokio::spawn(leadership::follow(core.raft.clone(), sender));
     let meta = Meta::over(core.clone(), opening.clone());
     if alone {
@@ -89,7 +89,7 @@ async fn open(opening: Opening) -> Result<Meta> {
 }
 
 /// The error for an empty directory when neither a helper nor `coffer-fe init` was used.
-fn nobody_s(dir: &Path, address: &str) -> Error {
+fn no_cluster_error(dir: &Path, address: &str) -> Error {
     Error::invalid(format!(
         "metadata directory {} is empty, so this frontend ({address}) belongs to no cluster. To join a cluster or \
          replace a lost disk, run ALTER SYSTEM ADD FOLLOWER \"{address}\" there and set the option helper to one of \
@@ -100,9 +100,9 @@ fn nobody_s(dir: &Path, address: &str) -> Error {
 }
 
 /// Refuses a helper from a different cluster. An unreachable helper is ignored, since only the first start needs it.
-async fn same_cluster(home: &Home, helper: &str, dir: &Path) -> Result<()> {
+async fn check_same_cluster(home: &MetaDir, helper: &str, dir: &Path) -> Result<()> {
     let peers = Peers::new(home.identity.cluster_id.clone(), home.identity.node_id);
-    match peers.status(helper, limits::STATUS_WITHIN).await {
+    match peers.status(helper, limits::STATUS_TIMEOUT).await {
         Err(error) if error.kind() == ErrorKind::Conflict => Err(Error::conflict(format!(
             "metadata directory {} cannot join the cluster of the helper: {error}. To stay in the current cluster, \
              start without a helper. To join the other one, move this directory aside and start with an empty one",
@@ -113,17 +113,17 @@ async fn same_cluster(home: &Home, helper: &str, dir: &Path) -> Result<()> {
 }
 
 /// Removes the `new` marker once the first log entry has been applied.
-async fn settle(raft: Raft<TypeConfig>, home: Arc<Home>) {
+async fn clear_new_marker_when_applied(raft: Raft<TypeConfig>, home: Arc<MetaDir>) {
     if raft.wait(None).applied_index_at_least(Some(1), "the first entries").await.is_ok()
-        && let Err(error) = home.settled()
+        && let Err(error) = home.clear_new_marker()
     {
         tracing::warn!(%error, "the metadata directory still counts as new");
     }
 }
 
 /// Asks the helper for this frontend's identity, retrying while it is unavailable.
-async fn join(fresh: Fresh, helper: &str, address: &str) -> Result<Home> {
-    let deadline = Instant::now() + limits::JOIN_WITHIN;
+async fn join(fresh: Fresh, helper: &str, address: &str) -> Result<MetaDir> {
+    let deadline = Instant::now() + limits::JOIN_TIMEOUT;
     let token = fresh.token()?;
     tracing::info!(helper, address, "joining a cluster");
     loop {
@@ -136,12 +136,12 @@ async fn join(fresh: Fresh, helper: &str, address: &str) -> Result<Home> {
         match peers::ask_to_join(helper, request, limits::LEADER_WAIT).await {
             Ok(reply) => {
                 tracing::info!(cluster_id = reply.cluster_id, node_id = reply.node_id, "joined");
-                return fresh.belongs_to(reply.cluster_id, reply.node_id);
+                return fresh.assign_identity(reply.cluster_id, reply.node_id);
             }
             Err(error) if error.kind().is_transient() && Instant::now() < deadline => {
                 tracing::warn!(helper, %error, "cannot join yet");
                 notify::status(&format!("cannot join the cluster of {helper} yet: {error}"));
-                tokio::time::sleep(limits::STATUS_WITHIN).await;
+                tokio::time::sleep(limits::STATUS_TIMEOUT).await;
             }
             Err(error) => {
                 let text = format!("join the cluster of frontend {helper}: {error}");
@@ -156,12 +156,12 @@ fn settings() -> Result<openraft::Config> {
     let config = openraft::Config {
         cluster_name: "coffer".to_owned(),
         // openraft uses this as its message timeout. `election` sends the heartbeats more often.
-        heartbeat_interval: ms(limits::APPEND_WITHIN),
+        heartbeat_interval: ms(limits::APPEND_TIMEOUT),
         // `election` starts the elections. The next two settings only serve as the vote timeout and the leader lease.
         enable_elect: false,
-        election_timeout_min: ms(limits::VOTE_WITHIN),
+        election_timeout_min: ms(limits::VOTE_TIMEOUT),
         election_timeout_max: ms(limits::LEADER_LEASE),
-        install_snapshot_timeout: ms(limits::SNAPSHOT_PIECE_WITHIN),
+        install_snapshot_timeout: ms(limits::SNAPSHOT_PIECE_TIMEOUT),
         snapshot_max_chunk_size: limits::SNAPSHOT_PIECE_BYTES,
         replication_lag_threshold: limits::MAX_LAG_ENTRIES,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(limits::SNAPSHOT_EVERY_ENTRIES),
@@ -176,7 +176,7 @@ fn stopped(error: &dyn std::fmt::Display) -> Error {
 }
 
 /// Explains a failed wait for Raft: the fatal error that stopped it, if any, else `late`.
-fn in_vain(raft: &Raft<TypeConfig>, late: Error) -> Error {
+fn fatal_error_or(raft: &Raft<TypeConfig>, late: Error) -> Error {
     match &raft.metrics().borrow().running_state {
         Err(fatal) => stopped(fatal),
         Ok(()) => late,
@@ -201,14 +201,14 @@ async fn start(core: &Core, address: &str) -> Result<bool> {
     }
     let leader = raft.wait(Some(limits::ELECTION_TIMEOUT)).current_leader(id, "lead").await;
     let late = |error| Error::unavailable(format!("this frontend could not become the leader: {error}"));
-    leader.map_err(|error| in_vain(raft, late(error)))?;
+    leader.map_err(|error| fatal_error_or(raft, late(error)))?;
     raft.ensure_linearizable().await.map_err(|error| stopped(&error))?;
     // A leader that resumes its old term reports linearizability before it has replayed its whole log.
     let last = raft.metrics().borrow().last_log_index;
     let applied = raft.wait(Some(limits::REPLAY_TIMEOUT)).applied_index_at_least(last, "replay the log").await;
     let late = |error| Error::timeout(format!("the metadata log was not applied in time: {error}"));
-    applied.map_err(|error| in_vain(raft, late(error)))?;
-    move_to(raft, id, address).await?;
+    applied.map_err(|error| fatal_error_or(raft, late(error)))?;
+    update_own_address(raft, id, address).await?;
     Ok(true)
 }
 
@@ -228,7 +228,7 @@ async fn check_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Re
 }
 
 /// Updates the sole voter's address if it has changed since the last start.
-async fn move_to(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<()> {
+async fn update_own_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<()> {
     let membership = raft.metrics().borrow().membership_config.membership().clone();
     if membership.get_node(&id).is_some_and(|node| node.addr == address) {
         return Ok(());

@@ -1,8 +1,8 @@
 //! Tests openraft with our storage and elections: three in-process frontends that restart from their directories, on a
 //! network that drops, delays and duplicates messages and has one-way and two-way partitions.
 
-use crate::election::{Ask, Candidate};
-use crate::election_timer::Hearing;
+use crate::election::{Candidate, PreVoteClient};
+use crate::election_timer::ElectionTimer;
 use crate::log::LogStore;
 use crate::state_machine::{Machine, Shared};
 use crate::types::{LogId, NodeId, TypeConfig};
@@ -28,12 +28,12 @@ use std::time::Duration;
 const SEEDS: u64 = 2;
 const ROUNDS: u64 = 3;
 const CHANGES: u64 = 8;
-const WITHIN: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client retries in total, and how long it waits for each reply.
-const TRY: Duration = Duration::from_secs(6);
-const ANSWER: Duration = Duration::from_millis(500);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(6);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
-type Node = (Raft<TypeConfig>, Hearing);
+type Node = (Raft<TypeConfig>, ElectionTimer);
 
 /// The simulated network: the running nodes and the injected faults.
 struct Net {
@@ -56,7 +56,7 @@ impl Net {
     }
 
     /// After a simulated delay, returns the receiver and the number of copies of the message to deliver.
-    async fn way(&self, from: NodeId, to: NodeId) -> Result<(Node, u32), NetworkError> {
+    async fn route(&self, from: NodeId, to: NodeId) -> Result<(Node, u32), NetworkError> {
         let (copies, delay) = {
             let mut rng = locked(&self.rng);
             match self.bad.load(std::sync::atomic::Ordering::Relaxed) {
@@ -85,16 +85,16 @@ impl Net {
 }
 
 /// Sends pre-vote requests over the simulated network, including the voter's reachability check of the candidate.
-struct Asks(Arc<Net>, NodeId);
+struct NetPreVoter(Arc<Net>, NodeId);
 
-impl Ask for Asks {
+impl PreVoteClient for NetPreVoter {
     async fn ask(&self, (voter, _): (NodeId, &str), last: Option<LogId>) -> Answered<()> {
-        let Asks(net, own) = self;
+        let NetPreVoter(net, own) = self;
         let asked = async {
             let lost = |error: NetworkError| error.to_string();
-            let ((raft, hearing), _) = net.way(*own, voter).await.map_err(lost)?;
-            hearing.judge(&raft, (*own, last)).map_err(|no| no.to_string())?;
-            net.way(voter, *own).await.map(drop).map_err(lost)
+            let ((raft, timer), _) = net.route(*own, voter).await.map_err(lost)?;
+            timer.check_pre_vote(&raft, (*own, last)).map_err(|no| no.to_string())?;
+            net.route(voter, *own).await.map(drop).map_err(lost)
         };
         asked.await.map_err(|why| {
             *locked(&net.refused).entry(*own).or_default() += 1;
@@ -127,14 +127,14 @@ impl RaftNetwork<TypeConfig> for Way {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let ((node, hearing), copies) = self.net.way(self.from, self.to).await?;
-        hearing.word(&node, &rpc.vote);
+        let ((node, timer), copies) = self.net.route(self.from, self.to).await?;
+        timer.record_message(&node, &rpc.vote);
         for _ in 1..copies {
             drop(node.append_entries(rpc.clone()).await);
         }
         let answer = node.append_entries(rpc).await.map_err(|error| RemoteError::new(self.to, error))?;
         // The reply travels over the connection of the request.
-        self.net.way(self.from, self.to).await?;
+        self.net.route(self.from, self.to).await?;
         Ok(answer)
     }
 
@@ -143,18 +143,18 @@ impl RaftNetwork<TypeConfig> for Way {
         rpc: InstallSnapshotRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<InstallSnapshotResponse<NodeId>, Failed<InstallSnapshotError>> {
-        let ((node, hearing), _) = self.net.way(self.from, self.to).await?;
-        hearing.word(&node, &rpc.vote);
+        let ((node, timer), _) = self.net.route(self.from, self.to).await?;
+        timer.record_message(&node, &rpc.vote);
         let answer = node.install_snapshot(rpc).await.map_err(|error| RemoteError::new(self.to, error))?;
-        self.net.way(self.from, self.to).await?;
+        self.net.route(self.from, self.to).await?;
         Ok(answer)
     }
 
     async fn vote(&mut self, rpc: VoteRequest<NodeId>, _: RPCOption) -> Result<VoteResponse<NodeId>, Failed> {
-        let ((node, hearing), _) = self.net.way(self.from, self.to).await?;
+        let ((node, timer), _) = self.net.route(self.from, self.to).await?;
         let candidate = rpc.vote.leader_id().voted_for();
         let answer = node.vote(rpc).await.map_err(|error| RemoteError::new(self.to, error))?;
-        hearing.voted(candidate.filter(|_| answer.vote_granted));
+        timer.voted(candidate.filter(|_| answer.vote_granted));
         Ok(answer)
     }
 }
@@ -167,7 +167,7 @@ struct Cluster {
 }
 
 async fn open_log(dir: &Path) -> LogStore {
-    let opened = tokio::time::timeout(WITHIN, async {
+    let opened = tokio::time::timeout(TEST_TIMEOUT, async {
         loop {
             match LogStore::open(dir) {
                 // The stopped node's log writer releases the directory lock slightly later.
@@ -214,7 +214,7 @@ impl Cluster {
         let config = openraft::Config {
             heartbeat_interval: 60,
             enable_elect: false,
-            election_timeout_min: limits::VOTE_WITHIN.as_millis() as u64,
+            election_timeout_min: limits::VOTE_TIMEOUT.as_millis() as u64,
             election_timeout_max: limits::LEADER_LEASE.as_millis() as u64,
             install_snapshot_timeout: 10_000,
             // Small values, so that snapshots span many chunks and logs are purged often.
@@ -226,10 +226,10 @@ impl Cluster {
         };
         let config = Arc::new(config.validate().unwrap());
         let raft = Raft::new(id, config, Factory(Arc::clone(&self.net), id), log, machine).await.unwrap();
-        let hearing = Hearing::new();
-        let ask = Asks(Arc::clone(&self.net), id);
-        tokio::spawn(Candidate { raft: raft.clone(), hearing: hearing.clone(), ask }.run());
-        locked(&self.net.nodes).insert(id, (raft, hearing));
+        let timer = ElectionTimer::new();
+        let ask = NetPreVoter(Arc::clone(&self.net), id);
+        tokio::spawn(Candidate { raft: raft.clone(), timer: timer.clone(), ask }.run());
+        locked(&self.net.nodes).insert(id, (raft, timer));
     }
 
     async fn stop(&mut self, id: NodeId) {
@@ -246,7 +246,7 @@ impl Cluster {
 
     /// Waits until all nodes agree on the leader, and returns it with its term.
     async fn leader(&self) -> (NodeId, u64) {
-        let agreed = tokio::time::timeout(WITHIN, async {
+        let agreed = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 let seen: BTreeSet<_> = (1..=3)
                     .map(|id| {
@@ -267,7 +267,7 @@ impl Cluster {
     async fn refused(&self, id: NodeId, times: u64) {
         let refused = || locked(&self.net.refused).get(&id).copied().unwrap_or(0);
         let wanted = refused() + times;
-        let waited = tokio::time::timeout(WITHIN, async {
+        let waited = tokio::time::timeout(TEST_TIMEOUT, async {
             while refused() < wanted {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -278,12 +278,12 @@ impl Cluster {
     /// Proposes one change to the current leader, retrying until it is acknowledged or times out.
     async fn propose(&mut self, name: String) {
         let command = Command::Group(vec![Command::CreateDatabase { name: name.clone() }]);
-        let tried = tokio::time::timeout(TRY, async {
+        let tried = tokio::time::timeout(PROPOSE_TIMEOUT, async {
             loop {
                 // Collect first: a guard in the loop header would hold the lock for the whole loop.
                 let nodes: Vec<_> = locked(&self.net.nodes).values().cloned().collect();
                 for (node, _) in nodes {
-                    match tokio::time::timeout(ANSWER, node.client_write(command.clone())).await {
+                    match tokio::time::timeout(REPLY_TIMEOUT, node.client_write(command.clone())).await {
                         Ok(Ok(answer)) => return answer.data,
                         Ok(Err(_)) | Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
                     }
@@ -301,12 +301,12 @@ impl Cluster {
     async fn check(&mut self) {
         self.net.bad.store(false, std::sync::atomic::Ordering::Relaxed);
         self.net.heal();
-        let deadline = tokio::time::Instant::now() + WITHIN;
+        let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
         while self.acknowledged.last().is_none_or(|name| name != "last") {
             assert!(tokio::time::Instant::now() < deadline, "nobody leads");
             self.propose("last".to_owned()).await;
         }
-        let settled = tokio::time::timeout(WITHIN, async {
+        let settled = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 let states: Vec<State> = self.shared.values().map(|shared| shared.view(State::clone)).collect();
                 let last = |state: &State| state.databases.values().any(|database| database.name == "last");
@@ -385,7 +385,7 @@ async fn a_partitioned_node_neither_leads_nor_disrupts_the_leader() {
     assert_eq!(term, before.1);
     cluster.start(before.0).await;
     cluster.propose("last_but_one".to_owned()).await;
-    let (leader, _) = tokio::time::timeout(WITHIN, async {
+    let (leader, _) = tokio::time::timeout(TEST_TIMEOUT, async {
         loop {
             let seen = cluster.node(before.0).metrics().borrow().clone();
             match seen.current_leader {

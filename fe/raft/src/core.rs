@@ -1,7 +1,7 @@
 //! State shared by this crate's modules: Raft, the metadata, the leadership and the peer connections.
 
-use crate::directory::Home;
-use crate::election_timer::Hearing;
+use crate::directory::MetaDir;
+use crate::election_timer::ElectionTimer;
 use crate::leadership::Leadership;
 use crate::peers::Peers;
 use crate::state_machine::Shared;
@@ -22,8 +22,8 @@ pub(super) struct Core {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
     pub(super) node_id: NodeId,
-    pub(super) home: Arc<Home>,
-    pub(super) hearing: Hearing,
+    pub(super) home: Arc<MetaDir>,
+    pub(super) timer: ElectionTimer,
 }
 
 impl Core {
@@ -32,7 +32,7 @@ impl Core {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let id = metrics.current_leader?;
-        if id != self.node_id && self.hearing.silent() >= limits::STEP_DOWN_AFTER {
+        if id != self.node_id && self.timer.leader_silence() >= limits::STEP_DOWN_AFTER {
             return None;
         }
         let node = metrics.membership_config.membership().get_node(&id)?;
@@ -46,7 +46,7 @@ impl Core {
         }
         match self.leader() {
             Some((id, address)) if id != self.node_id => {
-                self.peers.barrier((id, &address), limits::BARRIER_WITHIN).await
+                self.peers.barrier(id, &address, limits::BARRIER_TIMEOUT).await
             }
             _ => Err(Error::not_leader("no frontend leads")),
         }
@@ -57,7 +57,7 @@ impl Core {
         if !self.leadership.borrow().leading {
             return Err(Error::not_leader("this frontend does not lead"));
         }
-        let confirmed = tokio::time::timeout(limits::BARRIER_WITHIN, self.raft.get_read_log_id()).await;
+        let confirmed = tokio::time::timeout(limits::BARRIER_TIMEOUT, self.raft.get_read_log_id()).await;
         let confirmed = confirmed.map_err(|_| Error::timeout("a majority of the frontends does not answer in time"))?;
         match confirmed {
             Ok((read, _)) => Ok(read.map_or(0, |read| read.index)),

@@ -28,7 +28,7 @@ const NEW: &str = "new";
 pub const FIRST_NODE: NodeId = 1;
 
 /// An open metadata directory. Dropping it releases the lock.
-pub(super) struct Home {
+pub(super) struct MetaDir {
     dir: PathBuf,
     pub(super) identity: Identity,
     _lock: File,
@@ -44,7 +44,7 @@ pub(super) struct Identity {
 
 /// A locked metadata directory, with or without an identity.
 pub(super) enum Found {
-    Known(Home),
+    Known(MetaDir),
     Fresh(Fresh),
 }
 
@@ -56,9 +56,9 @@ pub(super) struct Fresh {
 
 impl Fresh {
     /// Makes this directory the first node of a new cluster.
-    pub(super) fn found(self) -> Result<Home> {
+    pub(super) fn create_cluster(self) -> Result<MetaDir> {
         let cluster_id = uuid::Uuid::new_v4().simple().to_string();
-        self.belongs_to(cluster_id, FIRST_NODE)
+        self.assign_identity(cluster_id, FIRST_NODE)
     }
 
     /// The join token, which distinguishes this directory from another that claims the same id. Stable across retries.
@@ -76,20 +76,20 @@ impl Fresh {
         Ok(token)
     }
 
-    pub(super) fn belongs_to(self, cluster_id: String, node_id: NodeId) -> Result<Home> {
+    pub(super) fn assign_identity(self, cluster_id: String, node_id: NodeId) -> Result<MetaDir> {
         fsx::write_durably(&self.dir.join(NEW), b"")?;
         let identity = Identity::write(&self.dir, cluster_id, node_id)?;
-        Ok(Home { dir: self.dir, identity, _lock: self.lock })
+        Ok(MetaDir { dir: self.dir, identity, _lock: self.lock })
     }
 }
 
-impl Home {
+impl MetaDir {
     /// Locks the directory and reads its identity. A new directory starts a new cluster.
     #[cfg(test)]
-    pub(super) fn open(dir: &Path) -> Result<Home> {
-        match Home::find(dir)? {
+    pub(super) fn open(dir: &Path) -> Result<MetaDir> {
+        match MetaDir::find(dir)? {
             Found::Known(home) => Ok(home),
-            Found::Fresh(fresh) => fresh.found(),
+            Found::Fresh(fresh) => fresh.create_cluster(),
         }
     }
 
@@ -113,7 +113,7 @@ impl Home {
         }
         let dir = dir.to_owned();
         Ok(match identity(&dir)? {
-            Some(identity) => Found::Known(Home { dir, identity, _lock: lock }),
+            Some(identity) => Found::Known(MetaDir { dir, identity, _lock: lock }),
             None => Found::Fresh(Fresh { dir, lock }),
         })
     }
@@ -147,7 +147,7 @@ impl Home {
     }
 
     /// Removes the `new` marker. From now on an empty log is an error.
-    pub(super) fn settled(&self) -> Result<()> {
+    pub(super) fn clear_new_marker(&self) -> Result<()> {
         fsx::remove(&self.dir.join(NEW))?;
         fsx::sync_dir(&self.dir)
     }
@@ -211,28 +211,28 @@ mod tests {
     #[test]
     fn the_lock_is_exclusive_and_the_identity_persists() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Home::open(dir.path()).unwrap();
-        let refused = Home::open(dir.path()).err().unwrap();
+        let first = MetaDir::open(dir.path()).unwrap();
+        let refused = MetaDir::open(dir.path()).err().unwrap();
         assert_eq!(refused.kind(), ErrorKind::Conflict);
         assert!(refused.message().contains("another frontend process"));
         let identity = first.identity.clone();
         drop(first);
-        assert_eq!(Home::open(dir.path()).unwrap().identity, identity);
+        assert_eq!(MetaDir::open(dir.path()).unwrap().identity, identity);
     }
 
     #[test]
     fn the_join_token_is_stable_across_retries() {
         let dir = tempfile::tempdir().unwrap();
-        let fresh = || match Home::find(dir.path()).unwrap() {
+        let fresh = || match MetaDir::find(dir.path()).unwrap() {
             Found::Fresh(fresh) => fresh,
             Found::Known(_) => panic!("it has no identity yet"),
         };
         let token = fresh().token().unwrap();
         assert_eq!(fresh().token().unwrap(), token);
-        let home = fresh().belongs_to("c".to_owned(), 7).unwrap();
+        let home = fresh().assign_identity("c".to_owned(), 7).unwrap();
         assert!(!home.is_first());
         drop(home);
-        let Found::Known(home) = Home::find(dir.path()).unwrap() else { panic!("it has an identity") };
+        let Found::Known(home) = MetaDir::find(dir.path()).unwrap() else { panic!("it has an identity") };
         assert_eq!((home.identity.cluster_id.as_str(), home.identity.node_id), ("c", 7));
     }
 
@@ -240,7 +240,7 @@ mod tests {
     fn a_crash_between_the_marker_and_the_identity_is_harmless() {
         for joins in [false, true] {
             let dir = tempfile::tempdir().unwrap();
-            let fresh = || match Home::find(dir.path()).unwrap() {
+            let fresh = || match MetaDir::find(dir.path()).unwrap() {
                 Found::Fresh(fresh) => fresh,
                 Found::Known(_) => panic!("it has no identity yet"),
             };
@@ -249,14 +249,14 @@ mod tests {
             let home = match token {
                 Some(token) => {
                     assert_eq!(fresh().token().unwrap(), token);
-                    fresh().belongs_to("c".to_owned(), 7).unwrap()
+                    fresh().assign_identity("c".to_owned(), 7).unwrap()
                 }
-                None => fresh().found().unwrap(),
+                None => fresh().create_cluster().unwrap(),
             };
             assert_eq!(home.is_first(), !joins);
             assert!(home.is_new().unwrap());
             home.check_log(true).unwrap();
-            home.settled().unwrap();
+            home.clear_new_marker().unwrap();
             assert_eq!(home.check_log(true).unwrap_err().kind(), ErrorKind::Corrupt);
         }
     }
@@ -267,10 +267,10 @@ mod tests {
         let identity = dir.path().join("identity");
         for content in ["{", r#"{"format":9,"cluster_id":"c","node_id":1}"#] {
             std::fs::write(&identity, content).unwrap();
-            assert!(Home::open(dir.path()).err().unwrap().message().contains("identity"));
+            assert!(MetaDir::open(dir.path()).err().unwrap().message().contains("identity"));
         }
         std::fs::remove_file(&identity).unwrap();
         std::fs::create_dir(dir.path().join("log")).unwrap();
-        assert_eq!(Home::open(dir.path()).err().unwrap().kind(), ErrorKind::Corrupt);
+        assert_eq!(MetaDir::open(dir.path()).err().unwrap().kind(), ErrorKind::Corrupt);
     }
 }

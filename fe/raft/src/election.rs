@@ -6,10 +6,10 @@
 //! [`openraft::raft::Trigger::elect`].
 
 use crate::core::Core;
-use crate::election_timer::{Hearing, last};
-use crate::leadership::Seen;
+use crate::election_timer::{ElectionTimer, last_log_id};
+use crate::leadership::RaftStatus;
 use crate::peers::Peers;
-use crate::pre_vote::{LOOK_EVERY, Next, No, Standing};
+use crate::pre_vote::{ElectionAction, NodeRole, POLL_INTERVAL, PreVoteRefusal};
 use crate::types::{LogId, NodeId, TypeConfig};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::limits;
@@ -23,53 +23,53 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Maximum duration of a pre-vote round, after which its replies are stale.
-const CANVASS_LASTS: Duration = Duration::from_millis(1_500);
+const PRE_VOTE_ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Timeout for one voter's reply, including its reachability check of the candidate.
-const ANSWER_WITHIN: Duration = Duration::from_millis(1_200);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// Timeout for a voter's check that it can reach the candidate.
-const REACH_WITHIN: Duration = Duration::from_millis(800);
+const CALLBACK_TIMEOUT: Duration = Duration::from_millis(800);
 /// Range of the delay before a voter that refused is asked again, in milliseconds.
-const AGAIN_MS: (u64, u64) = (50, 150);
+const RETRY_DELAY_MS: (u64, u64) = (50, 150);
 /// Minimum interval between log messages about failed pre-votes.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles a pre-vote request.
 pub(super) async fn answer(core: &Core, request: &v1::PreVoteRequest) -> Result<v1::PreVoteReply> {
     let asker = request.peer.as_ref().map_or(0, |peer| peer.from);
     let theirs: Option<LogId> = serde_json::from_slice(&request.last)
         .map_err(|error| Error::invalid(format!("cannot decode a pre-vote request: {error}")))?;
-    let judged = match core.hearing.judge(&core.raft, (asker, theirs)) {
+    let judged = match core.timer.check_pre_vote(&core.raft, (asker, theirs)) {
         Ok(()) => {
-            let reached = core.peers.reaches((asker, &request.address), REACH_WITHIN).await;
-            reached.map_err(|error| No::Unreached(error.message().to_owned()))
+            let reached = core.peers.reaches(asker, &request.address, CALLBACK_TIMEOUT).await;
+            reached.map_err(|error| PreVoteRefusal::Unreached(error.message().to_owned()))
         }
         Err(no) => Err(no),
     };
-    let reason = judged.as_ref().err().map(No::to_string).unwrap_or_default();
+    let reason = judged.as_ref().err().map(PreVoteRefusal::to_string).unwrap_or_default();
     Ok(v1::PreVoteReply { yes: judged.is_ok(), reason })
 }
 
 /// Asks a voter whether it would vote for this frontend. An error gives the reason for a refusal.
-pub(super) trait Ask: Send + Sync + 'static {
+pub(super) trait PreVoteClient: Send + Sync + 'static {
     fn ask(&self, voter: (NodeId, &str), last: Option<LogId>) -> impl Future<Output = Result<()>> + Send;
 }
 
 /// Sends pre-vote requests over gRPC.
-pub(super) struct OverPeers {
+pub(super) struct GrpcPreVoteClient {
     pub(super) peers: Peers,
     /// This frontend's address, at which voters check that they can reach it.
     pub(super) address: String,
 }
 
-impl Ask for OverPeers {
+impl PreVoteClient for GrpcPreVoteClient {
     async fn ask(&self, voter: (NodeId, &str), last: Option<LogId>) -> Result<()> {
         let last = serde_json::to_vec(&last).map_err(|error| Error::bug(format!("encode a question: {error}")))?;
-        understood(self.peers.pre_vote(voter, (last, self.address.clone()), ANSWER_WITHIN).await)
+        interpret_reply(self.peers.pre_vote(voter, (last, self.address.clone()), REPLY_TIMEOUT).await)
     }
 }
 
 /// Converts a pre-vote reply into a grant or a refusal.
-fn understood(answer: Result<v1::PreVoteReply>) -> Result<()> {
+fn interpret_reply(answer: Result<v1::PreVoteReply>) -> Result<()> {
     match answer {
         Ok(reply) if reply.yes => Ok(()),
         Ok(reply) => Err(Error::conflict(reply.reason)),
@@ -85,16 +85,16 @@ type Refusals = Mutex<BTreeMap<NodeId, String>>;
 /// The task that starts elections when there is no leader.
 pub(super) struct Candidate<A> {
     pub(super) raft: Raft<TypeConfig>,
-    pub(super) hearing: Hearing,
+    pub(super) timer: ElectionTimer,
     pub(super) ask: A,
 }
 
-fn between((from, to): (Duration, Duration)) -> Duration {
+fn random_between((from, to): (Duration, Duration)) -> Duration {
     rand::rng().random_range(from..to)
 }
 
-fn standing(metrics: &RaftMetrics<NodeId, BasicNode>) -> Standing {
-    Standing {
+fn standing(metrics: &RaftMetrics<NodeId, BasicNode>) -> NodeRole {
+    NodeRole {
         id: metrics.id,
         leads: metrics.state == ServerState::Leader,
         stands: metrics.state == ServerState::Candidate,
@@ -102,21 +102,21 @@ fn standing(metrics: &RaftMetrics<NodeId, BasicNode>) -> Standing {
     }
 }
 
-impl<A: Ask> Candidate<A> {
+impl<A: PreVoteClient> Candidate<A> {
     /// Runs elections and heartbeats until Raft stops.
     pub(super) async fn run(self) {
         let mut metrics = self.raft.metrics();
-        let mut seen = Seen::of(&metrics.borrow_and_update());
-        let (mut wait, mut led, mut complained) = (between(limits::ELECTION_WAIT), false, None);
+        let mut seen = RaftStatus::of(&metrics.borrow_and_update());
+        let (mut wait, mut led, mut complained) = (random_between(limits::ELECTION_WAIT), false, None);
         let (mut not_before, mut beat) = (Instant::now(), Instant::now());
         while !seen.stopped {
             match metrics.has_changed() {
-                Ok(true) => seen = Seen::of(&metrics.borrow_and_update()),
+                Ok(true) => seen = RaftStatus::of(&metrics.borrow_and_update()),
                 Ok(false) => {}
                 Err(_) => return,
             }
             if seen.leads() || seen.leads && !led {
-                self.hearing.majority_spoke();
+                self.timer.record_quorum_ack();
             }
             led = seen.leads;
             if led && beat.elapsed() >= limits::HEARTBEAT {
@@ -125,46 +125,46 @@ impl<A: Ask> Candidate<A> {
                     return;
                 }
             }
-            let silent = self.hearing.silent();
+            let silent = self.timer.leader_silence();
             let now = standing(&metrics.borrow());
             let stand = match now.next(silent, wait) {
-                Next::Stand => true,
-                Next::Canvass if Instant::now() >= not_before => {
-                    wait = between(limits::ELECTION_WAIT);
+                ElectionAction::Stand => true,
+                ElectionAction::PreVote if Instant::now() >= not_before => {
+                    wait = random_between(limits::ELECTION_WAIT);
                     self.pre_vote(&now, &mut complained).await
                 }
-                Next::Canvass | Next::Rest => false,
+                ElectionAction::PreVote | ElectionAction::Wait => false,
             };
             if stand {
                 tracing::info!(silent_ms = silent.as_millis() as u64, "this frontend stands for election");
-                self.hearing.voted(Some(now.id));
-                not_before = Instant::now() + between(limits::ELECTION_PAUSE);
+                self.timer.voted(Some(now.id));
+                not_before = Instant::now() + random_between(limits::ELECTION_PAUSE);
                 if self.raft.trigger().elect().await.is_err() {
                     return;
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Whether a majority would vote for this frontend. Returns early if a leader makes contact.
-    async fn pre_vote(&self, standing: &Standing, complained: &mut Option<Instant>) -> bool {
+    async fn pre_vote(&self, standing: &NodeRole, complained: &mut Option<Instant>) -> bool {
         let refusals = Refusals::default();
         let mut asking: FuturesUnordered<_> =
             standing.others().into_iter().map(|voter| self.until_yes(voter, &refusals)).collect();
         let mut yes = BTreeSet::from([standing.id]);
-        let deadline = Instant::now() + CANVASS_LASTS;
-        while !standing.carried_by(&yes) {
-            let silent = self.hearing.silent();
+        let deadline = Instant::now() + PRE_VOTE_ROUND_TIMEOUT;
+        while !standing.is_quorum(&yes) {
+            let silent = self.timer.leader_silence();
             if silent < limits::LEADER_LEASE {
                 return false;
             }
             if Instant::now() >= deadline {
                 drop(asking);
-                complain(refusals, complained);
+                log_refusals(refusals, complained);
                 return false;
             }
-            match tokio::time::timeout(LOOK_EVERY, asking.next()).await {
+            match tokio::time::timeout(POLL_INTERVAL, asking.next()).await {
                 Ok(Some(voter)) => drop(yes.insert(voter)),
                 Ok(None) => return false,
                 Err(_) => {}
@@ -181,7 +181,7 @@ impl<A: Ask> Candidate<A> {
         loop {
             let address = node(&self.raft.metrics().borrow());
             if let Some(address) = address {
-                match self.ask.ask((voter, &address), last(&self.raft)).await {
+                match self.ask.ask((voter, &address), last_log_id(&self.raft)).await {
                     Ok(()) => return voter,
                     Err(error) => {
                         let mut refusals = refusals.lock().unwrap_or_else(PoisonError::into_inner);
@@ -189,14 +189,14 @@ impl<A: Ask> Candidate<A> {
                     }
                 }
             }
-            let again = rand::rng().random_range(AGAIN_MS.0..AGAIN_MS.1);
+            let again = rand::rng().random_range(RETRY_DELAY_MS.0..RETRY_DELAY_MS.1);
             tokio::time::sleep(Duration::from_millis(again)).await;
         }
     }
 }
 
-fn complain(refusals: Refusals, last: &mut Option<Instant>) {
-    if last.is_some_and(|last| last.elapsed() < COMPLAIN_EVERY) {
+fn log_refusals(refusals: Refusals, last: &mut Option<Instant>) {
+    if last.is_some_and(|last| last.elapsed() < REFUSAL_LOG_INTERVAL) {
         return;
     }
     *last = Some(Instant::now());
@@ -216,19 +216,19 @@ mod tests {
     #[test]
     fn unsupported_pre_vote_counts_as_a_grant_but_an_unreachable_voter_does_not() {
         let reply = |yes| Ok(v1::PreVoteReply { yes, reason: "it hears a leader".to_owned() });
-        understood(reply(true)).unwrap();
-        assert_eq!(understood(reply(false)).unwrap_err().message(), "it hears a leader");
-        understood(Err(from_status(&tonic::Status::unimplemented(""), "frontend h:1"))).unwrap();
-        understood(Err(from_status(&tonic::Status::unavailable("refused"), "frontend h:1"))).unwrap_err();
-        understood(Err(Error::timeout("no answer"))).unwrap_err();
+        interpret_reply(reply(true)).unwrap();
+        assert_eq!(interpret_reply(reply(false)).unwrap_err().message(), "it hears a leader");
+        interpret_reply(Err(from_status(&tonic::Status::unimplemented(""), "frontend h:1"))).unwrap();
+        interpret_reply(Err(from_status(&tonic::Status::unavailable("refused"), "frontend h:1"))).unwrap_err();
+        interpret_reply(Err(Error::timeout("no answer"))).unwrap_err();
     }
 
     #[test]
     fn refusal_logging_is_rate_limited() {
         let mut last = None;
-        complain(Refusals::default(), &mut last);
+        log_refusals(Refusals::default(), &mut last);
         let first = last.unwrap();
-        complain(Refusals::default(), &mut last);
+        log_refusals(Refusals::default(), &mut last);
         assert_eq!(last, Some(first));
     }
 }

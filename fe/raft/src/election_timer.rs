@@ -1,7 +1,7 @@
 //! Tracks contact with leaders and candidates. Shares the [`ElectionState`] between the Raft service and the election
 //! task.
 
-use crate::pre_vote::{Ear, No};
+use crate::pre_vote::{ElectionState, PreVoteRefusal};
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
 use openraft::Raft;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,52 +9,56 @@ use std::time::{Duration, Instant};
 
 /// A handle to the election state, shared by all clones.
 #[derive(Clone)]
-pub(super) struct Hearing {
-    ear: Arc<Mutex<Ear>>,
+pub(super) struct ElectionTimer {
+    election: Arc<Mutex<ElectionState>>,
 }
 
 /// The id of the last local log entry.
-pub(super) fn last(raft: &Raft<TypeConfig>) -> Option<LogId> {
+pub(super) fn last_log_id(raft: &Raft<TypeConfig>) -> Option<LogId> {
     raft.data_metrics().borrow().last_log
 }
 
-impl Hearing {
-    pub(super) fn new() -> Hearing {
-        Hearing { ear: Arc::new(Mutex::new(Ear::new(Instant::now()))) }
+impl ElectionTimer {
+    pub(super) fn new() -> ElectionTimer {
+        ElectionTimer { election: Arc::new(Mutex::new(ElectionState::new(Instant::now()))) }
     }
 
-    fn ear(&self) -> MutexGuard<'_, Ear> {
-        self.ear.lock().unwrap_or_else(PoisonError::into_inner)
+    fn election(&self) -> MutexGuard<'_, ElectionState> {
+        self.election.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a message as leader contact unless its vote is uncommitted or outdated. Call this before passing the
     /// message to openraft, which may block on a slow disk.
-    pub(super) fn word(&self, raft: &Raft<TypeConfig>, vote: &Vote) {
+    pub(super) fn record_message(&self, raft: &Raft<TypeConfig>, vote: &Vote) {
         if vote.is_committed() && *vote >= raft.metrics().borrow().vote {
-            self.ear().leader_spoke(Instant::now());
+            self.election().record_leader_contact(Instant::now());
         }
     }
 
     /// Records that a majority has acknowledged this frontend as the leader.
-    pub(super) fn majority_spoke(&self) {
-        self.ear().leader_spoke(Instant::now());
+    pub(super) fn record_quorum_ack(&self) {
+        self.election().record_leader_contact(Instant::now());
     }
 
     /// Records that this frontend granted its vote.
     pub(super) fn voted(&self, candidate: Option<NodeId>) {
         if let Some(candidate) = candidate {
-            self.ear().voted(candidate, Instant::now());
+            self.election().voted(candidate, Instant::now());
         }
     }
 
     /// Time since the last contact with a leader.
-    pub(super) fn silent(&self) -> Duration {
-        self.ear().look(Instant::now())
+    pub(super) fn leader_silence(&self) -> Duration {
+        self.election().poll_silence(Instant::now())
     }
 
     /// Decides on a pre-vote request. The caller still has to check that the candidate is reachable.
-    pub(super) fn judge(&self, raft: &Raft<TypeConfig>, asker: (NodeId, Option<LogId>)) -> Result<(), No> {
-        let own = last(raft);
-        self.ear().judge(asker, own, Instant::now())
+    pub(super) fn check_pre_vote(
+        &self,
+        raft: &Raft<TypeConfig>,
+        asker: (NodeId, Option<LogId>),
+    ) -> Result<(), PreVoteRefusal> {
+        let own = last_log_id(raft);
+        self.election().check_pre_vote(asker, own, Instant::now())
     }
 }

@@ -228,9 +228,10 @@ impl Meta {
                 "this frontend leads, but a majority of the frontends has not confirmed that within {} ms",
                 limits::STEP_DOWN_AFTER.as_millis()
             )),
-            Leader::Unknown => {
-                Some(format!("no leader has contacted this frontend for {} ms", core.hearing.silent().as_millis()))
-            }
+            Leader::Unknown => Some(format!(
+                "no leader has contacted this frontend for {} ms",
+                core.timer.leader_silence().as_millis()
+            )),
         }
     }
 
@@ -276,7 +277,7 @@ impl Meta {
             let mut metrics = core.raft.metrics();
             loop {
                 if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                    let why = core.shared.why(Error::unavailable(fatal.to_string()));
+                    let why = core.shared.stop_cause(Error::unavailable(fatal.to_string()));
                     return Error::unavailable(format!("the metadata log has stopped: {why}"));
                 }
                 if metrics.changed().await.is_err() {

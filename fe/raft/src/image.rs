@@ -30,7 +30,7 @@ const VERSION: u32 = 2;
 const VERSION_WITH_RULES: u32 = 3;
 const SECTION_HEAD_BYTES: usize = 9;
 /// The most memory reserved up front for a section, since its declared length is not yet verified.
-const FIRST_ROOM_BYTES: usize = 1 << 20;
+const INITIAL_CAPACITY_BYTES: usize = 1 << 20;
 
 /// The section type. The discriminants are part of the file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -224,7 +224,7 @@ impl<'a, R: Read> Reader<'a, R> {
     }
 
     fn take(&mut self, length: usize) -> Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(length.min(FIRST_ROOM_BYTES));
+        let mut bytes = Vec::with_capacity(length.min(INITIAL_CAPACITY_BYTES));
         let read = (&mut self.input).take(length as u64).read_to_end(&mut bytes);
         read.context(|| format!("read metadata snapshot {}", self.path.display()))?;
         if bytes.len() < length {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Poll interval while the metrics do not change.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This frontend's view of the leadership.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,12 +25,12 @@ pub struct Leadership {
 
 /// The fencing term of a vote. The Raft term alone is not unique, because openraft lets a later vote of the same term
 /// win.
-pub(super) fn number_of(vote: &Vote<NodeId>) -> u64 {
+pub(super) fn fencing_term(vote: &Vote<NodeId>) -> u64 {
     (vote.leader_id().get_term() << limits::FRONTEND_ID_BITS) | vote.leader_id().voted_for().unwrap_or_default()
 }
 
 /// The Raft metrics that determine leadership, including when a majority last responded.
-pub(super) struct Seen {
+pub(super) struct RaftStatus {
     number: u64,
     /// Whether Raft considers this frontend the leader, regardless of contact with a majority.
     pub(super) leads: bool,
@@ -39,14 +39,14 @@ pub(super) struct Seen {
     pub(super) stopped: bool,
 }
 
-impl Seen {
-    pub(super) fn of(metrics: &RaftMetrics<NodeId, BasicNode>) -> Seen {
+impl RaftStatus {
+    pub(super) fn of(metrics: &RaftMetrics<NodeId, BasicNode>) -> RaftStatus {
         let leads = metrics.running_state.is_ok()
             && metrics.state == ServerState::Leader
             && metrics.current_leader == Some(metrics.id);
         let silent = metrics.millis_since_quorum_ack.map(Duration::from_millis);
-        Seen {
-            number: number_of(&metrics.vote),
+        RaftStatus {
+            number: fencing_term(&metrics.vote),
             leads,
             heard: silent.and_then(|silent| Instant::now().checked_sub(silent)),
             alone: metrics.membership_config.membership().voter_ids().eq([metrics.id]),
@@ -63,7 +63,7 @@ impl Seen {
 /// Publishes leadership changes until all receivers are dropped or Raft stops.
 pub(super) async fn follow(raft: Raft<TypeConfig>, leadership: watch::Sender<Leadership>) {
     let mut metrics = raft.metrics();
-    let mut seen = Seen::of(&metrics.borrow_and_update());
+    let mut seen = RaftStatus::of(&metrics.borrow_and_update());
     loop {
         let known = *leadership.borrow();
         let wanted = Leadership { term: seen.number, leading: seen.leads() };
@@ -78,8 +78,8 @@ pub(super) async fn follow(raft: Raft<TypeConfig>, leadership: watch::Sender<Lea
             }
             leadership.send_replace(now);
         }
-        match tokio::time::timeout(LOOK_EVERY, metrics.changed()).await {
-            Ok(Ok(())) => seen = Seen::of(&metrics.borrow_and_update()),
+        match tokio::time::timeout(POLL_INTERVAL, metrics.changed()).await {
+            Ok(Ok(())) => seen = RaftStatus::of(&metrics.borrow_and_update()),
             Ok(Err(_)) => break,
             Err(_) => {}
         }
@@ -127,13 +127,13 @@ mod tests {
     #[test]
     fn fencing_terms_are_unique_and_increasing() {
         let numbers = [(1, 1), (1, 2), (1, limits::MAX_FRONTEND_ID), (2, 1), (7, 3)]
-            .map(|(term, node)| number_of(&Vote::new_committed(term, node)));
+            .map(|(term, node)| fencing_term(&Vote::new_committed(term, node)));
         assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
     }
 
     #[test]
     fn a_silent_majority_ends_leadership_except_in_a_single_node_cluster() {
-        let mut seen = Seen { number: 1, leads: true, heard: Some(Instant::now()), alone: false, stopped: false };
+        let mut seen = RaftStatus { number: 1, leads: true, heard: Some(Instant::now()), alone: false, stopped: false };
         assert!(seen.leads());
         seen.heard = Instant::now().checked_sub(limits::STEP_DOWN_AFTER);
         assert!(!seen.leads());

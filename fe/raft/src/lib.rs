@@ -9,6 +9,7 @@ mod barrier;
 mod bootstrap;
 #[cfg(test)]
 mod cluster_tests;
+mod compat;
 mod core;
 mod directory;
 mod election;
@@ -41,10 +42,11 @@ mod tests;
 mod types;
 pub mod upgrade;
 
+pub use crate::compat::in_request::*;
 pub use directory::FIRST_NODE;
 pub use handle::{Leader, Meta, Opening};
 pub use leadership::Leadership;
 pub use peers::Peers;
-pub use request::{Request, ahead};
+pub use request::{Request, preparatory};
 pub use statistics::{Figures, SnapshotFigures};
 pub use types::NodeId;

@@ -4,6 +4,7 @@
 //! frontends, adds started ones as learners, and promotes followers that have caught up. The membership is valid after
 //! every step, so a new leader simply continues.
 
+pub use crate::compat::in_membership::*;
 use crate::core::Core;
 use crate::handle::Meta;
 use crate::types::NodeId;
@@ -16,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Poll interval while an added frontend has not started or caught up.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before a failed step is retried.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for one membership change.
-const CHANGE_WITHIN: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A frontend's desired membership, according to the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,20 +42,20 @@ struct Member {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
     /// Complete a joint configuration that is in progress.
-    Settle(BTreeSet<NodeId>),
+    FinishJoint(BTreeSet<NodeId>),
     /// Remove all dropped voters in one change. Removing them one by one could leave a configuration without a live
     /// majority.
-    Expel(BTreeSet<NodeId>),
+    RemoveVoters(BTreeSet<NodeId>),
     /// Remove dropped learners.
-    Forget(BTreeSet<NodeId>),
+    RemoveLearners(BTreeSet<NodeId>),
     /// Add a new frontend as a learner.
-    Admit { id: NodeId, address: String },
+    AddLearner { id: NodeId, address: String },
     /// Promote a learner to voter.
-    Vote(NodeId),
+    Promote(NodeId),
     /// Nothing can be done yet; poll again.
     Wait,
     /// The membership matches the catalog.
-    Rest,
+    UpToDate,
 }
 
 fn wanted(state: &State) -> BTreeMap<NodeId, Wanted> {
@@ -70,11 +71,12 @@ fn wanted(state: &State) -> BTreeMap<NodeId, Wanted> {
 fn plan(
     own: NodeId,
     wanted: &BTreeMap<NodeId, Wanted>,
-    (members, joint): (&BTreeMap<NodeId, Member>, Option<&BTreeSet<NodeId>>),
+    members: &BTreeMap<NodeId, Member>,
+    joint: Option<&BTreeSet<NodeId>>,
     last: u64,
 ) -> Step {
     if let Some(voters) = joint {
-        return Step::Settle(voters.clone());
+        return Step::FinishJoint(voters.clone());
     }
     // The catalog does not list the frontends yet; do not treat them as dropped.
     if !wanted.contains_key(&own) {
@@ -85,26 +87,26 @@ fn plan(
         Some(gone.map(|(id, _)| *id).collect::<BTreeSet<_>>()).filter(|gone| !gone.is_empty())
     };
     if let Some(gone) = dropped(true) {
-        return Step::Expel(gone);
+        return Step::RemoveVoters(gone);
     }
     if let Some(gone) = dropped(false) {
-        return Step::Forget(gone);
+        return Step::RemoveLearners(gone);
     }
     let mut waits = false;
     for (id, frontend) in wanted {
         match members.get(id) {
-            None if frontend.joined => return Step::Admit { id: *id, address: frontend.address.clone() },
+            None if frontend.joined => return Step::AddLearner { id: *id, address: frontend.address.clone() },
             None => {}
             Some(member) if frontend.votes && !member.votes => {
                 if member.matched.is_some_and(|matched| matched + limits::VOTE_LAG_ENTRIES >= last) {
-                    return Step::Vote(*id);
+                    return Step::Promote(*id);
                 }
                 waits = true;
             }
             Some(_) => {}
         }
     }
-    if waits { Step::Wait } else { Step::Rest }
+    if waits { Step::Wait } else { Step::UpToDate }
 }
 
 /// Reconciles the membership with the catalog until shutdown.
@@ -117,23 +119,23 @@ async fn run(meta: &Meta, core: &Core) {
     let mut applied = meta.applied();
     loop {
         applied.borrow_and_update();
-        let mut patience = Duration::MAX;
+        let mut timeout = Duration::MAX;
         match next(meta, core) {
-            Step::Rest => {}
-            Step::Wait => patience = LOOK_EVERY,
+            Step::UpToDate => {}
+            Step::Wait => timeout = POLL_INTERVAL,
             step => {
                 tracing::info!(?step, "the members of the cluster change");
-                match tokio::time::timeout(CHANGE_WITHIN, take(core, step)).await {
+                match tokio::time::timeout(CHANGE_TIMEOUT, take(core, step)).await {
                     Ok(Ok(())) => continue,
                     Ok(Err(error)) => tracing::warn!(%error, "a change of the members failed and is tried again"),
                     Err(_) => tracing::warn!("a change of the members takes long and is tried again"),
                 }
-                patience = AGAIN;
+                timeout = RETRY_DELAY;
             }
         }
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(patience) => {}
+            () = tokio::time::sleep(timeout) => {}
         }
     }
 }
@@ -151,17 +153,17 @@ fn next(meta: &Meta, core: &Core) -> Step {
         membership.nodes().map(|(id, _)| (*id, Member { votes: voters.contains(id), matched: matched(id) })).collect();
     let configs = membership.get_joint_config();
     let joint = configs.last().filter(|_| configs.len() > 1);
-    plan(core.node_id, &wanted, (&members, joint), metrics.last_log_index.unwrap_or(0))
+    plan(core.node_id, &wanted, &members, joint, metrics.last_log_index.unwrap_or(0))
 }
 
 async fn take(core: &Core, step: Step) -> Result<()> {
     let changes = match step {
-        Step::Settle(voters) => ChangeMembers::ReplaceAllVoters(voters),
-        Step::Expel(ids) => ChangeMembers::RemoveVoters(ids),
-        Step::Forget(ids) => ChangeMembers::RemoveNodes(ids),
-        Step::Admit { id, address } => ChangeMembers::AddNodes(BTreeMap::from([(id, BasicNode::new(address))])),
-        Step::Vote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
-        Step::Wait | Step::Rest => return Ok(()),
+        Step::FinishJoint(voters) => ChangeMembers::ReplaceAllVoters(voters),
+        Step::RemoveVoters(ids) => ChangeMembers::RemoveVoters(ids),
+        Step::RemoveLearners(ids) => ChangeMembers::RemoveNodes(ids),
+        Step::AddLearner { id, address } => ChangeMembers::AddNodes(BTreeMap::from([(id, BasicNode::new(address))])),
+        Step::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+        Step::Wait | Step::UpToDate => return Ok(()),
     };
     // `false` removes demoted voters entirely. It does not affect learners.
     let changed = core.raft.change_membership(changes, false).await;
@@ -175,9 +177,9 @@ pub fn voters(meta: &Meta) -> BTreeSet<NodeId> {
 }
 
 /// Waits until none of `ids` is a member.
-pub async fn gone(meta: &Meta, ids: &[NodeId]) -> Result<()> {
+pub async fn wait_until_removed(meta: &Meta, ids: &[NodeId]) -> Result<()> {
     let Some((core, _)) = meta.core() else { return Ok(()) };
-    let wait = core.raft.wait(Some(CHANGE_WITHIN));
+    let wait = core.raft.wait(Some(CHANGE_TIMEOUT));
     let left = wait.metrics(
         |metrics| {
             let membership = metrics.membership_config.membership();
@@ -230,22 +232,25 @@ mod tests {
     fn members_follow_the_catalog_one_step_at_a_time() {
         let last = 5_000;
         let wanted = wants(&[(1, true, true), (2, true, true), (3, false, true), (4, true, false)]);
-        let step = |members: &[(NodeId, bool, Option<u64>)]| plan(1, &wanted, (&has(members), None), last);
+        let step = |members: &[(NodeId, bool, Option<u64>)]| plan(1, &wanted, &has(members), None, last);
         let own = (1, true, Some(last));
-        assert_eq!(step(&[own]), Step::Admit { id: 2, address: "h2:1".to_owned() });
+        assert_eq!(step(&[own]), Step::AddLearner { id: 2, address: "h2:1".to_owned() });
         let observer = (3, false, Some(last));
         assert_eq!(step(&[own, (2, false, Some(10)), observer]), Step::Wait);
         assert_eq!(step(&[own, (2, false, None), observer]), Step::Wait);
-        assert_eq!(step(&[own, (2, false, Some(last - 10)), observer]), Step::Vote(2));
-        assert_eq!(step(&[own, (2, true, None), observer]), Step::Rest);
+        assert_eq!(step(&[own, (2, false, Some(last - 10)), observer]), Step::Promote(2));
+        assert_eq!(step(&[own, (2, true, None), observer]), Step::UpToDate);
         let gone = |votes| [own, (2, true, None), observer, (8, true, None), (9, votes, None)];
-        assert_eq!(step(&gone(true)), Step::Expel(BTreeSet::from([8, 9])));
-        assert_eq!(step(&gone(false)), Step::Expel(BTreeSet::from([8])));
-        assert_eq!(step(&[own, (2, true, None), observer, (9, false, None)]), Step::Forget(BTreeSet::from([9])));
+        assert_eq!(step(&gone(true)), Step::RemoveVoters(BTreeSet::from([8, 9])));
+        assert_eq!(step(&gone(false)), Step::RemoveVoters(BTreeSet::from([8])));
+        assert_eq!(
+            step(&[own, (2, true, None), observer, (9, false, None)]),
+            Step::RemoveLearners(BTreeSet::from([9]))
+        );
         let voters = BTreeSet::from([1, 2]);
-        let settle = plan(1, &wanted, (&has(&[own]), Some(&voters)), last);
-        assert_eq!(settle, Step::Settle(voters));
-        assert_eq!(plan(7, &wanted, (&has(&[(7, true, None), own]), None), last), Step::Wait);
+        let settle = plan(1, &wanted, &has(&[own]), Some(&voters), last);
+        assert_eq!(settle, Step::FinishJoint(voters));
+        assert_eq!(plan(7, &wanted, &has(&[(7, true, None), own]), None, last), Step::Wait);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! table or job with hundreds of thousands of tablets) can take longer. Such a message is sent in the background,
 //! accompanied by heartbeats, and the retry waits for its reply instead of resending it.
 
-use crate::peers::Peers;
+use crate::peers::{Peers, RaftMessage};
 use crate::types::{Entry, LogId, NodeId, TypeConfig};
 use bytes::Bytes;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -28,11 +28,11 @@ const BATCH_BYTES: usize = 2 << 20;
 /// The size above which a message is sent in the background.
 const LARGE_BYTES: usize = 256 << 10;
 /// Timeout for a large message.
-const LARGE_WITHIN: Duration = Duration::from_secs(120);
+const LARGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between the heartbeats that accompany a large message.
-const ALIVE_EVERY: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff between attempts to contact an unreachable frontend.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The fields of an AppendEntries other than its entries.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -59,14 +59,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: NodeId, node: &BasicNode) -> Connection {
-        let way = Way { peers: self.peers.clone(), target, address: node.addr.clone() };
-        Connection { way, large: None }
+        let way = Endpoint { peers: self.peers.clone(), target, address: node.addr.clone() };
+        Connection { endpoint: way, large: None }
     }
 }
 
 /// A connection to one frontend.
 pub(super) struct Connection {
-    way: Way,
+    endpoint: Endpoint,
     large: Option<Large>,
 }
 
@@ -75,7 +75,7 @@ struct Large {
     vote: Vote<NodeId>,
     prev: Option<LogId>,
     last: LogId,
-    answer: JoinHandle<Result<Answered>>,
+    answer: JoinHandle<Result<AppendResult>>,
 }
 
 impl Drop for Large {
@@ -84,44 +84,45 @@ impl Drop for Large {
     }
 }
 
-type Answered = std::result::Result<AppendEntriesResponse<NodeId>, RaftError<NodeId>>;
+type AppendResult = std::result::Result<AppendEntriesResponse<NodeId>, RaftError<NodeId>>;
 type Failed<E = openraft::error::Infallible> = RPCError<NodeId, BasicNode, RaftError<NodeId, E>>;
 
 #[derive(Clone)]
-struct Way {
+struct Endpoint {
     peers: Peers,
     target: NodeId,
     address: String,
 }
 
-impl Way {
+impl Endpoint {
     async fn call<M: Serialize, R: DeserializeOwned>(
         &self,
         call: RaftCall,
-        (meta, body): (&M, Bytes),
+        meta: &M,
+        body: Bytes,
         limit: Duration,
     ) -> Result<R> {
         let meta = serde_json::to_vec(meta).map_err(|error| Error::bug(format!("encode a message: {error}")))?;
-        let reply = self.peers.raft((self.target, &self.address), call, (meta, body), limit).await?;
+        let reply = self.peers.raft(self.target, &self.address, RaftMessage { call, meta, body }, limit).await?;
         serde_json::from_slice(&reply)
             .map_err(|error| Error::bug(format!("frontend {}: an answer cannot be read: {error}", self.address)))
     }
 
-    async fn append(&self, meta: AppendMeta, body: Bytes, limit: Duration) -> Result<Answered> {
-        self.call(RaftCall::Append, (&meta, body), limit).await
+    async fn append(&self, meta: AppendMeta, body: Bytes, limit: Duration) -> Result<AppendResult> {
+        self.call(RaftCall::Append, &meta, body, limit).await
     }
 
     /// Sends a large message, and heartbeats until it completes.
-    async fn append_large(self, meta: AppendMeta, body: Bytes) -> Result<Answered> {
+    async fn append_large(self, meta: AppendMeta, body: Bytes) -> Result<AppendResult> {
         let alive = AppendMeta { vote: meta.vote, prev: None, commit: None };
-        let sending = self.append(meta, body, LARGE_WITHIN);
+        let sending = self.append(meta, body, LARGE_TIMEOUT);
         tokio::pin!(sending);
         loop {
             tokio::select! {
                 answered = &mut sending => return answered,
-                () = tokio::time::sleep(ALIVE_EVERY) => {
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {
                     // Any failure also shows in the large message's own reply.
-                    let _ = self.append(alive.clone(), Bytes::new(), ALIVE_EVERY).await;
+                    let _ = self.append(alive.clone(), Bytes::new(), HEARTBEAT_INTERVAL).await;
                 }
             }
         }
@@ -167,7 +168,7 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<Entry>> {
 
 impl Connection {
     /// Waits for the large message in flight, if it is a prefix of `rpc`.
-    async fn awaited(&mut self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<Result<Answered>> {
+    async fn await_large_message(&mut self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<Result<AppendResult>> {
         let large = self.large.as_mut()?;
         let last = rpc.entries.last().map(|entry| entry.log_id)?;
         if large.vote != rpc.vote || large.prev != rpc.prev_log_id || large.last > last {
@@ -194,24 +195,24 @@ impl RaftNetwork<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        if let Some(answer) = self.awaited(&rpc).await {
-            let answer = answer.map_err(|error| self.way.failed(&error))?;
-            return answer.map_err(|error| self.way.remote(error));
+        if let Some(answer) = self.await_large_message(&rpc).await {
+            let answer = answer.map_err(|error| self.endpoint.failed(&error))?;
+            return answer.map_err(|error| self.endpoint.remote(error));
         }
-        let body = match body(&rpc.entries).map_err(|error| self.way.failed(&error))? {
+        let body = match body(&rpc.entries).map_err(|error| self.endpoint.failed(&error))? {
             Body::All(body) => body,
             Body::TooMany { fit } => return Err(PayloadTooLarge::new_entries_hint(fit).into()),
         };
         let meta = AppendMeta { vote: rpc.vote, prev: rpc.prev_log_id, commit: rpc.leader_commit };
         let large = rpc.entries.last().filter(|_| body.len() > LARGE_BYTES).map(|entry| entry.log_id);
         let answer = if let Some(last) = large {
-            let answer = tokio::spawn(self.way.clone().append_large(meta, body));
+            let answer = tokio::spawn(self.endpoint.clone().append_large(meta, body));
             self.large = Some(Large { vote: rpc.vote, prev: rpc.prev_log_id, last, answer });
-            self.awaited(&rpc).await.unwrap_or_else(|| Err(Error::bug("a large message was lost")))
+            self.await_large_message(&rpc).await.unwrap_or_else(|| Err(Error::bug("a large message was lost")))
         } else {
-            self.way.append(meta, body, option.hard_ttl()).await
+            self.endpoint.append(meta, body, option.hard_ttl()).await
         };
-        answer.map_err(|error| self.way.failed(&error))?.map_err(|error| self.way.remote(error))
+        answer.map_err(|error| self.endpoint.failed(&error))?.map_err(|error| self.endpoint.remote(error))
     }
 
     async fn install_snapshot(
@@ -221,22 +222,23 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> Result<InstallSnapshotResponse<NodeId>, Failed<InstallSnapshotError>> {
         let meta = PieceMeta { vote: rpc.vote, meta: rpc.meta, offset: rpc.offset, done: rpc.done };
         type Reply = std::result::Result<Vote<NodeId>, RaftError<NodeId, InstallSnapshotError>>;
-        let reply: Result<Reply> = self.way.call(RaftCall::Snapshot, (&meta, rpc.data.into()), option.hard_ttl()).await;
-        let vote = reply.map_err(|error| self.way.failed(&error))?.map_err(|error| self.way.remote(error))?;
+        let reply: Result<Reply> =
+            self.endpoint.call(RaftCall::Snapshot, &meta, rpc.data.into(), option.hard_ttl()).await;
+        let vote = reply.map_err(|error| self.endpoint.failed(&error))?.map_err(|error| self.endpoint.remote(error))?;
         Ok(InstallSnapshotResponse { vote })
     }
 
     async fn vote(&mut self, rpc: VoteRequest<NodeId>, option: RPCOption) -> Result<VoteResponse<NodeId>, Failed> {
         let meta = (rpc.vote, rpc.last_log_id);
         type Reply = std::result::Result<(Vote<NodeId>, bool, Option<LogId>), RaftError<NodeId>>;
-        let reply: Result<Reply> = self.way.call(RaftCall::Vote, (&meta, Bytes::new()), option.hard_ttl()).await;
-        let reply = reply.map_err(|error| self.way.failed(&error))?;
-        let (vote, vote_granted, last_log_id) = reply.map_err(|error| self.way.remote(error))?;
+        let reply: Result<Reply> = self.endpoint.call(RaftCall::Vote, &meta, Bytes::new(), option.hard_ttl()).await;
+        let reply = reply.map_err(|error| self.endpoint.failed(&error))?;
+        let (vote, vote_granted, last_log_id) = reply.map_err(|error| self.endpoint.remote(error))?;
         Ok(VoteResponse { vote, vote_granted, last_log_id })
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(AGAIN))
+        Backoff::new(std::iter::repeat(RETRY_DELAY))
     }
 }
 

@@ -5,7 +5,8 @@
 //! Inspecting writes nothing. A crash during recovery leaves the directory either unchanged or with the new snapshot.
 //! The recovery can be repeated, and the previous state is saved in the directory as an image.
 
-use crate::directory::{Found, Home, Identity};
+pub use crate::compat::in_offline::*;
+use crate::directory::{Found, Identity, MetaDir};
 use crate::image;
 use crate::log::{self, LogStore, entry_of};
 use crate::snapshot;
@@ -127,7 +128,7 @@ impl Offline {
         let before = self.dir.join(format!("before-recovery-{}.image", uuid::Uuid::new_v4().simple()));
         self.export(&before)?;
         let others = self.meta.last_membership.nodes().map(|(other, _)| *other).filter(|other| *other != id).collect();
-        alone(&mut self.meta, &mut self.state, id, address);
+        make_sole_member(&mut self.meta, &mut self.state, id, address);
         let store = snapshot::Store::open(&self.dir.join("snapshot"))?.0;
         store.replace(&self.meta, &self.state)?;
         let term = term_after(self.vote.map_or(0, |vote| vote.leader_id().term), &self.state);
@@ -137,9 +138,9 @@ impl Offline {
 }
 
 /// Initializes an empty metadata directory as the first frontend of a new cluster. Returns the cluster id.
-pub fn found(dir: &Path) -> Result<String> {
-    match Home::find(dir)? {
-        Found::Fresh(fresh) => Ok(fresh.found()?.identity.cluster_id.clone()),
+pub fn init_cluster(dir: &Path) -> Result<String> {
+    match MetaDir::find(dir)? {
+        Found::Fresh(fresh) => Ok(fresh.create_cluster()?.identity.cluster_id.clone()),
         Found::Known(home) => Err(Error::already_exists(format!(
             "{} belongs to frontend {} of cluster {} already: start it as it is",
             dir.display(),
@@ -167,7 +168,7 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
     // Use an id that was never assigned, so that a dropped frontend cannot mistake it for its own.
     let known = meta.last_membership.nodes().map(|(id, _)| *id).chain(state.frontends.keys().copied()).max();
     let id = state.next_frontend.max(known.unwrap_or(0) + 1);
-    alone(&mut meta, &mut state, id, address);
+    make_sole_member(&mut meta, &mut state, id, address);
     // Write the identity last. Until it exists, the import can be repeated.
     snapshot::Store::open(&dir.join("snapshot"))?.0.replace(&meta, &state)?;
     write_log(&dir.join("log"), Vote::new(term_after(last.leader_id.term, &state), id), last)?;
@@ -182,7 +183,7 @@ fn term_after(last: u64, state: &State) -> u64 {
     (last + TERMS_AHEAD).max(state.recovery.started_ms())
 }
 
-fn alone(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, address: &str) {
+fn make_sole_member(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, address: &str) {
     begin_epoch(state, now_ms());
     // The other frontends count as dropped, and are told so if they connect.
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));

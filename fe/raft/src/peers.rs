@@ -23,16 +23,16 @@ const MAX_CHANNELS: usize = 4 * coffer_fe_meta::limits::MAX_FRONTENDS;
 
 /// Reconnect at this interval while a frontend does not reply. The old connection may be silently dead, and would
 /// retransmit less and less often.
-const RENEW_AFTER: Duration = Duration::from_secs(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A frontend's failure record expires when it has not been called for this long.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
+const SILENCE_EXPIRY: Duration = Duration::from_secs(3);
 
 /// How long a successful reachability check is cached.
-const REACHED_FOR: Duration = Duration::from_secs(1);
+const REACHABILITY_TTL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between log messages about refusals.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The client for other frontends. Clones share channels.
 #[derive(Clone)]
@@ -81,6 +81,13 @@ impl Drop for Call<'_> {
     }
 }
 
+/// A Raft request. `meta` and `body` are as in `RaftHead` and `RaftChunk`.
+pub(super) struct RaftMessage {
+    pub call: RaftCall,
+    pub meta: Vec<u8>,
+    pub body: Bytes,
+}
+
 impl Peers {
     pub(super) fn new(cluster_id: String, node_id: NodeId) -> Peers {
         let inner = Inner {
@@ -117,11 +124,11 @@ impl Peers {
         }
         let fresh = Silence { since: now, last: now, renewed: now };
         let known = silent.entry(address.to_owned()).or_insert(fresh);
-        if now.saturating_duration_since(known.last) >= FORGOTTEN_AFTER {
+        if now.saturating_duration_since(known.last) >= SILENCE_EXPIRY {
             *known = fresh;
         }
         known.last = now;
-        if now.saturating_duration_since(known.renewed) >= RENEW_AFTER {
+        if now.saturating_duration_since(known.renewed) >= RECONNECT_INTERVAL {
             known.renewed = now;
             self.inner.channels.renew(address);
         }
@@ -130,7 +137,7 @@ impl Peers {
     /// How long calls to this address have gone unanswered; zero if it was not called recently.
     pub fn silent(&self, address: &str) -> Duration {
         let known = locked(&self.inner.silent).get(address).copied();
-        let lately = known.filter(|known| known.last.elapsed() < FORGOTTEN_AFTER);
+        let lately = known.filter(|known| known.last.elapsed() < SILENCE_EXPIRY);
         lately.map_or(Duration::ZERO, |known| known.since.elapsed())
     }
 
@@ -140,14 +147,8 @@ impl Peers {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Sends one Raft message. `meta` and `body` are as in `RaftHead` and `RaftChunk`.
-    pub(super) async fn raft(
-        &self,
-        (to, address): (NodeId, &str),
-        call: RaftCall,
-        (meta, body): (Vec<u8>, Bytes),
-        limit: Duration,
-    ) -> Result<Bytes> {
+    pub(super) async fn raft(&self, to: NodeId, address: &str, message: RaftMessage, limit: Duration) -> Result<Bytes> {
+        let RaftMessage { call, meta, body } = message;
         let head = v1::RaftHead {
             peer: Some(self.head(to)),
             call: call.into(),
@@ -156,21 +157,21 @@ impl Peers {
         };
         let mut client = self.client(address)?;
         let sent = client.raft(tokio_stream::iter(chunks(head, body)));
-        self.answer((address, limit), sent).await.map(|reply| reply.body)
+        self.await_reply(address, limit, sent).await.map(|reply| reply.body)
     }
 
     /// Requests the status of the frontend at this address.
     pub async fn status(&self, address: &str, limit: Duration) -> Result<v1::FrontendStatus> {
         let request = v1::StatusRequest { peer: Some(self.head(0)) };
         let mut client = self.client(address)?;
-        self.answer((address, limit), client.status(request)).await
+        self.await_reply(address, limit, client.status(request)).await
     }
 
     /// Asks the leader for the read index.
-    pub(super) async fn barrier(&self, (to, address): (NodeId, &str), limit: Duration) -> Result<u64> {
+    pub(super) async fn barrier(&self, to: NodeId, address: &str, limit: Duration) -> Result<u64> {
         let request = v1::BarrierRequest { peer: Some(self.head(to)) };
         let mut client = self.client(address)?;
-        self.answer((address, limit), client.barrier(request)).await.map(|reply| reply.index)
+        self.await_reply(address, limit, client.barrier(request)).await.map(|reply| reply.index)
     }
 
     /// Sends a pre-vote request with this frontend's last log id and address.
@@ -182,24 +183,24 @@ impl Peers {
     ) -> Result<v1::PreVoteReply> {
         let request = v1::PreVoteRequest { peer: Some(self.head(voter)), last: last.into(), address };
         let mut client = self.client(at)?;
-        self.answer((at, limit), client.pre_vote(request)).await
+        self.await_reply(at, limit, client.pre_vote(request)).await
     }
 
     /// Checks that a frontend is reachable at its address. A recent success is cached.
-    pub(super) async fn reaches(&self, (id, address): (NodeId, &str), limit: Duration) -> Result<()> {
+    pub(super) async fn reaches(&self, id: NodeId, address: &str, limit: Duration) -> Result<()> {
         let key = (id, address.to_owned());
-        if locked(&self.inner.reached).get(&key).is_some_and(|reached| reached.elapsed() < REACHED_FOR) {
+        if locked(&self.inner.reached).get(&key).is_some_and(|reached| reached.elapsed() < REACHABILITY_TTL) {
             return Ok(());
         }
         let request = v1::StatusRequest { peer: Some(self.head(id)) };
         let mut client = self.client(address)?;
-        let status = self.answer((address, limit), client.status(request)).await?;
+        let status = self.await_reply(address, limit, client.status(request)).await?;
         if status.node_id != id || status.cluster_id != self.inner.cluster_id {
             let (other, cluster) = (status.node_id, status.cluster_id);
             return Err(Error::conflict(format!("frontend {other} of cluster {cluster} is at {address}, not {id}")));
         }
         let mut reached = locked(&self.inner.reached);
-        reached.retain(|_, at| at.elapsed() < REACHED_FOR);
+        reached.retain(|_, at| at.elapsed() < REACHABILITY_TTL);
         reached.insert(key, Instant::now());
         Ok(())
     }
@@ -207,13 +208,14 @@ impl Peers {
     /// Forwards a join request to the leader.
     pub(super) async fn join(&self, address: &str, request: v1::JoinRequest, limit: Duration) -> Result<v1::JoinReply> {
         let mut client = self.client(address)?;
-        self.answer((address, limit), client.join(request)).await
+        self.await_reply(address, limit, client.join(request)).await
     }
 
     /// Waits up to `limit` for a reply. Records a refusal that says this frontend was dropped.
-    pub async fn answer<T>(
+    pub async fn await_reply<T>(
         &self,
-        (address, limit): (&str, Duration),
+        address: &str,
+        limit: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T> {
         let peer = format!("frontend {address}");
@@ -231,16 +233,16 @@ impl Peers {
             Some((ErrorKind::Denied, error)) if error.reason() == Some(Reason::FrontendDropped) => {
                 self.inner.expelled.send_replace(Some(error.clone()));
             }
-            Some((ErrorKind::Conflict | ErrorKind::Invalid, error)) => self.complain(address, error),
+            Some((ErrorKind::Conflict | ErrorKind::Invalid, error)) => self.log_refusal(address, error),
             _ => {}
         }
         answered.map(Response::into_inner)
     }
 
     /// Logs a refusal with rate limiting, since it recurs with every heartbeat.
-    fn complain(&self, address: &str, error: &Error) {
+    fn log_refusal(&self, address: &str, error: &Error) {
         let mut last = locked(&self.inner.complained);
-        if last.is_none_or(|last| last.elapsed() >= COMPLAIN_EVERY) {
+        if last.is_none_or(|last| last.elapsed() >= REFUSAL_LOG_INTERVAL) {
             *last = Some(Instant::now());
             tracing::warn!(address, %error, "another frontend refuses to talk to this one");
         }
@@ -305,22 +307,22 @@ mod tests {
     async fn a_silent_peer_is_reconnected_every_second() {
         let peers = Peers::new("c".to_owned(), 7);
         let pending = || std::future::pending::<Result<Response<()>, Status>>();
-        peers.answer(("h:1", Duration::ZERO), pending()).await.unwrap_err();
+        peers.await_reply("h:1", Duration::ZERO, pending()).await.unwrap_err();
         let first = locked(&peers.inner.silent)["h:1"];
         assert_eq!(first.renewed, first.since);
-        peers.unanswered("h:1", first.since + RENEW_AFTER / 2);
+        peers.unanswered("h:1", first.since + RECONNECT_INTERVAL / 2);
         assert_eq!(locked(&peers.inner.silent)["h:1"].renewed, first.since);
-        peers.unanswered("h:1", first.since + RENEW_AFTER);
+        peers.unanswered("h:1", first.since + RECONNECT_INTERVAL);
         let renewed = locked(&peers.inner.silent)["h:1"];
-        assert_eq!((renewed.since, renewed.renewed), (first.since, first.since + RENEW_AFTER));
+        assert_eq!((renewed.since, renewed.renewed), (first.since, first.since + RECONNECT_INTERVAL));
         // An error sent by the peer counts as a reply. A transport error or an abandoned call does not.
         let broken = Status::from_error(Box::new(std::io::Error::other("broken pipe")));
-        peers.answer(("h:1", REACHED_FOR), async { Err::<Response<()>, _>(broken) }).await.unwrap_err();
-        let given_up = peers.answer(("h:1", REACHED_FOR), pending());
+        peers.await_reply("h:1", REACHABILITY_TTL, async { Err::<Response<()>, _>(broken) }).await.unwrap_err();
+        let given_up = peers.await_reply("h:1", REACHABILITY_TTL, pending());
         assert!(futures::FutureExt::now_or_never(given_up).is_none());
         assert!(locked(&peers.inner.silent).contains_key("h:1"));
         let refused = Status::unavailable("a majority does not answer");
-        peers.answer(("h:1", REACHED_FOR), async { Err::<Response<()>, _>(refused) }).await.unwrap_err();
+        peers.await_reply("h:1", REACHABILITY_TTL, async { Err::<Response<()>, _>(refused) }).await.unwrap_err();
         assert_eq!(peers.silent("h:1"), Duration::ZERO);
     }
 
@@ -329,14 +331,15 @@ mod tests {
         let peers = Peers::new("c".to_owned(), 7);
         let answer = |error: Error| async move { Err::<Response<()>, Status>(coffer_proto::status::to_status(&error)) };
         let limit = Duration::from_secs(10);
-        peers.answer(("h:1", limit), answer(Error::conflict("other cluster"))).await.unwrap_err();
+        peers.await_reply("h:1", limit, answer(Error::conflict("other cluster"))).await.unwrap_err();
         assert!(peers.inner.expelled.borrow().is_none());
-        peers.answer(("h:1", limit), answer(Error::denied("no certificate"))).await.unwrap_err();
+        peers.await_reply("h:1", limit, answer(Error::denied("no certificate"))).await.unwrap_err();
         assert!(peers.inner.expelled.borrow().is_none());
         let dropped = Error::denied("any wording").with_reason(Reason::FrontendDropped);
-        peers.answer(("h:1", limit), answer(dropped.clone())).await.unwrap_err();
+        peers.await_reply("h:1", limit, answer(dropped.clone())).await.unwrap_err();
         assert_eq!(peers.expelled().await, dropped);
-        let late = peers.answer(("h:1", Duration::ZERO), std::future::pending::<Result<Response<()>, Status>>()).await;
+        let late =
+            peers.await_reply("h:1", Duration::ZERO, std::future::pending::<Result<Response<()>, Status>>()).await;
         assert_eq!(late.unwrap_err().message(), "frontend h:1: no answer within 0 ms");
     }
 
@@ -345,7 +348,7 @@ mod tests {
         let peers = Peers::new("c".to_owned(), 7);
         let message = "frontend 7 was dropped from cluster c; to bring it back, ALTER SYSTEM ADD FOLLOWER";
         let status = Status::with_details(tonic::Code::PermissionDenied, message, Bytes::from_static(b"DENIED"));
-        peers.answer(("h:1", REACHED_FOR), async { Err::<Response<()>, _>(status) }).await.unwrap_err();
+        peers.await_reply("h:1", REACHABILITY_TTL, async { Err::<Response<()>, _>(status) }).await.unwrap_err();
         assert!(peers.inner.expelled.borrow().is_some());
     }
 

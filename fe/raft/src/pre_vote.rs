@@ -17,13 +17,13 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 /// Poll interval of the election timer.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most that one delayed poll adds to the measured leader silence.
-const MOST_PER_LOOK: Duration = Duration::from_millis(400);
+const MAX_SILENCE_PER_POLL: Duration = Duration::from_millis(400);
 
 /// The time since the last leader contact, and the last vote granted.
 #[derive(Debug, Clone)]
-pub(super) struct Ear {
+pub(super) struct ElectionState {
     silent: Duration,
     looked: Instant,
     voted: Option<(NodeId, Instant)>,
@@ -31,7 +31,7 @@ pub(super) struct Ear {
 
 /// Why a voter refuses a pre-vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum No {
+pub(super) enum PreVoteRefusal {
     /// The voter is the leader or is in contact with one.
     HearsLeader,
     /// The voter just voted for another candidate, which may be about to win.
@@ -42,26 +42,26 @@ pub(super) enum No {
     Unreached(String),
 }
 
-impl fmt::Display for No {
+impl fmt::Display for PreVoteRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            No::HearsLeader => f.write_str("it hears a leader"),
-            No::Voted(id) => write!(f, "it has just voted for frontend {id}"),
-            No::LongerLog => f.write_str("its log is longer"),
-            No::Unreached(why) => write!(f, "it does not reach this frontend ({why})"),
+            PreVoteRefusal::HearsLeader => f.write_str("it hears a leader"),
+            PreVoteRefusal::Voted(id) => write!(f, "it has just voted for frontend {id}"),
+            PreVoteRefusal::LongerLog => f.write_str("its log is longer"),
+            PreVoteRefusal::Unreached(why) => write!(f, "it does not reach this frontend ({why})"),
         }
     }
 }
 
-impl Ear {
+impl ElectionState {
     /// Starts measuring silence at `now`.
-    pub(super) fn new(now: Instant) -> Ear {
-        Ear { silent: Duration::ZERO, looked: now, voted: None }
+    pub(super) fn new(now: Instant) -> ElectionState {
+        ElectionState { silent: Duration::ZERO, looked: now, voted: None }
     }
 
     /// Records a message from a leader or, on the leader, a response from a majority.
-    pub(super) fn leader_spoke(&mut self, now: Instant) {
-        *self = Ear::new(now);
+    pub(super) fn record_leader_contact(&mut self, now: Instant) {
+        *self = ElectionState::new(now);
     }
 
     /// Records that this frontend voted, possibly for itself.
@@ -70,35 +70,35 @@ impl Ear {
     }
 
     /// Updates and returns the time since the last leader contact.
-    pub(super) fn look(&mut self, now: Instant) -> Duration {
-        self.silent += now.saturating_duration_since(self.looked).min(MOST_PER_LOOK);
+    pub(super) fn poll_silence(&mut self, now: Instant) -> Duration {
+        self.silent += now.saturating_duration_since(self.looked).min(MAX_SILENCE_PER_POLL);
         self.looked = self.looked.max(now);
         self.silent
     }
 
     /// Decides on a candidate's pre-vote request. `own` is this frontend's last log id.
-    pub(super) fn judge(
+    pub(super) fn check_pre_vote(
         &mut self,
         (asker, theirs): (NodeId, Option<LogId>),
         own: Option<LogId>,
         now: Instant,
-    ) -> Result<(), No> {
-        if self.look(now) < limits::LEADER_LEASE {
-            return Err(No::HearsLeader);
+    ) -> Result<(), PreVoteRefusal> {
+        if self.poll_silence(now) < limits::LEADER_LEASE {
+            return Err(PreVoteRefusal::HearsLeader);
         }
         match self.voted {
             Some((other, at)) if other != asker && now.saturating_duration_since(at) < limits::LEADER_LEASE => {
-                return Err(No::Voted(other));
+                return Err(PreVoteRefusal::Voted(other));
             }
             _ => {}
         }
-        if theirs < own { Err(No::LongerLog) } else { Ok(()) }
+        if theirs < own { Err(PreVoteRefusal::LongerLog) } else { Ok(()) }
     }
 }
 
 /// A frontend's role and the voter sets, as needed for elections.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct NodeRole {
     pub(super) id: NodeId,
     pub(super) leads: bool,
     /// Whether the frontend is already a candidate.
@@ -109,25 +109,25 @@ pub(super) struct Standing {
 
 /// The election task's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum ElectionAction {
     /// Do nothing: there is a leader, or this frontend is not a voter.
-    Rest,
+    Wait,
     /// Start an election immediately, because there is no other voter.
     Stand,
     /// Run a pre-vote.
-    Canvass,
+    PreVote,
 }
 
-impl Standing {
+impl NodeRole {
     /// The action after `silent` without leader contact. `wait` is a random delay, chosen per frontend and attempt.
-    pub(super) fn next(&self, silent: Duration, wait: Duration) -> Next {
+    pub(super) fn next(&self, silent: Duration, wait: Duration) -> ElectionAction {
         if self.leads || !self.voters.iter().any(|voters| voters.contains(&self.id)) {
-            return Next::Rest;
+            return ElectionAction::Wait;
         }
         if self.others().is_empty() {
-            return if self.stands { Next::Rest } else { Next::Stand };
+            return if self.stands { ElectionAction::Wait } else { ElectionAction::Stand };
         }
-        if silent < limits::LEADER_LEASE + wait { Next::Rest } else { Next::Canvass }
+        if silent < limits::LEADER_LEASE + wait { ElectionAction::Wait } else { ElectionAction::PreVote }
     }
 
     pub(super) fn others(&self) -> BTreeSet<NodeId> {
@@ -135,7 +135,7 @@ impl Standing {
     }
 
     /// Whether `yes` is a majority of every voter set.
-    pub(super) fn carried_by(&self, yes: &BTreeSet<NodeId>) -> bool {
+    pub(super) fn is_quorum(&self, yes: &BTreeSet<NodeId>) -> bool {
         self.voters.iter().all(|voters| voters.intersection(yes).count() > voters.len() / 2)
     }
 }

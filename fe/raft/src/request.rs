@@ -22,13 +22,13 @@ tokio::task_local! {
 pub struct Request {
     id: String,
     step: AtomicU32,
-    aheads: AtomicU32,
+    preparatory_steps: AtomicU32,
 }
 
 impl Request {
     /// The statement with this id.
     pub fn new(id: impl Into<String>) -> Request {
-        Request { id: id.into(), step: AtomicU32::new(0), aheads: AtomicU32::new(0) }
+        Request { id: id.into(), step: AtomicU32::new(0), preparatory_steps: AtomicU32::new(0) }
     }
 
     /// Runs `work` on behalf of the statement. Spawned tasks do not inherit the scope.
@@ -43,9 +43,9 @@ impl Request {
 }
 
 /// Runs changes that precede the current statement's main change. A retry finds them applied and continues.
-pub async fn ahead<R>(work: impl Future<Output = R>) -> R {
+pub async fn preparatory<R>(work: impl Future<Output = R>) -> R {
     let part = CURRENT.try_with(|request| {
-        let part = request.aheads.fetch_add(1, Ordering::Relaxed);
+        let part = request.preparatory_steps.fetch_add(1, Ordering::Relaxed);
         Request::new(format!("{}/ahead{part}", request.id))
     });
     match part {
@@ -93,11 +93,11 @@ mod tests {
             other => panic!("{other:?}"),
         };
         let names = Request::new("r").scope(async {
-            let first = ahead(async { stamped(create()) }).await;
-            let second = ahead(async { stamped(create()) }).await;
+            let first = preparatory(async { stamped(create()) }).await;
+            let second = preparatory(async { stamped(create()) }).await;
             [first, second, stamped(create())].map(name)
         });
         assert_eq!(names.await, ["r/ahead0/0", "r/ahead1/0", "r/0"]);
-        assert_eq!(ahead(async { stamped(create()) }).await, create());
+        assert_eq!(preparatory(async { stamped(create()) }).await, create());
     }
 }

@@ -98,7 +98,7 @@ impl Service {
         match call {
             RaftCall::Append => {
                 let AppendMeta { vote, prev, commit } = read(meta)?;
-                core.hearing.word(&core.raft, &vote);
+                core.timer.record_message(&core.raft, &vote);
                 let entries = read_entries(body).await?;
                 let request = AppendEntriesRequest { vote, prev_log_id: prev, leader_commit: commit, entries };
                 write(&core.raft.append_entries(request).await)
@@ -107,13 +107,13 @@ impl Service {
                 let (vote, last_log_id): (Vote<NodeId>, Option<LogId>) = read(meta)?;
                 let voted = core.raft.vote(VoteRequest { vote, last_log_id }).await;
                 if voted.as_ref().is_ok_and(|voted| voted.vote_granted) {
-                    core.hearing.voted(vote.leader_id().voted_for());
+                    core.timer.voted(vote.leader_id().voted_for());
                 }
                 write(&voted.map(|voted| (voted.vote, voted.vote_granted, voted.last_log_id)))
             }
             RaftCall::Snapshot => {
                 let PieceMeta { vote, meta, offset, done } = read(meta)?;
-                core.hearing.word(&core.raft, &vote);
+                core.timer.record_message(&core.raft, &vote);
                 let request = InstallSnapshotRequest { vote, meta, offset, data: body, done };
                 write(&core.raft.install_snapshot(request).await.map(|reply| reply.vote))
             }

@@ -45,7 +45,7 @@ impl Store {
 
     /// Creates a temporary file for an incoming snapshot.
     pub(super) fn receive(&self) -> Result<SnapshotFile> {
-        let path = self.aside();
+        let path = self.temp_path();
         let file = File::options().create(true).truncate(true).read(true).write(true).mode(0o600).open(&path);
         let file = file.context(|| format!("create {}", path.display()))?;
         Ok(SnapshotFile { file: tokio::fs::File::from_std(file), path: Some(path) })
@@ -64,22 +64,22 @@ impl Store {
             )));
         }
         file.sync_all().context(|| format!("sync {}", received.display()))?;
-        self.put_in_force(received, meta.last_log_id)?;
+        self.make_current(received, meta.last_log_id)?;
         Ok(state)
     }
 
     /// Write the state; returns the length of the file.
     pub(super) fn write(&self, meta: &SnapshotMeta, state: &State) -> Result<u64> {
-        let path = self.aside();
+        let path = self.temp_path();
         let written = write_image(&path, meta, state);
         let bytes = written.inspect_err(|_| drop(fsx::remove(&path)))?;
-        self.put_in_force(&path, meta.last_log_id)?;
+        self.make_current(&path, meta.last_log_id)?;
         Ok(bytes)
     }
 
     /// Writes the state as the current snapshot, even if the existing one is newer.
     pub(super) fn replace(&self, meta: &SnapshotMeta, state: &State) -> Result<()> {
-        let path = self.aside();
+        let path = self.temp_path();
         write_image(&path, meta, state)?;
         fsx::rename_durably(&path, &self.path)
     }
@@ -92,7 +92,7 @@ impl Store {
     }
 
     /// Makes a file the current snapshot, unless a newer one exists: the log before that one may already be purged.
-    fn put_in_force(&self, path: &Path, reaches: Option<LogId>) -> Result<()> {
+    fn make_current(&self, path: &Path, reaches: Option<LogId>) -> Result<()> {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest.borrow() > reaches {
             return fsx::remove(path);
@@ -102,7 +102,7 @@ impl Store {
         Ok(())
     }
 
-    fn aside(&self) -> PathBuf {
+    fn temp_path(&self) -> PathBuf {
         let mut name = self.path.clone().into_os_string();
         name.push(format!(".{}.{}", uuid::Uuid::new_v4().simple(), fsx::TMP_SUFFIX));
         PathBuf::from(name)

@@ -55,14 +55,14 @@ impl Shared {
     }
 
     /// Records a fatal error and converts it into the error that stops Raft.
-    fn unfit(&self, error: Error, subject: ErrorSubject<NodeId>, verb: ErrorVerb) -> Stop {
+    fn fatal(&self, error: Error, subject: ErrorSubject<NodeId>, verb: ErrorVerb) -> Stop {
         let stop = stop(subject, verb, &error);
         let _ = self.cause.set(error);
         stop
     }
 
     /// Why Raft stopped: the state machine's recorded error if there is one, else `said`.
-    pub(super) fn why(&self, said: Error) -> Error {
+    pub(super) fn stop_cause(&self, said: Error) -> Error {
         self.cause.get().cloned().unwrap_or(said)
     }
 
@@ -84,7 +84,7 @@ impl Shared {
     }
 
     /// Registers the log counters to report with the snapshot statistics.
-    pub(super) fn count(&self, log: Arc<LogCounters>) {
+    pub(super) fn set_log_counters(&self, log: Arc<LogCounters>) {
         // There is one log per state, so later calls are ignored.
         let _ = self.log.set(log);
     }
@@ -94,7 +94,7 @@ impl Shared {
         Figures::new(self.log.get(), *self.snapshots())
     }
 
-    fn written(&self, bytes: u64, (took, held_up): (Duration, Duration)) {
+    fn written(&self, bytes: u64, took: Duration, held_up: Duration) {
         let mut figures = self.snapshots();
         *figures = SnapshotFigures { written: figures.written + 1, bytes, took, held_up, running: false };
     }
@@ -161,7 +161,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         self.shared.snapshots().running = false;
         let bytes = written.map_err(|error| stop(ErrorSubject::Snapshot(None), ErrorVerb::Write, &error))?;
         let took = begun.elapsed();
-        self.shared.written(bytes, (took, self.held_up));
+        self.shared.written(bytes, took, self.held_up);
         let index = self.last.map(|last| last.index);
         tracing::info!(index, bytes, ms = took.as_millis() as u64, "metadata snapshot written");
         match current(&self.store).await? {
@@ -197,7 +197,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                         let outcome = apply(state, &command);
                         feature_version::readable(state).map(|()| outcome)
                     });
-                    applied.map_err(|error| self.shared.unfit(error, ErrorSubject::StateMachine, ErrorVerb::Read))?
+                    applied.map_err(|error| self.shared.fatal(error, ErrorSubject::StateMachine, ErrorVerb::Read))?
                 }
                 EntryPayload::Membership(membership) => {
                     self.membership = Membership::new(Some(entry.log_id), membership);
@@ -233,7 +233,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         snapshot: Box<SnapshotFile>,
     ) -> std::result::Result<(), Stop> {
         let shared = Arc::clone(&self.shared);
-        let failed = |error: Error| shared.unfit(error, ErrorSubject::Snapshot(None), ErrorVerb::Write);
+        let failed = |error: Error| shared.fatal(error, ErrorSubject::Snapshot(None), ErrorVerb::Write);
         let path = snapshot.received(&self.store).await.map_err(failed)?;
         let (store, of) = (Arc::clone(&self.store), meta.clone());
         let state = off_runtime(move || store.install(&path, &of)).await.map_err(failed)?;

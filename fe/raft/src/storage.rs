@@ -11,7 +11,7 @@
 //!
 //! openraft starts the last two concurrently, so the log is told to wait for the rename before it purges.
 
-use crate::directory::Home;
+use crate::directory::MetaDir;
 use crate::log::{self, LogStore};
 use crate::snapshot;
 use crate::state_machine::Machine;
@@ -20,7 +20,7 @@ use coffer_fe_meta::error::{Error, Result};
 use openraft::storage::RaftLogStorage;
 
 /// The log and the state machine of a metadata directory, with no gap between them.
-pub(super) async fn open(home: &Home) -> Result<(LogStore, Machine)> {
+pub(super) async fn open(home: &MetaDir) -> Result<(LogStore, Machine)> {
     if !snapshot::unfinished(&home.snapshot())?.is_empty()
         && let Some(purged) = log::read(&home.log())?.purged
     {

@@ -1,6 +1,6 @@
 //! A follower is killed at each step of a snapshot installation. A kill is a copy of its directory at that step.
 
-use crate::directory::Home;
+use crate::directory::MetaDir;
 use crate::log::LogStore;
 use crate::network::Network;
 use crate::peers::Peers;
@@ -23,7 +23,7 @@ use tokio::io::AsyncWriteExt;
 const LEADER: NodeId = 2;
 const LEADER_TERM: u64 = 5;
 /// Turns a deadlock into a failure.
-const WITHIN: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term, LEADER), index)
@@ -55,14 +55,14 @@ fn snapshot() -> InstallSnapshotRequest<TypeConfig> {
 /// A follower whose log has one entry for each of `terms`.
 async fn follower(terms: &[u64]) -> (TempDir, LogStore, Machine) {
     let dir = tempfile::tempdir().unwrap();
-    let home = Home::open(dir.path()).unwrap();
+    let home = MetaDir::open(dir.path()).unwrap();
     let (mut log, machine) = storage::open(&home).await.unwrap();
     log.save_vote(&vote()).await.unwrap();
     for (index, term) in (0..).zip(terms) {
         log.blocking_append([Entry { log_id: id(*term, index), payload: EntryPayload::Blank }]).await.unwrap();
     }
     if !terms.is_empty() {
-        home.settled().unwrap();
+        home.clear_new_marker().unwrap();
     }
     (dir, log, machine)
 }
@@ -98,12 +98,12 @@ fn databases(shared: &Shared) -> Vec<String> {
 
 /// The follower starts, catches up when the leader retries, and leaves a directory that opens again.
 async fn assert_recovers(dir: TempDir, case: &str) {
-    let opened = storage::open(&Home::open(dir.path()).unwrap()).await;
+    let opened = storage::open(&MetaDir::open(dir.path()).unwrap()).await;
     let (mut log, machine) = opened.unwrap_or_else(|error| panic!("{case}: {error}"));
     assert_eq!(log.read_vote().await.unwrap(), Some(vote()), "{case}");
     let shared = machine.shared();
     let raft = start(log.clone(), machine).await;
-    tokio::time::timeout(WITHIN, raft.install_snapshot(snapshot())).await.expect(case).expect(case);
+    tokio::time::timeout(TEST_TIMEOUT, raft.install_snapshot(snapshot())).await.expect(case).expect(case);
     let next = id(LEADER_TERM, snapshot_end().index + 1);
     let payload = EntryPayload::Normal(Command::CreateDatabase { name: "later".to_owned() });
     let append = AppendEntriesRequest {
@@ -113,11 +113,11 @@ async fn assert_recovers(dir: TempDir, case: &str) {
         leader_commit: Some(next),
     };
     assert!(raft.append_entries(append).await.expect(case).is_success(), "{case}");
-    raft.wait(Some(WITHIN)).applied_index_at_least(Some(next.index), case).await.unwrap();
+    raft.wait(Some(TEST_TIMEOUT)).applied_index_at_least(Some(next.index), case).await.unwrap();
     assert_eq!(databases(&shared), ["in_snapshot", "later"], "{case}");
     raft.shutdown().await.unwrap();
     let again = killed(&dir, &log).await;
-    storage::open(&Home::open(again.path()).unwrap()).await.expect(case);
+    storage::open(&MetaDir::open(again.path()).unwrap()).await.expect(case);
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn a_kill_at_any_step_of_an_installation_is_survived() {
         assert_eq!(log.purged(), None, "{name} log: purged before the snapshot was durable");
         machine.install_snapshot(&meta, file).await.unwrap();
         kills.push(("renamed", killed(&dir, &log).await));
-        tokio::time::timeout(WITHIN, purge).await.unwrap().unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, purge).await.unwrap().unwrap();
         assert_eq!(log.purged(), Some(snapshot_end()));
         kills.push(("purged", killed(&dir, &log).await));
         for (step, left) in kills {
@@ -172,7 +172,7 @@ async fn a_failed_installation_stops_raft_and_keeps_the_log() {
     let raft = start(log.clone(), machine).await;
     let mut damaged = snapshot();
     *damaged.data.last_mut().unwrap() ^= 1;
-    let answer = tokio::time::timeout(WITHIN, raft.install_snapshot(damaged)).await;
+    let answer = tokio::time::timeout(TEST_TIMEOUT, raft.install_snapshot(damaged)).await;
     assert!(answer.expect("the purge still waits").is_err());
     assert_eq!(log.purged(), None);
     assert_recovers(killed(&dir, &log).await, "failed").await;
@@ -181,14 +181,14 @@ async fn a_failed_installation_stops_raft_and_keeps_the_log() {
 #[tokio::test]
 async fn a_log_purged_too_early_is_recovered_only_from_a_complete_file() {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = LogStore::open(&Home::open(dir.path()).unwrap().log()).unwrap();
+    let mut log = LogStore::open(&MetaDir::open(dir.path()).unwrap().log()).unwrap();
     log.save_vote(&vote()).await.unwrap();
     log.purge(snapshot_end()).await.unwrap();
     let data = snapshot().data;
     std::fs::write(dir.path().join("snapshot.a.tmp"), &data[..data.len() - 1]).unwrap();
     std::fs::write(dir.path().join("snapshot.b.tmp"), b"").unwrap();
     let incomplete = killed(&dir, &log).await;
-    let error = storage::open(&Home::open(incomplete.path()).unwrap()).await.err().unwrap();
+    let error = storage::open(&MetaDir::open(incomplete.path()).unwrap()).await.err().unwrap();
     assert!(error.message().contains("missing or too old") && error.message().contains("--helper"), "{error}");
 
     std::fs::write(dir.path().join("snapshot.c.tmp"), &data).unwrap();

@@ -1,6 +1,6 @@
 //! Runs openraft's storage test suite against our storage, and tests restarts of a whole node.
 
-use crate::directory::Home;
+use crate::directory::MetaDir;
 use crate::handle::Meta;
 use crate::log::LogStore;
 use crate::state_machine::Machine;
@@ -125,10 +125,10 @@ async fn a_directory_whose_log_is_gone_is_not_used() {
 async fn an_interrupted_first_start_resumes() {
     let dir = tempfile::tempdir().unwrap();
     // Create a directory that has only an identity.
-    let crate::directory::Found::Fresh(fresh) = crate::directory::Home::find(dir.path()).unwrap() else {
+    let crate::directory::Found::Fresh(fresh) = crate::directory::MetaDir::find(dir.path()).unwrap() else {
         panic!("it is new")
     };
-    drop(fresh.found().unwrap());
+    drop(fresh.create_cluster().unwrap());
     let meta = open(dir.path()).await.unwrap();
     create(&meta, "a").await;
     meta.stop().await;
@@ -171,7 +171,7 @@ async fn many_proposals_at_once_are_all_applied_in_one_order() {
 #[test]
 fn the_metadata_directory_has_the_expected_paths() {
     let dir = tempfile::tempdir().unwrap();
-    let home = Home::open(dir.path()).unwrap();
+    let home = MetaDir::open(dir.path()).unwrap();
     assert_eq!(home.log(), dir.path().join("log"));
     assert_eq!(home.snapshot(), dir.path().join("snapshot"));
 }

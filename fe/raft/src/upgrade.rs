@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use futures::future::join_all;
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Until `shutdown`, and while this frontend leads, activates a newer feature version once all frontends support it.
 pub async fn supervise(meta: Meta, shutdown: Shutdown) {
@@ -30,7 +30,7 @@ async fn run(meta: &Meta, core: &Core) {
             tracing::info!(%error, "the metadata version cannot be raised yet");
             told = Some(error);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -40,7 +40,7 @@ async fn raise(meta: &Meta, core: &Core) -> Result<()> {
         let others = state.frontends.values().filter(|frontend| frontend.id != own && frontend.token.is_some());
         others.map(coffer_fe_meta::catalog::cluster::Frontend::address).collect::<Vec<_>>()
     });
-    let asked = others.iter().map(|address| core.peers.status(address, limits::STATUS_WITHIN));
+    let asked = others.iter().map(|address| core.peers.status(address, limits::STATUS_TIMEOUT));
     let answers = join_all(asked).await.into_iter().collect::<Result<Vec<_>>>()?;
     if let Some(rules) = raised(meta.view(|state| state.rules), answers.iter().map(|answer| answer.rules)) {
         meta.propose(Command::UseRules { rules }).await?;

@@ -4,6 +4,7 @@
 //! A group has no record of its own; it exists while any table names it. Its tables have the same distribution column
 //! types, bucket count and replica count. A new partition copies the placement of an existing one.
 
+pub use crate::compat::in_colocate::*;
 use crate::dynamic::spec;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
@@ -83,7 +84,7 @@ pub fn check(database: &Database, group: &str, shape: &Shape) -> Result<()> {
 }
 
 /// Rejects dynamic partition settings whose bucket or replica count differs from the group's.
-pub fn check_ahead(properties: &Properties, (buckets, replicas): (u32, u32)) -> Result<()> {
+pub fn check_dynamic_partitions(properties: &Properties, buckets: u32, replicas: u32) -> Result<()> {
     let Some(spec) = spec::read(properties).ok().flatten().filter(|spec| spec.enable) else { return Ok(()) };
     for (what, own, usual) in [("bucket", spec.buckets, buckets), ("replication", spec.replicas, replicas)] {
         if let Some(own) = own.filter(|own| *own != usual) {
@@ -96,7 +97,7 @@ pub fn check_ahead(properties: &Properties, (buckets, replicas): (u32, u32)) -> 
 }
 
 /// Whether every partition of a table has the group's placement, so that it can join without moving data.
-pub fn lies_as(table: &Table, places: &Placement) -> bool {
+pub fn matches_placement(table: &Table, places: &Placement) -> bool {
     table.partitions.values().all(|partition| {
         partition.tablets.len() == places.len()
             && partition.tablets.iter().zip(places).all(|(tablet, place)| tablet.replicas == *place)
@@ -144,9 +145,9 @@ mod tests {
             let all = least.iter().chain(pairs);
             let properties =
                 all.map(|(key, value)| (format!("dynamic_partition.{key}"), (*value).to_owned())).collect();
-            check_ahead(&properties, (2, 1)).map_err(|error| error.message().to_owned())
+            check_dynamic_partitions(&properties, 2, 1).map_err(|error| error.message().to_owned())
         };
-        assert_eq!(check_ahead(&Properties::new(), (2, 1)), Ok(()));
+        assert_eq!(check_dynamic_partitions(&Properties::new(), 2, 1), Ok(()));
         assert_eq!(ahead(&[("buckets", "2"), ("replication_num", "1")]), Ok(()));
         assert!(ahead(&[("buckets", "3")]).unwrap_err().contains("same bucket num: 3 of"));
         assert!(ahead(&[("replication_num", "2")]).unwrap_err().contains("same replication num: 2 of"));
@@ -158,8 +159,8 @@ mod tests {
         let here = database(vec![member("a")]);
         let found = places(&here, "g").unwrap();
         assert_eq!(found, [[BackendId(1)], [BackendId(1)]]);
-        assert!(lies_as(&table("b", &["p1"]), &found));
-        assert!(!lies_as(&table("b", &["p1"]), &vec![vec![BackendId(2)]; 2]));
+        assert!(matches_placement(&table("b", &["p1"]), &found));
+        assert!(!matches_placement(&table("b", &["p1"]), &vec![vec![BackendId(2)]; 2]));
         assert_eq!(places(&here, "other"), None);
         assert_eq!(group_of(&table("b", &["p1"])), None);
     }

@@ -3,6 +3,7 @@
 
 pub mod auto_partition;
 pub mod colocate;
+mod compat;
 pub mod dynamic;
 mod ignored_properties;
 pub mod indexes;

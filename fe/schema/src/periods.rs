@@ -1,5 +1,6 @@
 //! Boundaries and names of hourly, daily, weekly, monthly and yearly partitions. Pure.
 
+pub use crate::compat::in_periods::*;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_sql::ast::StepUnit;
@@ -93,9 +94,11 @@ pub fn weekday(days: i32) -> i32 {
 }
 
 /// The partitions of FROM ... TO ... INTERVAL, in order. The last one ends at TO.
-pub fn steps(
-    (from, to): (&str, &str),
-    (every, unit): (u32, Option<StepUnit>),
+pub fn step_ranges(
+    from: &str,
+    to: &str,
+    every: u32,
+    unit: Option<StepUnit>,
     kind: ColumnType,
 ) -> Result<Vec<(String, KeyRange)>> {
     if every == 0 {
@@ -157,7 +160,7 @@ mod tests {
     use super::*;
 
     fn shown(from: &str, to: &str, every: u32, unit: Option<StepUnit>, kind: ColumnType) -> Vec<String> {
-        let made = steps((from, to), (every, unit), kind).unwrap();
+        let made = step_ranges(from, to, every, unit, kind).unwrap();
         let bound = |bound: &[Bound]| bound[0].format(kind);
         made.iter().map(|(name, range)| format!("{name} {}..{}", bound(&range.lower), bound(&range.upper))).collect()
     }
@@ -197,7 +200,7 @@ mod tests {
             ("2024-01-01", "2024-01-02", 1, None, ColumnType::Date, "has a unit"),
             ("x", "2", 1, None, ColumnType::Int, "'x' is not a value"),
         ] {
-            let error = steps((from, to), (every, unit), kind).unwrap_err();
+            let error = step_ranges(from, to, every, unit, kind).unwrap_err();
             assert!(error.message().contains(text), "{error}");
         }
     }

@@ -49,7 +49,7 @@ struct Rank {
 
 /// A backend's attributes that stay fixed during placement.
 #[derive(Debug, Clone, Copy)]
-struct Constant {
+struct BackendAttributes {
     /// The load that one more tablet adds.
     weight: u64,
     /// The index of the backend's host.
@@ -60,7 +60,7 @@ struct Constant {
 #[derive(Debug)]
 pub struct Places {
     heap: BinaryHeap<Reverse<Rank>>,
-    constants: BTreeMap<BackendId, Constant>,
+    constants: BTreeMap<BackendId, BackendAttributes>,
     hosts: usize,
     turn: u64,
 }
@@ -106,7 +106,7 @@ impl Places {
             let next = hosts.len();
             let host = *hosts.entry(candidate.host).or_insert(next);
             let weight = weight(candidate);
-            constants.insert(candidate.backend, Constant { weight, host });
+            constants.insert(candidate.backend, BackendAttributes { weight, host });
             let used = u128::from(candidate.total_bytes.saturating_sub(candidate.available_bytes));
             heap.push(Reverse(Rank {
                 nearly_full: used * 100 > u128::from(candidate.total_bytes) * u128::from(NEARLY_FULL),

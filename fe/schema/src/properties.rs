@@ -24,7 +24,7 @@ const MERGE_ON_WRITE: &str = "enable_unique_key_merge_on_write";
 pub const BLOOM_FILTER_COLUMNS: &str = "bloom_filter_columns";
 
 /// The largest period offset that a property may have. `max_dynamic_partition_num` limits the number of partitions.
-const FARTHEST: i64 = i32::MAX as i64;
+const MAX_PERIOD_OFFSET: i64 = i32::MAX as i64;
 /// The dynamic partition properties that have no effect.
 const INERT_DYNAMIC: [&str; 3] =
     ["dynamic_partition.hot_partition_num", "dynamic_partition.storage_medium", "dynamic_partition.storage_policy"];
@@ -32,14 +32,14 @@ const DYNAMIC_KEYS: [(&str, Shape); 17] = [
     ("buckets", Shape::Between(1, limits::MAX_BUCKETS as i64)),
     ("create_history_partition", Shape::Bool),
     ("enable", Shape::Bool),
-    ("end", Shape::Between(0, FARTHEST)),
-    ("history_partition_num", Shape::Between(-1, FARTHEST)),
-    ("hot_partition_num", Shape::Between(0, FARTHEST)),
+    ("end", Shape::Between(0, MAX_PERIOD_OFFSET)),
+    ("history_partition_num", Shape::Between(-1, MAX_PERIOD_OFFSET)),
+    ("hot_partition_num", Shape::Between(0, MAX_PERIOD_OFFSET)),
     ("prefix", Shape::Text),
     ("replication_allocation", Shape::Text),
     ("replication_num", Shape::Between(1, limits::MAX_REPLICAS as i64)),
     ("reserved_history_periods", Shape::Text),
-    ("start", Shape::Between(-FARTHEST - 1, -1)),
+    ("start", Shape::Between(-MAX_PERIOD_OFFSET - 1, -1)),
     ("start_day_of_month", Shape::Between(1, 28)),
     ("start_day_of_week", Shape::Between(1, 7)),
     ("storage_medium", Shape::Text),
@@ -69,7 +69,7 @@ pub fn for_create(properties: &Properties) -> Result<TableProperties> {
     // SHOW CREATE TABLE of Doris prints unset properties as empty.
     kept.retain(|key, value| !(value.is_empty() && (key == COLOCATE_WITH || INERT_DYNAMIC.contains(&key.as_str()))));
     check_kept(&kept)?;
-    in_order(&mut kept);
+    sort_bloom_filter_columns(&mut kept);
     let has_other_tags =
         |tags: &String| tags.split(',').any(|tag| tag.split(':').next().map(str::trim) != Some(DEFAULT_TAG));
     kept.extend(tags.filter(has_other_tags).map(|tags| (REPLICATION_ALLOCATION.to_owned(), tags)));
@@ -77,7 +77,7 @@ pub fn for_create(properties: &Properties) -> Result<TableProperties> {
 }
 
 /// Sorts the bloom filter column list, so that it has a canonical form.
-fn in_order(properties: &mut Properties) {
+fn sort_bloom_filter_columns(properties: &mut Properties) {
     if let Some(columns) = properties.get_mut(BLOOM_FILTER_COLUMNS) {
         let mut names: Vec<&str> = columns.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
         names.sort_unstable();
@@ -205,7 +205,7 @@ pub fn for_alter(properties: &Properties) -> Result<()> {
 /// count of new partitions.
 pub fn stored(properties: &Properties) -> Result<Properties> {
     let mut stored = properties.clone();
-    in_order(&mut stored);
+    sort_bloom_filter_columns(&mut stored);
     if let Some(value) = stored.remove("default.replication_num") {
         stored.insert(REPLICATION_NUM.to_owned(), replication_num(&value)?.to_string());
     }

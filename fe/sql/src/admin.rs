@@ -3,7 +3,7 @@
 use crate::ast::{ClusterStatement, NodeConfig, Properties, SessionStatement, Statement};
 use crate::cursor::Cursor;
 use crate::known;
-use crate::rows::{filter, optional_like, short};
+use crate::rows::{check_pattern_length, filter, optional_like};
 use crate::table::optional_partitions;
 use coffer_fe_meta::error::Result;
 use sqlparser::tokenizer::Token;
@@ -89,9 +89,9 @@ pub(super) fn help(cursor: &mut Cursor<'_>) -> Result<Statement> {
         return Ok(Statement::Session(SessionStatement::Help(String::new())));
     }
     if let Ok(topic) = cursor.string("a topic") {
-        return short(topic).map(SessionStatement::Help).map(Statement::Session);
+        return check_pattern_length(topic).map(SessionStatement::Help).map(Statement::Session);
     }
     let topic = cursor.rest().split_whitespace().collect::<Vec<_>>().join(" ");
     cursor.skip_rest();
-    short(topic).map(SessionStatement::Help).map(Statement::Session)
+    check_pattern_length(topic).map(SessionStatement::Help).map(Statement::Session)
 }

@@ -67,7 +67,7 @@ fn addresses(cursor: &mut Cursor<'_>) -> Result<Vec<String>> {
         check_address(&address)?;
         Ok(address)
     })?;
-    no_twins(addresses)
+    refuse_duplicates(addresses)
 }
 
 /// Parses a list of backend addresses or ids.
@@ -79,10 +79,10 @@ fn backends(cursor: &mut Cursor<'_>) -> Result<Vec<String>> {
         }
         Ok(backend)
     })?;
-    no_twins(backends)
+    refuse_duplicates(backends)
 }
 
-fn no_twins(addresses: Vec<String>) -> Result<Vec<String>> {
+fn refuse_duplicates(addresses: Vec<String>) -> Result<Vec<String>> {
     let mut seen = BTreeSet::new();
     match addresses.iter().find(|address| !seen.insert(*address)) {
         Some(twin) => Err(Error::invalid(format!("Duplicated address: {twin}"))),

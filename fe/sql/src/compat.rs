@@ -2,3 +2,16 @@
 
 #[deprecated(note = "use `ast`")]
 pub use crate::ast as define_ast;
+
+/// Re-exported by `view_text`.
+pub(crate) mod in_view_text {
+    use coffer_fe_meta::definition::NewTexts;
+    use coffer_fe_meta::state::State;
+    use coffer_proto::ids::DbId;
+
+    /// The former name of `texts_after_rename`.
+    #[deprecated(note = "use `texts_after_rename`")]
+    pub fn new_texts(state: &State, (from, to): (&str, &str), among: impl Fn(DbId) -> bool) -> NewTexts {
+        crate::view_text::texts_after_rename(state, from, to, among)
+    }
+}

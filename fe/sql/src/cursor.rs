@@ -72,7 +72,7 @@ pub(super) struct Cursor<'a> {
     offsets: Vec<usize>,
     at: usize,
     /// Whether `tokens` covers only the first [`HEAD_BYTES`] of the statement.
-    cut: bool,
+    truncated: bool,
 }
 
 impl<'a> Cursor<'a> {
@@ -107,7 +107,7 @@ impl<'a> Cursor<'a> {
         let tokens = without_blanks(tokens);
         let mut locate = locator(sql);
         let offsets = tokens.iter().map(|token| locate(token.span.start)).collect();
-        Cursor { sql, tokens, offsets, at: 0, cut }
+        Cursor { sql, tokens, offsets, at: 0, truncated: cut }
     }
 
     /// Parses the statement with sqlparser and passes it to `look`, without moving the cursor.
@@ -122,7 +122,7 @@ impl<'a> Cursor<'a> {
                 Token::EOF => Ok(read),
                 _ => parser.expected_ref("end of statement", parser.peek_token_ref()),
             });
-            look(&result.map_err(|error| self.foreign(&error.to_string()))?)
+            look(&result.map_err(|error| self.parser_error(&error.to_string()))?)
         };
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name("sql-parser".to_owned()).stack_size(PARSER_STACK_BYTES);
@@ -135,14 +135,14 @@ impl<'a> Cursor<'a> {
 
     /// Refuses statements too expensive for the query engine to parse. Checks only the head of a long VALUES list.
     pub(super) fn check_cost(&self) -> Result<()> {
-        if self.cut && !self.is_one_of(&["VALUES", "VALUE"]) {
+        if self.truncated && !self.is_one_of(&["VALUES", "VALUE"]) {
             return Cursor::whole(self.sql)?.check_cost();
         }
         crate::depth::check(&self.tokens)
     }
 
     /// Converts a sqlparser error, whose text ends with its position, into a syntax error.
-    fn foreign(&self, text: &str) -> Error {
+    fn parser_error(&self, text: &str) -> Error {
         let text = text.strip_prefix("sql parser error: ").unwrap_or(text);
         let (text, offset) = match text.rsplit_once(" at Line: ") {
             Some((text, place)) => {
@@ -196,7 +196,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn at_end(&self) -> bool {
-        !self.cut && self.at >= self.tokens.len()
+        !self.truncated && self.at >= self.tokens.len()
     }
 
     pub(super) fn skip(&mut self) {
@@ -204,7 +204,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn skip_rest(&mut self) {
-        (self.at, self.cut) = (self.tokens.len(), false);
+        (self.at, self.truncated) = (self.tokens.len(), false);
     }
 
     pub(super) fn eat(&mut self, word: &str) -> bool {
@@ -436,7 +436,7 @@ impl<'a> Cursor<'a> {
 
     /// A syntax error at the current token.
     pub(super) fn expected(&self, what: &str) -> Error {
-        if self.cut && self.at >= self.tokens.len() {
+        if self.truncated && self.at >= self.tokens.len() {
             let limit = HEAD_BYTES;
             return Error::limit(format!("expected {what} within the first {limit} bytes of the statement"));
         }

@@ -89,7 +89,7 @@ struct Walk<'a> {
     /// The statement's first words.
     head: Vec<String>,
     /// Whether a password or key was just named, so that the next string is its value.
-    armed: bool,
+    expects_secret: bool,
     /// Whether the previous token introduces a value.
     before_value: bool,
     /// Whether the previous token introduces a name.
@@ -140,9 +140,10 @@ impl Walk<'_> {
         }
         // A value may itself look like a key name. But in PASSWORD('pw') and BY PASSWORD 'digest', the secret follows.
         let rest = self.sql[token.end..].trim_start();
-        let leads = !self.before_value || rest.starts_with(['(', '\'', '"']) || (!self.armed && rest.starts_with('='));
+        let leads =
+            !self.before_value || rest.starts_with(['(', '\'', '"']) || (!self.expects_secret && rest.starts_with('='));
         let names_secret = leads && (is_secret_key(word) || word == "IDENTIFIED");
-        let expected = self.armed || self.about_user();
+        let expected = self.expects_secret || self.about_user();
         if expected && self.before_value && !names_secret && word != "BY" {
             return self.bare(token.start);
         }
@@ -150,7 +151,7 @@ impl Walk<'_> {
             self.hint(token.end);
         }
         let ends = ["FOR", "TO", "ON", "FROM", "WHERE", "SELECT", "VALUES"].contains(&word);
-        self.armed = names_secret || (self.armed && !ends);
+        self.expects_secret = names_secret || (self.expects_secret && !ends);
         self.before_value = word == "BY" || (word == "PASSWORD" && self.before_value);
         self.before_name = ["USER", "EXISTS", "FOR", "TO", "ROLE"].contains(&word);
     }
@@ -159,7 +160,7 @@ impl Walk<'_> {
         let is_name =
             self.before_name || self.sql[token.end..].trim_start_matches(['\'', '"', '`', ' ']).starts_with('@');
         let names_secret = is_secret_key(text);
-        if self.armed || (self.about_user() && !is_name) {
+        if self.expects_secret || (self.about_user() && !is_name) {
             self.push(token.start..token.end);
         } else if let Some(secret) = part_of(text, names_secret) {
             self.push(token.start + secret.start..token.start + secret.end);
@@ -167,19 +168,22 @@ impl Walk<'_> {
         if names_secret {
             self.hint(token.end);
         }
-        self.armed = names_secret;
+        self.expects_secret = names_secret;
         (self.before_value, self.before_name) = (false, false);
     }
 
     fn sign(&mut self, token: &Range<usize>, sign: u8) {
         // An unquoted value that begins with punctuation.
-        if (self.armed || self.about_user()) && self.before_value && !matches!(sign, b'(' | b'=' | b',' | b')' | b';') {
+        if (self.expects_secret || self.about_user())
+            && self.before_value
+            && !matches!(sign, b'(' | b'=' | b',' | b')' | b';')
+        {
             return self.bare(token.start);
         }
         self.before_name = sign == b'@';
         self.before_value = sign == b'=' || (sign == b'(' && self.before_value);
         if matches!(sign, b',' | b')' | b';') {
-            self.armed = false;
+            self.expects_secret = false;
         }
     }
 
@@ -188,7 +192,7 @@ impl Walk<'_> {
         let ends = |c: char| c.is_whitespace() || matches!(c, ',' | ')' | ';');
         let length = self.sql[start..].find(ends).unwrap_or(self.sql.len() - start);
         self.push(start..start + length);
-        (self.armed, self.before_value, self.before_name) = (false, false, false);
+        (self.expects_secret, self.before_value, self.before_name) = (false, false, false);
     }
 
     fn push(&mut self, secret: Range<usize>) {

@@ -62,16 +62,20 @@ fn condition(cursor: &mut Cursor<'_>) -> Result<RowCondition> {
         }
     };
     cursor.skip();
-    Ok(RowCondition { column, operator, value: short(cursor.value("a value")?)? })
+    Ok(RowCondition { column, operator, value: check_pattern_length(cursor.value("a value")?)? })
 }
 
 /// `[LIKE 'pattern']`.
 pub(super) fn optional_like(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
-    if cursor.eat("LIKE") { cursor.string("a quoted pattern").and_then(short).map(Some) } else { Ok(None) }
+    if cursor.eat("LIKE") {
+        cursor.string("a quoted pattern").and_then(check_pattern_length).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Limits a pattern's length, because it is matched against every name.
-pub(super) fn short(pattern: String) -> Result<String> {
+pub(super) fn check_pattern_length(pattern: String) -> Result<String> {
     if pattern.len() > limits::MAX_PATTERN_BYTES { Err(pattern_too_long()) } else { Ok(pattern) }
 }
 

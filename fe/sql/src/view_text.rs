@@ -1,5 +1,6 @@
 //! The stored text of a view: printing it, finding the tables that it reads, and moving it to another database. No I/O.
 
+pub use crate::compat::in_view_text::*;
 use crate::grammar::{Grammar, MAX_QUERY_NESTING};
 use coffer_fe_meta::definition::{NewText, NewTexts};
 use coffer_fe_meta::error::{Error, Result, syntax};
@@ -137,7 +138,7 @@ impl VisitorMut for Move {
 
 /// The rewritten queries of the views that refer to database `from`, for its rename to `to`. Considers only views in
 /// the databases that `among` accepts.
-pub fn new_texts(state: &State, (from, to): (&str, &str), among: impl Fn(DbId) -> bool) -> NewTexts {
+pub fn texts_after_rename(state: &State, from: &str, to: &str, among: impl Fn(DbId) -> bool) -> NewTexts {
     let newest = state.views().map(|(_, view)| view.id.0).max().unwrap_or(0);
     let named = state.views().filter(|(db, view)| view.query.contains(from) && among(*db));
     let texts = named.filter_map(|(_, view)| {
@@ -218,10 +219,10 @@ mod tests {
         }
         let what = Dropped::View { db: DbId(2), view: view(13, "SELECT y FROM a.t") };
         state.bin.insert(13, BinEntry { what, dropped_ms: 1 });
-        let new = new_texts(&state, ("a", "c"), |_| true);
+        let new = texts_after_rename(&state, "a", "c", |_| true);
         let after: Vec<(u64, &str)> = new.texts.iter().map(|text| (text.view.0, text.after.as_str())).collect();
         assert_eq!((new.newest, after), (13, vec![(11, "SELECT x FROM `c`.`t`"), (13, "SELECT y FROM `c`.t")]));
-        assert_eq!(new_texts(&state, ("a", "c"), |db| db == DbId(1)).texts.len(), 1);
+        assert_eq!(texts_after_rename(&state, "a", "c", |db| db == DbId(1)).texts.len(), 1);
     }
 
     #[test]

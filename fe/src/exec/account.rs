@@ -38,7 +38,7 @@ pub(super) async fn run(context: &Context, session: &Session, statement: Account
         AccountStatement::CreateUser { name, if_not_exists, password, roles } => {
             let digests = password.as_ref().map(Digests::of).unwrap_or_default();
             let excused = if_not_exists.then_some(ErrorKind::AlreadyExists);
-            warning = name.comes_from_a_name().then(|| {
+            warning = name.has_host_name().then(|| {
                 format!("nobody can log in as {name}: host names are not resolved; give an address such as '10.1.%'")
             });
             (AccountChange::CreateUser { name, digests, roles }, excused)

@@ -33,7 +33,7 @@ pub(super) async fn delete(context: &Context, session: &Session, delete: Delete)
     })?;
     let label = format!("delete_{}", uuid::Uuid::new_v4().simple());
     let begin = Begin { database, table, label: label.clone(), timeout_s: 0 };
-    let (id, visible) = context.loads.delete(&begin, &partitions, (delete.predicate, seen)).await?;
+    let (id, visible) = context.loads.delete_rows(&begin, &partitions, delete.predicate, seen).await?;
     // A retried statement reuses the transaction, and thus the label, of its first attempt.
     let label = context.meta.view(|state| state.transactions.get(&id).map(|one| one.label.clone())).unwrap_or(label);
     let status = if visible { "VISIBLE" } else { "COMMITTED" };

@@ -62,10 +62,10 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
             backup::show(context, session, database.as_deref(), &filter)
         }
         BackupStatement::ShowRestore { database, brief, filter } => {
-            restore::show(context, session, database.as_deref(), (brief, &filter))
+            restore::show_restores(context, session, database.as_deref(), brief, &filter)
         }
         BackupStatement::ShowSnapshot { repository, label, timestamp } => {
-            backup::show_snapshot(context, session, &repository, (label.as_deref(), timestamp.as_deref())).await
+            backup::show_snapshots(context, session, &repository, label.as_deref(), timestamp.as_deref()).await
         }
     }
 }
@@ -90,12 +90,12 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
         }
         ClusterStatement::ShowReplicaStatus { table, partitions, filter } => {
             from_catalog(context, session, |state, _| {
-                sizes::replica_status(state, &context.backends, (&table, current), (partitions.as_slice(), &filter))
+                sizes::replica_status(state, &context.backends, &table, current, partitions.as_slice(), &filter)
             })
         }
         ClusterStatement::ShowReplicaDistribution { table, partitions } => {
             from_catalog(context, session, |state, _| {
-                sizes::replica_distribution(state, &context.backends, (&table, current), &partitions)
+                sizes::replica_distribution(state, &context.backends, &table, current, &partitions)
             })
         }
     }
@@ -107,7 +107,7 @@ async fn run_database(context: &Context, session: &mut Session, statement: Datab
             ddl::create_database(context, &name, if_not_exists, &properties).await
         }
         DatabaseStatement::DropDatabase { name, if_exists, force } => {
-            ddl::drop_database(context, session, &name, (if_exists, force)).await
+            ddl::execute_drop_database(context, session, &name, if_exists, force).await
         }
         DatabaseStatement::RenameDatabase { name, to } => ddl::rename_database(context, session, &name, &to).await,
         DatabaseStatement::SetDatabase { name, properties } => ddl::set_database(context, &name, &properties).await,
@@ -122,7 +122,7 @@ async fn run_database(context: &Context, session: &mut Session, statement: Datab
             context.meta.view(|state| tables::create_database(state, &name)).map(Answer::Rows)
         }
         DatabaseStatement::ShowTransactions { database, filter } => from_catalog(context, session, |state, rights| {
-            transactions::show(state, (rights, session.database.as_deref()), (database.as_deref(), &filter))
+            transactions::show(state, rights, session.database.as_deref(), database.as_deref(), &filter)
         }),
     }
 }
@@ -187,7 +187,7 @@ async fn run_table(context: &Context, session: &Session, statement: TableStateme
             ddl::create_table(context, session, &create).await
         }
         TableStatement::DropTable { table, if_exists, force } => {
-            ddl::drop_table(context, session, &table, (if_exists, force)).await
+            ddl::execute_drop_table(context, session, &table, if_exists, force).await
         }
         TableStatement::TruncateTable { table, partitions } => {
             ddl::truncate_table(context, session, &table, &partitions).await
@@ -198,47 +198,45 @@ async fn run_table(context: &Context, session: &Session, statement: TableStateme
         }
         TableStatement::Describe(table) => show::describe(context, session, &table),
         TableStatement::ShowTables { database, like, full, conditions } => {
-            let name = (database.as_deref(), current);
+            let name = database.as_deref().or(current);
             let all = context
                 .meta
                 .view(|state| tables::tables(state, &state.rights(&session.who())?, name, like.as_deref()))?;
-            tables::chosen(all, conditions, full).map(Answer::Rows)
+            tables::filter_tables(all, conditions, full).map(Answer::Rows)
         }
         TableStatement::ShowCreateTable(table) => show::create_table(context, session, &table),
-        TableStatement::ShowColumns { table, full, like } => context
-            .meta
-            .view(|state| tables::columns(state, (&table, current), like.as_deref(), full))
-            .map(Answer::Rows),
+        TableStatement::ShowColumns { table, full, like } => {
+            context.meta.view(|state| tables::columns(state, &table, current, like.as_deref(), full)).map(Answer::Rows)
+        }
         TableStatement::ShowIndexes { table, filter } => {
-            from_catalog(context, session, |state, _| alterations::indexes(state, (&table, current), &filter))
+            from_catalog(context, session, |state, _| alterations::indexes(state, &table, current, &filter))
         }
         TableStatement::ShowPartitions { table, filter } => {
             let all = context.meta.view(|state| tablets::partitions(state, &context.backends, &table, current))?;
             filter::apply(all, &filter).map(Answer::Rows)
         }
         TableStatement::ShowTablets { table, partitions, filter } => {
-            let all = context
-                .meta
-                .view(|state| tablets::tablets(state, &context.backends, (&table, current), &partitions))?;
+            let all =
+                context.meta.view(|state| tablets::tablets(state, &context.backends, &table, current, &partitions))?;
             filter::apply(all, &filter).map(Answer::Rows)
         }
         TableStatement::ShowTablet(id) => Ok(Answer::Rows(context.meta.view(|state| tablets::tablet(state, id)))),
         TableStatement::ShowData { table, filter } => from_catalog(context, session, |state, rights| {
-            sizes::data(state, &context.backends, (rights, current), (table.as_ref(), &filter))
+            sizes::data(state, &context.backends, rights, current, table.as_ref(), &filter)
         }),
         TableStatement::ShowTableStatus { database, like, conditions } => {
             from_catalog(context, session, |state, rights| {
-                let wanted = (database.as_deref(), like.as_deref(), conditions.as_slice());
-                sizes::table_status(state, &context.backends, (rights, current), wanted)
+                let database = database.as_deref().or(current);
+                sizes::table_status(state, &context.backends, rights, database, like.as_deref(), &conditions)
             })
         }
         TableStatement::ShowDynamicPartitions(given) => from_catalog(context, session, |state, rights| {
             let sees = |database: &str, table: &str| rights.sees_table(database, table);
-            dynamic::show(state, &context.dynamics, (given.as_deref(), current), sees)
+            dynamic::show(state, &context.dynamics, given.as_deref(), current, sees)
         }),
         TableStatement::ShowColumnChanges { database, filter } => from_catalog(context, session, |state, rights| {
             let sees = |database: &str, table: &str| rights.sees_table(database, table);
-            alterations::column_changes(state, (database.as_deref(), current), sees, &filter)
+            alterations::column_changes(state, database.as_deref(), current, sees, &filter)
         }),
     }
 }
@@ -255,7 +253,7 @@ async fn run_view(context: &Context, session: &Session, statement: ViewStatement
             from_catalog(context, session, |state, rights| view::show_of(state, rights, &table, current))
         }
         ViewStatement::ShowViews { database, like } => from_catalog(context, session, |state, rights| {
-            view::show_all(state, rights, (database.as_deref(), current), like.as_deref())
+            view::show_all(state, rights, database.as_deref(), current, like.as_deref())
         }),
     }
 }

@@ -1,7 +1,7 @@
 //! Dynamic partitions: partitions are created ahead of time and dropped when they are too old.
 //!
 //! A table's properties define the policy ([`spec`]). The changes due are a pure function of the policy, the table's
-//! partitions and the time ([`plan`]). The leader (`partition_scheduler`) applies them with one log entry per
+//! partitions and the time ([`plan_changes`]). The leader (`partition_scheduler`) applies them with one log entry per
 //! partition; after a crash, the next check finishes the rest. Dropped partitions go to the recycle bin.
 
 pub(crate) use coffer_fe_schema::dynamic::spec::{is_on, is_wanted};
@@ -20,11 +20,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The result of a table's latest dynamic partition check. Kept only in the leader's memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct CheckStatus {
     /// When a partition was last created or dropped, in milliseconds; 0 if never.
     pub(crate) updated_ms: u64,
     /// When the table was last checked.
-    pub(crate) looked_ms: u64,
+    pub(crate) checked_ms: u64,
     /// Why a partition could not be created; empty if there was no error.
     pub(crate) create_error: String,
     /// Why a partition could not be dropped; empty if there was no error.
@@ -34,19 +34,19 @@ pub(crate) struct Seen {
 /// The dynamic partition status of each checked table. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Dynamics {
-    seen: Arc<Mutex<BTreeMap<TableId, Seen>>>,
+    seen: Arc<Mutex<BTreeMap<TableId, CheckStatus>>>,
 }
 
 impl Dynamics {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Seen>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, CheckStatus>> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn of(&self, table: TableId) -> Seen {
+    pub(crate) fn of(&self, table: TableId) -> CheckStatus {
         self.lock().get(&table).cloned().unwrap_or_default()
     }
 
-    pub(super) fn note(&self, table: TableId, change: impl FnOnce(&mut Seen)) {
+    pub(super) fn note(&self, table: TableId, change: impl FnOnce(&mut CheckStatus)) {
         change(self.lock().entry(table).or_default());
     }
 
@@ -84,7 +84,7 @@ pub(super) fn first_partitions(
     });
     let there: Vec<_> = there.collect();
     let planned =
-        plan::plan(spec, kind, there.iter(), (spec.local(now_ms())?, limits::MAX_PARTITIONS_PER_TABLE as u64));
+        plan::plan_changes(spec, kind, there.iter(), spec.local(now_ms())?, limits::MAX_PARTITIONS_PER_TABLE as u64);
     match planned.conflict {
         Some(conflict) if planned.add.is_empty() => Err(Error::invalid(conflict)),
         _ => Ok(planned.add),

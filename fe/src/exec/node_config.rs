@@ -14,15 +14,15 @@ use coffer_proto::{channel, status};
 use std::collections::HashMap;
 use std::time::Duration;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(context: &Context, asked: NodeConfig) -> Result<Answer> {
-    let nodes = context.meta.view(|state| chosen(state, &asked))?;
+    let nodes = context.meta.view(|state| target_addresses(state, &asked))?;
     let kind = if asked.brokers { "broker" } else { "backend" };
     let set: HashMap<String, String> = asked.set.into_iter().collect();
     let answers = futures::future::join_all(nodes.iter().map(|node| ask(kind, node, &set))).await;
     if !set.is_empty() {
-        return changed(kind, &nodes, answers);
+        return set_result(kind, &nodes, answers);
     }
     let mut rows = RowSet::new(["Node", "Key", "Value", "Type", "IsMutable", "Comment"]);
     let is_wanted = chooser(asked.like.as_deref());
@@ -36,7 +36,7 @@ pub(super) async fn run(context: &Context, asked: NodeConfig) -> Result<Answer> 
 }
 
 /// Deduplicated addresses of the processes that the statement targets.
-fn chosen(state: &State, asked: &NodeConfig) -> Result<Vec<String>> {
+fn target_addresses(state: &State, asked: &NodeConfig) -> Result<Vec<String>> {
     let mut known: Vec<String> = match asked.brokers {
         true => state.brokers.values().flat_map(|group| group.addresses.clone()).collect(),
         false => state.backends.values().map(|backend| format!("{}:{}", backend.host, backend.port)).collect(),
@@ -62,7 +62,7 @@ async fn ask(kind: &str, node: &str, set: &HashMap<String, String>) -> Result<Ve
     let peer = format!("{kind} {node}");
     let mut client = OptionsClient::new(channel::connect(node)?);
     let asking = client.change(ChangeOptions { set: set.clone() });
-    match tokio::time::timeout(ANSWER_WITHIN, asking).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, asking).await {
         Ok(Ok(list)) => Ok(list.into_inner().options),
         Ok(Err(error)) => {
             let error = status::from_status(&error, &peer);
@@ -71,12 +71,12 @@ async fn ask(kind: &str, node: &str, set: &HashMap<String, String>) -> Result<Ve
                 format!("{peer}: {}", error.message().trim_start_matches(&format!("{peer}: "))),
             ))
         }
-        Err(_) => Err(Error::timeout(format!("{peer} did not answer within {} s", ANSWER_WITHIN.as_secs()))),
+        Err(_) => Err(Error::timeout(format!("{peer} did not answer within {} s", REQUEST_TIMEOUT.as_secs()))),
     }
 }
 
 /// The result of a SET. It fails if any process failed, and the error lists those that applied the change.
-fn changed(kind: &str, nodes: &[String], answers: Vec<Result<Vec<ProcessOption>>>) -> Result<Answer> {
+fn set_result(kind: &str, nodes: &[String], answers: Vec<Result<Vec<ProcessOption>>>) -> Result<Answer> {
     let mut done = Vec::new();
     let mut failed = None;
     for (node, answer) in nodes.iter().zip(answers) {
@@ -104,21 +104,21 @@ mod tests {
     #[test]
     fn targets_all_nodes_or_the_named_ones() {
         let state = sample::state();
-        let all = chosen(&state, &asked(false, &[])).unwrap();
+        let all = target_addresses(&state, &asked(false, &[])).unwrap();
         assert_eq!(all.len(), state.backends.len());
-        assert_eq!(chosen(&state, &asked(false, &[&all[0]])).unwrap(), all[..1]);
-        let unknown = chosen(&state, &asked(false, &["h:1"])).unwrap_err();
+        assert_eq!(target_addresses(&state, &asked(false, &[&all[0]])).unwrap(), all[..1]);
+        let unknown = target_addresses(&state, &asked(false, &["h:1"])).unwrap_err();
         assert!(unknown.message().contains("no backend h:1"), "{unknown}");
-        assert!(chosen(&state, &asked(true, &["h:1"])).unwrap_err().message().contains("no broker h:1"));
+        assert!(target_addresses(&state, &asked(true, &["h:1"])).unwrap_err().message().contains("no broker h:1"));
     }
 
     #[test]
     fn partial_failure_lists_the_changed_nodes() {
         let nodes = ["a:1".to_owned(), "b:1".to_owned()];
-        assert!(changed("backend", &nodes, vec![Ok(vec![]), Ok(vec![])]).is_ok());
-        let some = changed("backend", &nodes, vec![Ok(vec![]), Err(Error::timeout("b is away"))]).unwrap_err();
+        assert!(set_result("backend", &nodes, vec![Ok(vec![]), Ok(vec![])]).is_ok());
+        let some = set_result("backend", &nodes, vec![Ok(vec![]), Err(Error::timeout("b is away"))]).unwrap_err();
         assert_eq!(some.message(), "b is away (changed at backend a:1)");
-        let none = changed("broker", &nodes[..1], vec![Err(Error::invalid("no"))]).unwrap_err();
+        let none = set_result("broker", &nodes[..1], vec![Err(Error::invalid("no"))]).unwrap_err();
         assert_eq!(none.message(), "no (changed nowhere)");
     }
 }

@@ -22,10 +22,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Interval between scans for tables that are due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each table's properties at its last check, and the time of that check.
-type Looked = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
+type LastChecks = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
 
 /// Maintain dynamic partitions while this frontend leads, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
@@ -33,21 +33,21 @@ pub(crate) async fn run(context: Context, shutdown: Shutdown) {
 }
 
 async fn follow(context: Context) {
-    let mut looked = Looked::new();
+    let mut looked = LastChecks::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if context.config.dynamic_partition_enable.get() {
-            look(&context, &mut looked).await;
+            check_due_tables(&context, &mut looked).await;
         }
     }
 }
 
-async fn look(context: &Context, looked: &mut Looked) {
+async fn check_due_tables(context: &Context, looked: &mut LastChecks) {
     let state = context.meta.view(State::clone);
     let every = Duration::from_secs(context.config.dynamic_partition_check_interval_seconds.get());
     let now = Instant::now();
     let mut due = Vec::new();
-    let mut known = Looked::new();
+    let mut known = LastChecks::new();
     for (db, table) in state.databases.values().flat_map(|db| db.tables.values().map(move |table| (db.id, table))) {
         // A skipped table becomes due as soon as its database is writable again.
         let is_managed = spec::is_on(&table.properties) || partition_retention::limit(&table.properties).is_some();
@@ -67,7 +67,7 @@ async fn look(context: &Context, looked: &mut Looked) {
     *looked = known;
     context.dynamics.keep(|table| looked.contains_key(&table));
     for (db, table) in due {
-        one(context, db, table).await;
+        maintain_table(context, db, table).await;
         expire(context, db, table).await;
     }
 }
@@ -92,11 +92,11 @@ async fn expire(context: &Context, db: DbId, table: TableId) {
 }
 
 /// Brings one table's dynamic partitions up to date.
-async fn one(context: &Context, db: DbId, id: TableId) {
+async fn maintain_table(context: &Context, db: DbId, id: TableId) {
     let state = context.meta.view(State::clone);
     let Some((_, table)) = state.table_by_id(db, id) else { return };
     let Some(spec) = spec::read(&table.properties).ok().flatten().filter(|spec| spec.enable) else { return };
-    context.dynamics.note(id, |seen| seen.looked_ms = now_ms());
+    context.dynamics.note(id, |seen| seen.checked_ms = now_ms());
     if let Some(job) = state.restore_into(id) {
         let text = format!(
             "Table[{}]'s state is not NORMAL.Do not allow doing dynamic add partition. table state=RESTORE (job {})",
@@ -110,7 +110,7 @@ async fn one(context: &Context, db: DbId, id: TableId) {
     let mut changed = false;
     let mut create_error = planned.conflict.clone().unwrap_or_default();
     let mut drop_error = String::new();
-    match add(context, &state, (db, id), (&spec, &planned)).await {
+    match add(context, &state, db, id, &spec, &planned).await {
         Ok(made) => changed |= made,
         Err(error) => error.message().clone_into(&mut create_error),
     }
@@ -133,16 +133,11 @@ async fn one(context: &Context, db: DbId, id: TableId) {
 fn of(table: &Table, spec: &Spec, most: u64) -> Option<Plan> {
     let kind = *table.partition_kinds().first()?;
     let now = spec.local(now_ms()).ok()?;
-    Some(plan::plan(spec, kind, table.partitions.values(), (now, most)))
+    Some(plan::plan_changes(spec, kind, table.partitions.values(), now, most))
 }
 
 /// Creates the planned partitions, and returns whether there were any.
-async fn add(
-    context: &Context,
-    state: &State,
-    (db, id): (DbId, TableId),
-    (spec, planned): (&Spec, &Plan),
-) -> Result<bool> {
+async fn add(context: &Context, state: &State, db: DbId, id: TableId, spec: &Spec, planned: &Plan) -> Result<bool> {
     let Some((database, table)) = state.table_by_id(db, id) else { return Ok(false) };
     if planned.add.is_empty() {
         return Ok(false);
@@ -151,7 +146,7 @@ async fn add(
     let buckets = buckets.unwrap_or_else(|| context.config.default_buckets.get_u32());
     let replicas = spec.replicas.or(table.new_replicas()).unwrap_or(1);
     let mut places = crate::placement::living(&context.backends, state);
-    let partitions = crate::placement::place(database, table, planned.add.clone(), (buckets, replicas), &mut places)?;
+    let partitions = crate::placement::place(database, table, planned.add.clone(), buckets, replicas, &mut places)?;
     let add = Definition::AddPartitions { db, table: id, partitions, now_ms: now_ms() };
     context.meta.propose(Command::Define(add)).await?;
     Ok(true)

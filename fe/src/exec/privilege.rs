@@ -275,13 +275,13 @@ pub fn need_to_see(state: &State, session: &Session, database: &str, table: &str
 
 fn decide(state: &State, who: &Who, current: Option<&str>, statement: &Statement) -> Result<()> {
     let rights = state.rights(who)?;
-    meets(state, &rights, (who, current), &need(statement))
+    meets(state, &rights, who, current, &need(statement))
 }
 
-fn meets(state: &State, rights: &Rights<'_>, (who, current): (&Who, Option<&str>), need: &Need<'_>) -> Result<()> {
+fn meets(state: &State, rights: &Rights<'_>, who: &Who, current: Option<&str>, need: &Need<'_>) -> Result<()> {
     match *need {
         Need::Nothing => Ok(()),
-        Need::All(ref needs) => needs.iter().try_for_each(|need| meets(state, rights, (who, current), need)),
+        Need::All(ref needs) => needs.iter().try_for_each(|need| meets(state, rights, who, current, need)),
         Need::Global(one_of) => global(rights, one_of),
         Need::AdminBecause(reason) => global(rights, &[Admin])
             .map_err(|error| Error::denied(format!("{}: {reason}", error.message())).numbered(error.number())),
@@ -290,9 +290,9 @@ fn meets(state: &State, rights: &Rights<'_>, (who, current): (&Who, Option<&str>
             _ => Ok(()),
         },
         Need::OnTable(privilege, table) => {
-            on_table(rights, who, privilege, (table.database.as_deref().or(current), &table.name))
+            on_table(rights, who, privilege, table.database.as_deref().or(current), &table.name)
         }
-        Need::OnName(privilege, database, name) => on_table(rights, who, privilege, (database.or(current), name)),
+        Need::OnName(privilege, database, name) => on_table(rights, who, privilege, database.or(current), name),
         Need::ReadAlike(one, other) => {
             let Some(database) = one.database.as_deref().or(current) else { return Ok(()) };
             let lacking: Vec<&str> = [one.name.as_str(), other]
@@ -316,7 +316,7 @@ fn meets(state: &State, rights: &Rights<'_>, (who, current): (&Who, Option<&str>
             }
             _ => Ok(()),
         },
-        Need::Account(statement) => account(state, rights, (who, current), statement),
+        Need::Account(statement) => check_account_statement(state, rights, who, current, statement),
     }
 }
 
@@ -334,12 +334,7 @@ fn global(rights: &Rights<'_>, one_of: &[Privilege]) -> Result<()> {
 }
 
 /// Checks a table privilege. Passes if there is no database, because execution then reports that error.
-fn on_table(
-    rights: &Rights<'_>,
-    who: &Who,
-    privilege: Privilege,
-    (database, table): (Option<&str>, &str),
-) -> Result<()> {
+fn on_table(rights: &Rights<'_>, who: &Who, privilege: Privilege, database: Option<&str>, table: &str) -> Result<()> {
     match database {
         Some(database) if !rights.holds_on_table(privilege, database, table) => {
             Err(table_denied(privilege.name(), &who.name(), table))
@@ -350,35 +345,36 @@ fn on_table(
 
 /// Creating a user needs GRANT; altering, replacing or dropping one needs ADMIN, plus NODE if the target has NODE.
 /// Users can grant only privileges that they hold, and can always change their own password.
-fn account(
+fn check_account_statement(
     state: &State,
     rights: &Rights<'_>,
-    (who, current): (&Who, Option<&str>),
+    who: &Who,
+    current: Option<&str>,
     statement: &AccountStatement,
 ) -> Result<()> {
     match statement {
         AccountStatement::CreateUser { name, roles, .. } => {
             global(rights, &[Grant])?;
-            beside(state, rights, name)?;
-            if roles.is_empty() { Ok(()) } else { hand_on_roles(state, rights, roles) }
+            check_shadowing(state, rights, name)?;
+            if roles.is_empty() { Ok(()) } else { check_role_grant(state, rights, roles) }
         }
         AccountStatement::CreateRole { .. } => global(rights, &[Grant]),
         AccountStatement::DropRole { role, .. } => {
             global(rights, &[Admin])?;
-            hand_on_roles(state, rights, &[role.clone()].into())
+            check_role_grant(state, rights, &[role.clone()].into())
         }
         AccountStatement::SetPassword { name: None, .. } => Ok(()),
         AccountStatement::SetPassword { name: Some(name), .. } | AccountStatement::AlterUser { name, .. } => {
-            if is_own(state, who, name) { Ok(()) } else { change_of(state, rights, name) }
+            if is_own(state, who, name) { Ok(()) } else { check_account_change(state, rights, name) }
         }
-        AccountStatement::DropUser { name, .. } => change_of(state, rights, name),
+        AccountStatement::DropUser { name, .. } => check_account_change(state, rights, name),
         AccountStatement::Grant { what, to: to_or_from } | AccountStatement::Revoke { what, from: to_or_from } => {
             if let Grantee::User(name) = to_or_from
                 && name.is_root()
             {
                 global(rights, &[Node])?;
             }
-            hand_on(state, rights, what, current)
+            check_grant(state, rights, what, current)
         }
         AccountStatement::ShowGrants(GrantsOf::Own) => Ok(()),
         AccountStatement::ShowGrants(GrantsOf::User(name)) if is_own(state, who, name) => Ok(()),
@@ -390,16 +386,16 @@ fn account(
 
 /// A new account for an existing user name can shadow that name's other accounts, so it needs the privileges to change
 /// each of them. An existing account passes, because execution reports the duplicate.
-fn beside(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
+fn check_shadowing(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
     if state.users.contains_key(&name.key()) {
         return Ok(());
     }
     let mut others = state.users.keys().map(|key| AccountName::from_key(key)).filter(|other| other.user == name.user);
-    others.try_for_each(|other| change_of(state, rights, &other))
+    others.try_for_each(|other| check_account_change(state, rights, &other))
 }
 
 /// Checks the privileges to alter or drop another account.
-fn change_of(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
+fn check_account_change(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
     global(rights, &[Admin])?;
     match state.rights_of(&Grantee::User(name.clone()), "ALTER USER") {
         Ok(theirs) if theirs.holds(Node) => global(rights, &[Node]),
@@ -409,11 +405,11 @@ fn change_of(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<(
 }
 
 /// Checks the privileges for GRANT or REVOKE.
-fn hand_on(state: &State, rights: &Rights<'_>, what: &Granted, current: Option<&str>) -> Result<()> {
+fn check_grant(state: &State, rights: &Rights<'_>, what: &Granted, current: Option<&str>) -> Result<()> {
     match what {
         Granted::Roles(roles) => {
             global(rights, &[Admin])?;
-            hand_on_roles(state, rights, roles)
+            check_role_grant(state, rights, roles)
         }
         Granted::Privileges(privileges, on) => {
             let scope = scope(on, current)?;
@@ -430,7 +426,7 @@ fn hand_on(state: &State, rights: &Rights<'_>, what: &Granted, current: Option<&
 }
 
 /// Granting or revoking a role that has NODE needs NODE; ADMIN covers all other privileges.
-fn hand_on_roles(state: &State, rights: &Rights<'_>, roles: &BTreeSet<String>) -> Result<()> {
+fn check_role_grant(state: &State, rights: &Rights<'_>, roles: &BTreeSet<String>) -> Result<()> {
     for role in roles {
         let Some(held) = Rights::of_role(role, &state.roles) else { continue };
         if held.holds(Node) {

@@ -14,10 +14,10 @@ const MAX_ERASED: usize = 1_000;
 
 /// Purge the recycle bin while this frontend leads, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    context.meta.while_leading(&shutdown, || follow(context.clone())).await;
+    context.meta.while_leading(&shutdown, || purge_loop(context.clone())).await;
 }
 
-async fn follow(context: Context) {
+async fn purge_loop(context: Context) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         if let Err(error) = sweep(&context).await {

@@ -2,7 +2,7 @@
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
-use crate::exec::ddl::settled;
+use crate::exec::ddl::wait_for_visible_loads;
 use crate::exec::filter;
 use crate::exec::session::Session;
 use coffer_fe_cluster::backends::Backends;
@@ -22,19 +22,19 @@ pub(super) async fn recover(context: &Context, session: &Session, recover: &Reco
     if let (BinKind::Database, Some(name)) = (recover.kind, &recover.as_name) {
         coffer_fe_sql::names::check_not_reserved(name)?;
     }
-    let plain = context.meta.view(|state| without_partitions(state, entry));
+    let plain = context.meta.view(|state| unpartitioned_owner(state, entry));
     if let Some((db, table)) = plain {
-        settled(context, (db, Some(table)), None).await;
+        wait_for_visible_loads(context, db, Some(table), None).await;
     }
     let state = context.meta.view(State::clone);
-    let views = recover.as_name.as_deref().and_then(|name| texts_of(&state, entry, name));
+    let views = recover.as_name.as_deref().and_then(|name| rewritten_view_texts(&state, entry, name));
     let definition = Definition::Recover { entry, name: recover.as_name.clone(), now_ms: now_ms(), views };
     context.meta.propose(Command::Define(definition)).await?;
     Ok(Answer::ok())
 }
 
 /// For a dropped partition of an unpartitioned table, the table whose current data the recovery replaces.
-fn without_partitions(state: &State, entry: u64) -> Option<(DbId, TableId)> {
+fn unpartitioned_owner(state: &State, entry: u64) -> Option<(DbId, TableId)> {
     let Dropped::Partition { db, table, .. } = &state.bin.get(&entry)?.what else { return None };
     let (_, known) = state.table_by_id(*db, *table)?;
     known.partition_columns.is_empty().then_some((*db, *table))
@@ -42,18 +42,18 @@ fn without_partitions(state: &State, entry: u64) -> Option<(DbId, TableId)> {
 
 /// Rewritten view definitions for a database that is recovered as `name`. Covers its own views and, unless another
 /// database now has its old name, the views of all other databases.
-fn texts_of(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
+fn rewritten_view_texts(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
     let Dropped::Database(database) = &state.bin.get(&entry)?.what else { return None };
     let alone = state.find_database(&database.name).is_none();
     let among = |db: DbId| db == database.id || (alone && state.databases.contains_key(&db));
-    Some(coffer_fe_sql::view_text::new_texts(state, (&database.name, name), among))
+    Some(coffer_fe_sql::view_text::texts_after_rename(state, &database.name, name, among))
 }
 
 /// Finds the entry with the given id, or the most recently dropped one with the given name.
 fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> {
     // The partition of an unpartitioned table also matches the table's current name, which a rename may have changed.
     let is_table_name = |entry: &BinEntry| {
-        let table = without_partitions(state, entry.what.id()).and_then(|(db, table)| state.table_by_id(db, table));
+        let table = unpartitioned_owner(state, entry.what.id()).and_then(|(db, table)| state.table_by_id(db, table));
         table.is_some_and(|(_, table)| table.name.eq_ignore_ascii_case(&recover.name))
     };
     let named = |entry: &&BinEntry| {

@@ -13,7 +13,7 @@ use coffer_fe_sql::ast::Properties;
 use coffer_stdx::options;
 
 /// Mutable options that apply to each frontend separately.
-const OWN: [&str; 1] = ["log.level"];
+const LOCAL_OPTIONS: [&str; 1] = ["log.level"];
 const MASTER_ONLY: usize = 4;
 /// The option that is accepted and ignored: name, value, type and the reason.
 const INERT: (&str, &str, &str, &str) =
@@ -42,7 +42,7 @@ fn fixed() -> [(&'static str, String, &'static str, &'static str); 7] {
 
 /// Whether all these options apply only to the frontend that received the statement.
 pub fn are_own(wanted: &Properties) -> bool {
-    wanted.keys().all(|key| OWN.contains(&key.as_str()))
+    wanted.keys().all(|key| LOCAL_OPTIONS.contains(&key.as_str()))
 }
 
 /// This frontend's rows, with the `MasterOnly` rows replaced by the leader's.
@@ -61,7 +61,7 @@ pub(super) fn show(context: &Context, pattern: Option<&str>) -> Result<RowSet> {
     for option in options::list(&*context.config)? {
         if is_wanted(&option.key) {
             let (kind, mutable) = (option.kind.to_owned(), option.mutable.to_string());
-            let of_leader = option.mutable && !OWN.contains(&option.key.as_str());
+            let of_leader = option.mutable && !LOCAL_OPTIONS.contains(&option.key.as_str());
             set.push([option.key, option.value, kind, mutable, of_leader.to_string(), option.comment]);
         }
     }
@@ -94,7 +94,7 @@ pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> R
         return Ok(Answer::Done(done));
     }
     if !are_own(&wanted)
-        && let Some(own) = OWN.iter().find(|own| wanted.contains_key(**own))
+        && let Some(own) = LOCAL_OPTIONS.iter().find(|own| wanted.contains_key(**own))
     {
         return Err(Error::invalid(format!(
             "option '{own}' applies to this frontend and the others to the leader: set it in a separate statement"

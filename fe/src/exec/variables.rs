@@ -30,7 +30,7 @@ pub const QUERY_TIMEOUT: &str = "query_timeout";
 /// Query timeout in milliseconds.
 pub const MAX_EXECUTION_TIME: &str = "max_execution_time";
 /// `sql_mode` values that would change how statements are interpreted, and so are rejected.
-const OTHER_MEANINGS: [&str; 11] = [
+const UNSUPPORTED_SQL_MODES: [&str; 11] = [
     "ANSI",
     "ANSI_QUOTES",
     "DB2",
@@ -274,7 +274,7 @@ fn check_meaning(name: &str, value: &str) -> Result<()> {
         "sql_mode" => {
             let words = value.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
             let refused =
-                words.into_iter().find(|word| OTHER_MEANINGS.iter().any(|mode| word.eq_ignore_ascii_case(mode)));
+                words.into_iter().find(|word| UNSUPPORTED_SQL_MODES.iter().any(|mode| word.eq_ignore_ascii_case(mode)));
             refused.map_or(Ok(()), |mode| {
                 let text =
                     format!("sql_mode {mode} is not supported: it would change what statements mean; leave it out");

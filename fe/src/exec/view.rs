@@ -2,7 +2,7 @@
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
-use crate::exec::ddl::noted;
+use crate::exec::ddl::as_warning;
 use crate::exec::filter::chooser;
 use crate::exec::query::caller;
 use crate::exec::session::Session;
@@ -40,7 +40,7 @@ pub(super) async fn create(context: &Context, session: &Session, create: &Create
     }
     if is_table || (is_view && !create.or_replace) {
         let known = error::table_exists(name);
-        return if create.if_not_exists { Ok(noted(&known)) } else { Err(known) };
+        return if create.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };
     }
     if create.query.len() > limits::MAX_TEXT_BYTES {
         return Err(Error::limit(format!("the query of view '{name}' is too long")));
@@ -60,7 +60,7 @@ pub(super) async fn create(context: &Context, session: &Session, create: &Create
     let new = NewView { db, view, replace: create.or_replace };
     match context.meta.propose(Command::Define(Definition::CreateView(new))).await {
         Ok(_) => Ok(Answer::ok()),
-        Err(error) if create.if_not_exists && error.number() == number::TABLE_EXISTS => Ok(noted(&error)),
+        Err(error) if create.if_not_exists && error.number() == number::TABLE_EXISTS => Ok(as_warning(&error)),
         Err(error) => Err(error),
     }
 }
@@ -109,7 +109,7 @@ pub(super) async fn drop(context: &Context, session: &Session, name: &ObjectName
                 .await?;
             Ok(Answer::ok())
         }
-        Err(error) if if_exists && error.number() == number::UNKNOWN_TABLE => Ok(noted(&error)),
+        Err(error) if if_exists && error.number() == number::UNKNOWN_TABLE => Ok(as_warning(&error)),
         Err(error) => Err(error),
     }
 }
@@ -154,7 +154,8 @@ pub(super) fn show_of(state: &State, rights: &Rights<'_>, name: &ObjectName, cur
 pub(super) fn show_all(
     state: &State,
     rights: &Rights<'_>,
-    (given, current): (Option<&str>, Option<&str>),
+    given: Option<&str>,
+    current: Option<&str>,
     pattern: Option<&str>,
 ) -> Result<RowSet> {
     let database = state.database_or_current(given, current)?;

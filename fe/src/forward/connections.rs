@@ -24,7 +24,7 @@ pub(super) async fn run(context: &Context, session: &mut Session, text: &str, st
             Ok(Answer::Rows(set))
         }
         Err(unknown) if unknown.number() == number::UNKNOWN_THREAD => {
-            settle(unknown, ask(context, session, text).await)
+            kill_result(unknown, ask(context, session, text).await)
         }
         own => own,
     }
@@ -40,14 +40,14 @@ async fn ask(context: &Context, session: &Session, text: &str) -> Answers {
         others.map(|frontend| (frontend.id, frontend.address())).collect()
     });
     let asked = others.into_iter().map(|(id, address)| async move {
-        let answer = remote::connections(context, session, text, (id, &address)).await;
+        let answer = remote::connections(context, session, text, id, &address).await;
         (address, answer)
     });
     join_all(asked).await
 }
 
 /// The reply of the frontend that has the connection. Otherwise `unknown`, naming the frontends that did not reply.
-fn settle(unknown: Error, answers: Answers) -> Result<Answer> {
+fn kill_result(unknown: Error, answers: Answers) -> Result<Answer> {
     let mut silent = Vec::new();
     for (address, answer) in answers {
         match answer {
@@ -76,11 +76,11 @@ mod tests {
         let from = |answer| ("h:1".to_owned(), answer);
         let done = || Ok(Answer::Done(Done::default()));
         let earlier = || Err(Error::not_supported("an earlier build"));
-        assert!(settle(unknown(), vec![from(Err(unknown())), from(earlier()), from(done())]).is_ok());
+        assert!(kill_result(unknown(), vec![from(Err(unknown())), from(earlier()), from(done())]).is_ok());
         let denied = Error::denied("You are not owner of thread 7").numbered(number::KILL_DENIED);
-        let Err(error) = settle(unknown(), vec![from(Err(denied))]) else { panic!("it is somebody else's") };
+        let Err(error) = kill_result(unknown(), vec![from(Err(denied))]) else { panic!("it is somebody else's") };
         assert_eq!(error.number(), number::KILL_DENIED);
-        let Err(error) = settle(unknown(), vec![from(Err(unknown())), from(Err(Error::timeout("late")))]) else {
+        let Err(error) = kill_result(unknown(), vec![from(Err(unknown())), from(Err(Error::timeout("late")))]) else {
             panic!("nobody knows it")
         };
         assert_eq!((error.kind(), error.number()), (ErrorKind::NotFound, number::UNKNOWN_THREAD));

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 /// Maximum time to detect a lost leader. Only this much of a failed attempt counts as waiting; the rest was execution,
 /// which has no limit.
-const NOTICED_WITHIN: Duration = Duration::from_secs(5);
+const LEADER_LOSS_DETECTION: Duration = Duration::from_secs(5);
 
 /// The time that a statement may still wait for a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Patience {
+pub(super) struct WaitBudget {
     left: Duration,
 }
 
-impl Patience {
-    pub(super) fn new() -> Patience {
-        Patience { left: limits::LEADER_WAIT }
+impl WaitBudget {
+    pub(super) fn new() -> WaitBudget {
+        WaitBudget { left: limits::LEADER_WAIT }
     }
 
     pub(super) fn left(self) -> Duration {
@@ -28,7 +28,7 @@ impl Patience {
 
     /// Deducts an attempt that ran for `time` on a leader that was then lost.
     pub(super) fn lost(&mut self, time: Duration) {
-        self.waited(time.min(NOTICED_WITHIN));
+        self.waited(time.min(LEADER_LOSS_DETECTION));
     }
 }
 
@@ -39,17 +39,17 @@ mod tests {
     #[test]
     fn all_waits_together_are_bounded_and_a_long_run_leaves_time_for_the_next_leader() {
         let second = Duration::from_secs(1);
-        let mut patience = Patience::new();
-        patience.waited(second);
-        assert_eq!(patience.left(), limits::LEADER_WAIT - second);
-        patience.lost(second);
-        assert_eq!(patience.left(), limits::LEADER_WAIT - 2 * second);
-        patience.lost(3_600 * second);
-        assert_eq!(patience.left(), limits::LEADER_WAIT - 2 * second - NOTICED_WITHIN);
+        let mut budget = WaitBudget::new();
+        budget.waited(second);
+        assert_eq!(budget.left(), limits::LEADER_WAIT - second);
+        budget.lost(second);
+        assert_eq!(budget.left(), limits::LEADER_WAIT - 2 * second);
+        budget.lost(3_600 * second);
+        assert_eq!(budget.left(), limits::LEADER_WAIT - 2 * second - LEADER_LOSS_DETECTION);
         // The total stays bounded however often the leader changes.
-        (0..10).for_each(|_| patience.lost(3_600 * second));
-        assert_eq!(patience.left(), Duration::ZERO);
-        patience.waited(second);
-        assert_eq!(patience.left(), Duration::ZERO);
+        (0..10).for_each(|_| budget.lost(3_600 * second));
+        assert_eq!(budget.left(), Duration::ZERO);
+        budget.waited(second);
+        assert_eq!(budget.left(), Duration::ZERO);
     }
 }

@@ -1,6 +1,6 @@
 //! Runs a statement on the leader, whether received directly or forwarded.
 
-use super::Tried;
+use super::Attempt;
 use crate::exec::{self, Answer, Context, Session};
 use coffer_fe_meta::command::Outcome;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -10,30 +10,31 @@ use coffer_proto::ids::BackendId;
 use std::time::Duration;
 
 /// How long a new leader's first statements wait for the backends to report.
-const ACQUAINTED_WITHIN: Duration = Duration::from_secs(2);
+const BACKEND_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a statement under its request id, after a read barrier that may take up to `wait`. A request that was already
 /// applied returns its recorded result.
 pub(super) async fn run(
     context: &Context,
     session: &mut Session,
-    (request, wait): (&str, Duration),
+    request: &str,
+    wait: Duration,
     statement: Statement,
-) -> Tried {
+) -> Attempt {
     if let Err(error) = context.meta.barrier_within(wait).await {
-        return Tried::NotBegun(error);
+        return Attempt::NotBegun(error);
     }
     if context.meta.leader() != Leader::Here {
-        return Tried::NotBegun(Error::not_leader("this frontend does not lead"));
+        return Attempt::NotBegun(Error::not_leader("this frontend does not lead"));
     }
     let backends: Vec<BackendId> = context.meta.view(|state| state.backends.keys().copied().collect());
-    context.backends.acquainted(&backends, ACQUAINTED_WITHIN).await;
+    context.backends.acquainted(&backends, BACKEND_REPORT_TIMEOUT).await;
     if !super::route::is_repeatable(&statement) {
         return end(exec::execute(context, session, statement).await);
     }
     let request = Request::new(request);
     if let Some(outcome) = context.meta.view(|state| request.answer(state)) {
-        return Tried::Answered(answer(outcome));
+        return Attempt::Answered(answer(outcome));
     }
     end(request.scope(exec::execute(context, session, statement)).await)
 }
@@ -43,9 +44,9 @@ fn answer(outcome: Outcome) -> Result<Answer> {
 }
 
 /// Classifies a result: a NotLeader error means that the outcome is unknown.
-fn end(answer: Result<Answer>) -> Tried {
+fn end(answer: Result<Answer>) -> Attempt {
     match answer {
-        Err(error) if error.kind() == ErrorKind::NotLeader => Tried::Lost(error),
-        answer => Tried::Answered(answer),
+        Err(error) if error.kind() == ErrorKind::NotLeader => Attempt::Lost(error),
+        answer => Attempt::Answered(answer),
     }
 }

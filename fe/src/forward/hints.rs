@@ -10,9 +10,9 @@ use coffer_stdx::Result;
 use coffer_stdx::shutdown::Shutdown;
 use std::time::Duration;
 
-const ASK_EVERY: Duration = Duration::from_millis(1_000);
+const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
 /// Retry interval until a leader has replied.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Polls the leader while this frontend is a follower, until shutdown.
 pub async fn follow(context: Context, shutdown: Shutdown) {
@@ -36,7 +36,7 @@ pub async fn follow(context: Context, shutdown: Shutdown) {
                 },
                 Leader::Unknown => false,
             };
-            tokio::time::sleep(if heard { ASK_EVERY } else { ASK_AGAIN }).await;
+            tokio::time::sleep(if heard { POLL_INTERVAL } else { RETRY_INTERVAL }).await;
         }
     };
     token.run_until_cancelled(asking).await;
@@ -46,6 +46,6 @@ async fn ask(context: &Context, id: NodeId, address: &str) -> Result<Vec<v1::Bac
     let Some(peers) = context.meta.peers() else { return Ok(Vec::new()) };
     let mut client = LeaderClient::new(peers.channel(address)?);
     let request = v1::BackendsRequest { peer: Some(peers.head(id)) };
-    let reply = peers.answer((address, limits::STATUS_WITHIN), client.backends(request)).await?;
+    let reply = peers.await_reply(address, limits::STATUS_TIMEOUT, client.backends(request)).await?;
     Ok(reply.alive)
 }

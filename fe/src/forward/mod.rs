@@ -27,7 +27,7 @@ use coffer_fe_meta::limits;
 use coffer_fe_raft::Leader;
 use coffer_fe_sql::ast::{BackupStatement, SessionStatement, Statement, TableStatement};
 use coffer_mysql::Column;
-use deadline::Patience;
+use deadline::WaitBudget;
 use route::Place;
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ use tokio::time::Instant;
 const NOT_READY: &str = "Node catalog is not ready, please wait for a while.";
 
 /// Outcome of one attempt to run a statement on the leader.
-enum Tried {
+enum Attempt {
     /// The leader returned a result.
     Answered(Result<Answer>),
     /// The statement did not start.
@@ -68,7 +68,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
         Place::Leader => {
             let answer = at_leader(context, session, text, statement).await?;
             // Catch up now, so that a session that reads without a barrier still sees its own writes.
-            if !route::wants_newest(session)
+            if !route::wants_consistent_reads(session)
                 && let Err(error) = context.meta.barrier().await
             {
                 tracing::debug!(%error, "a statement is done; this frontend has not heard of it yet");
@@ -79,7 +79,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
 }
 
 async fn catch_up(context: &Context, session: &Session) -> Result<()> {
-    if route::wants_newest(session) { context.meta.barrier().await } else { Ok(()) }
+    if route::wants_consistent_reads(session) { context.meta.barrier().await } else { Ok(()) }
 }
 
 /// The result columns of a statement; empty if it returns no rows. Statements other than queries are run to find out,
@@ -117,19 +117,24 @@ pub async fn use_database(context: &Context, session: &mut Session, name: &str) 
 
 /// Checks privileges on the receiving frontend. A denial is rechecked after a barrier, in case a grant has not
 /// replicated yet.
-async fn allowed(context: &Context, session: &Session, statement: &Statement, patience: &mut Patience) -> Result<()> {
+async fn check_privileges(
+    context: &Context,
+    session: &Session,
+    statement: &Statement,
+    budget: &mut WaitBudget,
+) -> Result<()> {
     if privilege::check(context, session, statement).is_ok() {
         return Ok(());
     }
     let begun = Instant::now();
-    context.meta.barrier_within(patience.left()).await?;
-    patience.waited(begun.elapsed());
+    context.meta.barrier_within(budget.left()).await?;
+    budget.waited(begun.elapsed());
     privilege::check(context, session, statement)
 }
 
 async fn at_leader(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
-    let mut patience = Patience::new();
-    allowed(context, session, &statement, &mut patience).await?;
+    let mut budget = WaitBudget::new();
+    check_privileges(context, session, &statement, &mut budget).await?;
     let repeatable = route::is_repeatable(&statement);
     // Repeating a statement whose outcome is unknown reuses its request id, even after intervening reads.
     let changes = route::changes(&statement);
@@ -149,50 +154,52 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
     let mut statement = Some(statement);
     let mut lost = None;
     loop {
-        let (begun, wait) = (Instant::now(), patience.left());
+        let (begun, wait) = (Instant::now(), budget.left());
         let tried = match context.meta.leader() {
-            Leader::Unknown => Tried::NotBegun(Error::not_leader("no frontend leads")),
-            Leader::At(id, address) => remote::run(context, session, text, (&request, wait), (id, &address)).await,
+            Leader::Unknown => Attempt::NotBegun(Error::not_leader("no frontend leads")),
+            Leader::At(id, address) => {
+                remote::run(context, session, text, &request, wait, remote::Target { id, address: &address }).await
+            }
             Leader::Here => match if repeatable { statement.clone() } else { statement.take() } {
-                Some(statement) => here::run(context, session, (&request, wait), statement).await,
-                None => Tried::Lost(Error::not_leader("this frontend stopped leading")),
+                Some(statement) => here::run(context, session, &request, wait, statement).await,
+                None => Attempt::Lost(Error::not_leader("this frontend stopped leading")),
             },
         };
         let error = match tried {
-            Tried::Answered(answer) => {
+            Attempt::Answered(answer) => {
                 if changes {
                     session.unclear = None;
                 }
                 return answer;
             }
-            Tried::NotBegun(error) => {
-                patience.waited(begun.elapsed());
+            Attempt::NotBegun(error) => {
+                budget.waited(begun.elapsed());
                 error
             }
-            Tried::Lost(error) if repeatable => {
-                patience.lost(begun.elapsed());
+            Attempt::Lost(error) if repeatable => {
+                budget.lost(begun.elapsed());
                 lost = Some(error.clone());
                 error
             }
-            Tried::Lost(error) => return Err(unclear(&error, false)),
+            Attempt::Lost(error) => return Err(unknown_outcome_error(&error, false)),
         };
-        if patience.left().is_zero() {
+        if budget.left().is_zero() {
             if changes && lost.is_some() {
                 remember(session);
             }
             return Err(match lost {
-                Some(error) => unclear(&error, true),
+                Some(error) => unknown_outcome_error(&error, true),
                 // The first submission may have taken effect.
-                None if is_unclear => unclear(&error, true),
-                None => nobody(&error),
+                None if is_unclear => unknown_outcome_error(&error, true),
+                None => no_leader_error(&error),
             });
         }
-        tokio::time::sleep(limits::LEADER_AGAIN).await;
-        patience.waited(limits::LEADER_AGAIN);
+        tokio::time::sleep(limits::LEADER_RETRY_INTERVAL).await;
+        budget.waited(limits::LEADER_RETRY_INTERVAL);
     }
 }
 
-fn nobody(error: &Error) -> Error {
+fn no_leader_error(error: &Error) -> Error {
     // A read barrier's error already says that there is no leader.
     if error.reason() == Some(Reason::NoLeader) {
         return Error::unavailable(format!("{}; the statement was not begun", error.message()));
@@ -203,7 +210,7 @@ fn nobody(error: &Error) -> Error {
     ))
 }
 
-fn unclear(error: &Error, repeatable: bool) -> Error {
+fn unknown_outcome_error(error: &Error, repeatable: bool) -> Error {
     let advice = if repeatable {
         "repeat the statement in this session: it will not be applied twice"
     } else {

@@ -2,7 +2,7 @@
 //!
 //! The wait ends when the leader changes or stops responding, because a frozen or partitioned leader never replies.
 
-use super::Tried;
+use super::Attempt;
 use crate::exec::{Answer, Context, Done, RowSet, Session};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::limits;
@@ -17,31 +17,37 @@ use std::time::Duration;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-/// Sends the statement to frontend `id` at `address`, where it may wait up to `wait` for the read barrier.
+pub(super) struct Target<'a> {
+    pub id: NodeId,
+    pub address: &'a str,
+}
+
+/// Sends the statement to another frontend, where it may wait up to `wait` for the read barrier.
 pub(super) async fn run(
     context: &Context,
     session: &mut Session,
     text: &str,
-    (request, wait): (&str, Duration),
-    (id, address): (NodeId, &str),
-) -> Tried {
+    request: &str,
+    wait: Duration,
+    Target { id, address }: Target<'_>,
+) -> Attempt {
     let (peers, mut client) = match client(context, address) {
         Ok(way) => way,
-        Err(error) => return Tried::NotBegun(error),
+        Err(error) => return Attempt::NotBegun(error),
     };
-    let message = message(peers, session, text, (request, wait), id);
+    let message = message(peers, session, text, request, wait, id);
     let peer = format!("frontend {address}");
     let answer = async {
         match client.forward(message).await {
-            Ok(replies) => read(replies.into_inner(), (&peer, &mut session.database)).await,
+            Ok(replies) => read(replies.into_inner(), &peer, &mut session.database).await,
             // The connection failed, so nothing was sent.
-            Err(status) if is_refused(&status) => Tried::NotBegun(from_status(&status, &peer)),
+            Err(status) if is_refused(&status) => Attempt::NotBegun(from_status(&status, &peer)),
             Err(status) => failed(from_status(&status, &peer)),
         }
     };
     tokio::select! {
         tried = answer => tried,
-        why = lost(context, peers, (id, address)) => Tried::Lost(Error::not_leader(format!("{peer} {why}"))),
+        why = lost(context, peers, id, address) => Attempt::Lost(Error::not_leader(format!("{peer} {why}"))),
     }
 }
 
@@ -50,17 +56,18 @@ pub(super) async fn connections(
     context: &Context,
     session: &Session,
     text: &str,
-    (id, address): (NodeId, &str),
+    id: NodeId,
+    address: &str,
 ) -> Result<Answer> {
-    let within = limits::STATUS_WITHIN;
+    let within = limits::STATUS_TIMEOUT;
     let (peers, mut client) = client(context, address)?;
-    let message = message(peers, session, text, ("", within), id);
+    let message = message(peers, session, text, "", within, id);
     let peer = format!("frontend {address}");
     let answer = async {
         let replies = client.connections(message).await.map_err(|status| from_status(&status, &peer))?;
-        match read(replies.into_inner(), (&peer, &mut None)).await {
-            Tried::Answered(answer) => answer,
-            Tried::NotBegun(error) | Tried::Lost(error) => Err(error),
+        match read(replies.into_inner(), &peer, &mut None).await {
+            Attempt::Answered(answer) => answer,
+            Attempt::NotBegun(error) | Attempt::Lost(error) => Err(error),
         }
     };
     let late = || Error::timeout(format!("{peer} did not answer within {} ms", within.as_millis()));
@@ -79,7 +86,8 @@ fn message(
     peers: &Peers,
     session: &Session,
     text: &str,
-    (request, wait): (&str, Duration),
+    request: &str,
+    wait: Duration,
     to: NodeId,
 ) -> v1::ForwardRequest {
     v1::ForwardRequest {
@@ -96,33 +104,33 @@ fn message(
     }
 }
 
-fn failed(error: Error) -> Tried {
+fn failed(error: Error) -> Attempt {
     match error.kind() {
-        ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::NotLeader => Tried::Lost(error),
-        _ => Tried::Answered(Err(error)),
+        ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::NotLeader => Attempt::Lost(error),
+        _ => Attempt::Answered(Err(error)),
     }
 }
 
 /// Waits until `id` is no longer the known leader or stops responding. [`super::follow`] polls it continuously.
-async fn lost(context: &Context, peers: &Peers, (id, address): (NodeId, &str)) -> &'static str {
+async fn lost(context: &Context, peers: &Peers, id: NodeId, address: &str) -> &'static str {
     while matches!(context.meta.leader(), Leader::At(now, _) if now == id) {
         if peers.silent(address) >= limits::LEADER_SILENT {
             return "does not answer";
         }
-        tokio::time::sleep(limits::LEADER_AGAIN).await;
+        tokio::time::sleep(limits::LEADER_RETRY_INTERVAL).await;
     }
     "does not lead any more"
 }
 
-async fn read(mut replies: Streaming<v1::ForwardReply>, (peer, database): (&str, &mut Option<String>)) -> Tried {
+async fn read(mut replies: Streaming<v1::ForwardReply>, peer: &str, database: &mut Option<String>) -> Attempt {
     let mut set: Option<RowSet> = None;
     loop {
         let kind = match replies.message().await {
             Ok(Some(reply)) => reply.kind,
             Ok(None) => {
                 return match set {
-                    Some(set) => Tried::Answered(Ok(Answer::Rows(set))),
-                    None => Tried::Lost(Error::unavailable(format!("{peer}: gave no answer"))),
+                    Some(set) => Attempt::Answered(Ok(Answer::Rows(set))),
+                    None => Attempt::Lost(Error::unavailable(format!("{peer}: gave no answer"))),
                 };
             }
             Err(status) => return failed(from_status(&status, peer)),
@@ -133,16 +141,16 @@ async fn read(mut replies: Streaming<v1::ForwardReply>, (peer, database): (&str,
                     *database = None;
                 }
                 let done = Done { affected: done.affected, warnings: done.warnings, info: done.info };
-                return Tried::Answered(Ok(Answer::Done(done)));
+                return Attempt::Answered(Ok(Answer::Done(done)));
             }
             Some(Kind::Columns(columns)) => set = Some(RowSet::new(columns.names)),
             Some(Kind::Rows(rows)) => {
                 if let Err(error) = take(set.as_mut(), rows, peer) {
-                    return Tried::Answered(Err(error));
+                    return Attempt::Answered(Err(error));
                 }
             }
             Some(Kind::Error(told)) => return refusal(told),
-            None => return Tried::Answered(Err(Error::bug(format!("{peer}: an answer of an unknown kind")))),
+            None => return Attempt::Answered(Err(Error::bug(format!("{peer}: an answer of an unknown kind")))),
         }
     }
 }
@@ -153,15 +161,15 @@ fn take(set: Option<&mut RowSet>, rows: v1::ForwardRows, peer: &str) -> Result<(
     Ok(())
 }
 
-fn refusal(told: v1::ForwardError) -> Tried {
+fn refusal(told: v1::ForwardError) -> Attempt {
     let error = told.error.as_ref().map_or_else(|| Error::bug("an error without a text"), from_wire);
     let error = error.numbered(u16::try_from(told.number).unwrap_or(0));
     if told.not_begun {
-        Tried::NotBegun(error)
+        Attempt::NotBegun(error)
     } else if error.kind() == ErrorKind::NotLeader {
-        Tried::Lost(error)
+        Attempt::Lost(error)
     } else {
-        Tried::Answered(Err(error))
+        Attempt::Answered(Err(error))
     }
 }
 
@@ -178,11 +186,11 @@ mod tests {
             not_begun,
         };
         let exists = coffer_fe_meta::error::database_exists("d");
-        let Tried::Answered(Err(error)) = refusal(told(&exists, false)) else { panic!("an answer") };
+        let Attempt::Answered(Err(error)) = refusal(told(&exists, false)) else { panic!("an answer") };
         assert_eq!(error, exists);
-        assert!(matches!(refusal(told(&Error::not_leader("x"), true)), Tried::NotBegun(_)));
-        assert!(matches!(refusal(told(&Error::not_leader("x"), false)), Tried::Lost(_)));
-        assert!(matches!(failed(Error::unavailable("broke")), Tried::Lost(_)));
-        assert!(matches!(failed(Error::denied("dropped")), Tried::Answered(Err(_))));
+        assert!(matches!(refusal(told(&Error::not_leader("x"), true)), Attempt::NotBegun(_)));
+        assert!(matches!(refusal(told(&Error::not_leader("x"), false)), Attempt::Lost(_)));
+        assert!(matches!(failed(Error::unavailable("broke")), Attempt::Lost(_)));
+        assert!(matches!(failed(Error::denied("dropped")), Attempt::Answered(Err(_))));
     }
 }

@@ -197,7 +197,7 @@ pub(super) fn changes(statement: &Statement) -> bool {
 }
 
 /// Whether this session's reads wait to see all acknowledged writes.
-pub(super) fn wants_newest(session: &Session) -> bool {
+pub(super) fn wants_consistent_reads(session: &Session) -> bool {
     session.variables.get(CONSISTENT_READS).is_none_or(|value| value != "0")
 }
 
@@ -271,8 +271,8 @@ mod tests {
     #[test]
     fn a_session_may_allow_stale_reads() {
         let mut session = Session::new(1, "root", "h");
-        assert!(wants_newest(&session));
+        assert!(wants_consistent_reads(&session));
         session.variables.insert(CONSISTENT_READS.to_owned(), "0".to_owned());
-        assert!(!wants_newest(&session));
+        assert!(!wants_consistent_reads(&session));
     }
 }

@@ -1,7 +1,7 @@
 //! The leader's gRPC service for followers.
 
 use super::route::{self, Place};
-use super::{Tried, here};
+use super::{Attempt, here};
 use crate::exec::{self, Answer, Context, RowSet, Session};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
-const ROWS_AT_A_TIME: usize = 1_000;
+const ROWS_PER_MESSAGE: usize = 1_000;
 
 /// The service, ready to be added to a server.
 pub fn service(context: Context) -> LeaderServer<Service> {
@@ -34,13 +34,13 @@ pub struct Service {
 
 impl Service {
     /// Runs a forwarded statement. Returns the outcome and whether the session lost its current database.
-    async fn execute(&self, request: v1::ForwardRequest) -> (Tried, bool) {
+    async fn execute(&self, request: v1::ForwardRequest) -> (Attempt, bool) {
         if self.context.meta.leader() != Leader::Here {
-            return (Tried::NotBegun(Error::not_leader("this frontend does not lead")), false);
+            return (Attempt::NotBegun(Error::not_leader("this frontend does not lead")), false);
         }
         let statement = match exec::query::parse(&request.statement).await {
             Ok(statement) => statement,
-            Err(error) => return (Tried::Answered(Err(error)), false),
+            Err(error) => return (Attempt::Answered(Err(error)), false),
         };
         let mut session = session(&request);
         let had_database = session.database.is_some();
@@ -49,7 +49,7 @@ impl Service {
             0 => limits::LEADER_WAIT,
             ms => Duration::from_millis(ms).min(limits::LEADER_WAIT),
         };
-        let tried = here::run(&self.context, &mut session, (&request.request_id, wait), statement).await;
+        let tried = here::run(&self.context, &mut session, &request.request_id, wait, statement).await;
         (tried, had_database && session.database.is_none())
     }
 }
@@ -62,7 +62,7 @@ fn session(request: &v1::ForwardRequest) -> Session {
     session
 }
 
-fn told(error: &Error, not_begun: bool) -> Kind {
+fn error_reply(error: &Error, not_begun: bool) -> Kind {
     Kind::Error(v1::ForwardError { error: Some(to_wire(error)), number: u32::from(error.number()), not_begun })
 }
 
@@ -78,21 +78,21 @@ fn rows(set: RowSet) -> Vec<Kind> {
     let mut kinds = vec![columns];
     let mut left = set.rows.into_iter().map(row).peekable();
     while left.peek().is_some() {
-        kinds.push(Kind::Rows(v1::ForwardRows { rows: left.by_ref().take(ROWS_AT_A_TIME).collect() }));
+        kinds.push(Kind::Rows(v1::ForwardRows { rows: left.by_ref().take(ROWS_PER_MESSAGE).collect() }));
     }
     kinds
 }
 
 /// Encodes a result as reply messages, with query rows as text.
-async fn replies((tried, left_database): (Tried, bool)) -> Vec<Kind> {
+async fn replies((tried, left_database): (Attempt, bool)) -> Vec<Kind> {
     match tried {
-        Tried::NotBegun(error) => vec![told(&error, true)],
-        Tried::Lost(error) | Tried::Answered(Err(error)) => vec![told(&error, false)],
-        Tried::Answered(Ok(Answer::Done(answer))) => vec![done(answer, left_database)],
-        Tried::Answered(Ok(Answer::Rows(set))) => rows(set),
-        Tried::Answered(Ok(Answer::Stream(query))) => match collect(query).await {
+        Attempt::NotBegun(error) => vec![error_reply(&error, true)],
+        Attempt::Lost(error) | Attempt::Answered(Err(error)) => vec![error_reply(&error, false)],
+        Attempt::Answered(Ok(Answer::Done(answer))) => vec![done(answer, left_database)],
+        Attempt::Answered(Ok(Answer::Rows(set))) => rows(set),
+        Attempt::Answered(Ok(Answer::Stream(query))) => match collect(query).await {
             Ok(set) => rows(set),
-            Err(error) => vec![told(&error, false)],
+            Err(error) => vec![error_reply(&error, false)],
         },
     }
 }
@@ -140,7 +140,7 @@ impl leader_server::Leader for Service {
             Ok(_) => Err(Error::invalid("this is no statement about connections")),
             Err(error) => Err(error),
         };
-        Ok(stream(replies((Tried::Answered(answer), false)).await))
+        Ok(stream(replies((Attempt::Answered(answer), false)).await))
     }
 
     async fn backends(&self, request: Request<v1::BackendsRequest>) -> Result<Response<v1::BackendsReply>, Status> {
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn rows_go_in_bounded_messages() {
         let mut set = RowSet::new(["a"]);
-        for n in 0..ROWS_AT_A_TIME + 1 {
+        for n in 0..ROWS_PER_MESSAGE + 1 {
             set.push([n.to_string()]);
         }
         set.rows.push(vec![None]);
@@ -173,7 +173,7 @@ mod tests {
                 _ => 0,
             })
             .collect();
-        assert_eq!(sizes, [0, ROWS_AT_A_TIME, 2]);
+        assert_eq!(sizes, [0, ROWS_PER_MESSAGE, 2]);
         assert_eq!(rows(RowSet::new(["a"])).len(), 1);
     }
 }

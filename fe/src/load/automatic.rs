@@ -53,8 +53,9 @@ impl Loads {
             )));
         }
         let buckets = table.new_buckets().unwrap_or(self.shared.config.default_buckets.get_u32());
-        let shape = (buckets, table.new_replicas().unwrap_or(1));
-        let partitions = place(database, table, missing, shape, &mut living(&self.shared.backends, &state))?;
+        let replicas = table.new_replicas().unwrap_or(1);
+        let partitions =
+            place(database, table, missing, buckets, replicas, &mut living(&self.shared.backends, &state))?;
         let definition = Definition::AddPartitions { db: database.id, table: table.id, partitions, now_ms: now_ms() };
         self.shared.meta.propose(Command::Define(definition)).await?;
         self.plan_of(id)

@@ -7,7 +7,7 @@
 use super::{Begin, Loads};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::command::Command;
-use coffer_fe_raft::ahead;
+use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{PartitionId, TransactionId};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
@@ -16,14 +16,15 @@ use coffer_table::Predicate;
 impl Loads {
     /// Deletes from these partitions, skipping those that were never loaded. `seen` identifies the columns that the
     /// conditions refer to ([`coffer_table::Past::seen`]). Returns the transaction and whether it is already visible.
-    pub async fn delete(
+    pub async fn delete_rows(
         &self,
         begin: &Begin,
         partitions: &[PartitionId],
-        (predicate, seen): (Predicate, (u32, u64)),
+        predicate: Predicate,
+        seen: (u32, u64),
     ) -> Result<(TransactionId, bool)> {
         // If the leader is lost after this entry, the retried statement continues with the same transaction.
-        let plan = ahead(self.begin(begin)).await?;
+        let plan = preparatory(self.begin(begin)).await?;
         let (id, table) = (TransactionId(plan.transaction_id), plan.table_id);
         let touched = self.shared.meta.view(|state| {
             let tables = state.databases.values().flat_map(|database| database.tables.values());
@@ -59,12 +60,12 @@ mod tests {
     #[tokio::test]
     async fn a_delete_interrupted_by_leader_loss_is_not_reported_as_done() {
         let (loads, meta) = loads(1).await;
-        let none = || (Predicate { conditions: Vec::new() }, (0, 0));
+        let none = || Predicate { conditions: Vec::new() };
         let request = || Request::new("r");
         let answered = || meta.view(|state| request().answer(state));
-        let begun = request().scope(ahead(loads.begin(&begin("first")))).await.unwrap();
+        let begun = request().scope(preparatory(loads.begin(&begin("first")))).await.unwrap();
         assert_eq!(answered(), None, "no row is deleted yet");
-        let (id, _) = request().scope(loads.delete(&begin("second"), &[], none())).await.unwrap();
+        let (id, _) = request().scope(loads.delete_rows(&begin("second"), &[], none(), (0, 0))).await.unwrap();
         assert_eq!(id.0, begun.transaction_id, "it goes on with what was begun");
         assert!(answered().is_some_and(|outcome| !matches!(outcome, Outcome::Refused { .. })));
     }

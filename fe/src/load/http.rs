@@ -48,10 +48,10 @@ async fn redirect_end(
     if let Err(error) = loads.shared.login.check(&user, password.reveal(), &host).await {
         return unauthorized(&error);
     }
-    to_backend(&loads, (&user, &password), &uri).await
+    to_backend(&loads, &user, &password, &uri).await
 }
 
-async fn to_backend(loads: &Loads, (user, password): (&str, &Secret), uri: &Uri) -> Response {
+async fn to_backend(loads: &Loads, user: &str, password: &Secret, uri: &Uri) -> Response {
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let backend = loads.next_backend(|backend| &backend.http).await;
     let answer = backend.and_then(|backend| location(user, password, &backend.http, path));
@@ -76,8 +76,7 @@ async fn redirect(
         return failed(StatusCode::OK, &error);
     }
     let host = host_of(&client.to_string());
-    let login = (user.as_str(), password.reveal(), host.as_str());
-    match loads.check_login(login, (&database, &table)).await {
+    match loads.authorize(&user, password.reveal(), &host, &database, &table).await {
         Ok(_) => {}
         Err(error) if error.number() == number::TABLE_DENIED => {
             let label =
@@ -88,7 +87,7 @@ async fn redirect(
         }
         Err(error) => return unauthorized(&error),
     }
-    to_backend(&loads, (&user, &password), &uri).await
+    to_backend(&loads, &user, &password, &uri).await
 }
 
 fn location(user: &str, password: &Secret, backend: &str, path: &str) -> Result<HeaderValue> {

@@ -10,15 +10,15 @@ use tonic::transport::Channel;
 use tonic::{Extensions, Request};
 
 /// Timeout for a forwarded call whose caller set none.
-const LEADER_WITHIN: Duration = Duration::from_secs(60);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Metadata key that marks a forwarded request.
-const PASSED_ON: &str = "coffer-passed-on";
+const FORWARDED_HEADER: &str = "coffer-passed-on";
 
 /// A client for the leader, or `None` if this frontend is the leader.
 pub(super) fn leader<T>(meta: &Meta, request: &Request<T>) -> Result<Option<FrontendClient<Channel>>> {
     let address = match meta.leader() {
         Leader::Here => return Ok(None),
-        Leader::At(_, address) if request.metadata().get(PASSED_ON).is_none() => address,
+        Leader::At(_, address) if request.metadata().get(FORWARDED_HEADER).is_none() => address,
         Leader::At(_, address) => return Err(Error::not_leader(format!("the leader is {address}"))),
         Leader::Unknown => return Err(Error::not_leader("no frontend leads, try again")),
     };
@@ -34,9 +34,9 @@ pub(super) fn marked<T>(request: Request<T>) -> Request<T> {
     let (metadata, _, message) = request.into_parts();
     let mut marked = Request::from_parts(metadata, Extensions::default(), message);
     if marked.metadata().get("grpc-timeout").is_none() {
-        marked.set_timeout(LEADER_WITHIN);
+        marked.set_timeout(FORWARD_TIMEOUT);
     }
-    marked.metadata_mut().insert(PASSED_ON, MetadataValue::from_static("1"));
+    marked.metadata_mut().insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
     marked
 }
 
@@ -52,7 +52,7 @@ mod tests {
         request.metadata_mut().insert("own", MetadataValue::from_static("x"));
         let marked = marked(request);
         assert!(marked.metadata().get("own").is_some() && marked.metadata().get("grpc-timeout").is_some());
-        assert!(marked.metadata().get(PASSED_ON).is_some());
+        assert!(marked.metadata().get(FORWARDED_HEADER).is_some());
         assert!(leader(&meta, &marked).unwrap().is_none());
     }
 }

@@ -36,6 +36,7 @@ pub mod service;
 mod two_phase;
 
 use crate::audit::Audit;
+pub use crate::compat::in_load::*;
 use crate::login::Login;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
@@ -69,7 +70,7 @@ use tokio::time::timeout;
 const MAX_TIMEOUT_S: u64 = 259_200;
 const MAX_REQUEST_ID_BYTES: usize = 64;
 /// How long a backend may take to accept a connection before the next one is tried.
-const DOOR_LIMIT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request to begin a load.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,14 +115,15 @@ struct Shared {
 }
 
 /// Starts the publisher and the task that drains decommissioned and lost backends. Both stop at `shutdown`.
-pub fn start(
+pub fn spawn(
     meta: Meta,
     backends: Backends,
     config: Arc<Config>,
-    (login, audit): (Login, Audit),
+    login: Login,
+    audit: Audit,
     shutdown: Shutdown,
 ) -> Loads {
-    let loads = Loads::new(meta, backends, config, (login, audit), shutdown.clone());
+    let loads = Loads::new(meta, backends, config, login, audit, shutdown.clone());
     shutdown.spawn(publisher::run(loads.clone(), loads.shared.backends.events(), shutdown.clone()));
     shutdown.spawn(decommission::run(loads.shared.replicas.clone(), shutdown.clone()));
     loads
@@ -132,7 +134,8 @@ impl Loads {
         meta: Meta,
         backends: Backends,
         config: Arc<Config>,
-        (login, audit): (Login, Audit),
+        login: Login,
+        audit: Audit,
         shutdown: Shutdown,
     ) -> Loads {
         let turn = AtomicUsize::new(0);
@@ -166,11 +169,7 @@ impl Loads {
     }
 
     /// Authenticates a user and checks the LOAD privilege on the table.
-    pub async fn check_login(
-        &self,
-        (user, password, host): (&str, &str, &str),
-        (database, table): (&str, &str),
-    ) -> Result<Who> {
+    pub async fn authorize(&self, user: &str, password: &str, host: &str, database: &str, table: &str) -> Result<Who> {
         let who = self.shared.login.check(user, password, host).await?;
         self.shared.meta.view(|state| {
             let may = state.rights(&who)?.holds_on_table(Privilege::Load, database, table);
@@ -218,9 +217,9 @@ impl Loads {
         let addresses = self.shared.backends.addresses();
         let mut plan = self.shared.meta.view(|state| {
             let transaction = state.transactions.get(&id).ok_or_else(|| unknown(id))?;
-            plan(state, (transaction.db, transaction.table), addresses).ok_or_else(|| table_dropped(id))
+            plan(state, transaction.db, transaction.table, addresses).ok_or_else(|| table_dropped(id))
         })?;
-        spare_dead(&mut plan, |backend| self.shared.backends.alive(BackendId(backend)));
+        omit_dead_backends(&mut plan, |backend| self.shared.backends.alive(BackendId(backend)));
         Ok(v1::LoadPlan { transaction_id: id.0, ..plan })
     }
 
@@ -372,9 +371,9 @@ impl Loads {
         });
     }
 
-    /// Picks a backend round-robin whose address, selected by `door`, accepts connections now. The probe skips a
+    /// Picks a backend round-robin whose address, selected by `endpoint`, accepts connections now. The probe skips a
     /// backend that has died but not yet missed its heartbeat. Fails with Unavailable if none responds.
-    pub async fn next_backend(&self, door: fn(&v1::BackendAddress) -> &str) -> Result<v1::BackendAddress> {
+    pub async fn next_backend(&self, endpoint: fn(&v1::BackendAddress) -> &str) -> Result<v1::BackendAddress> {
         let mut addresses = self.shared.backends.addresses();
         addresses.retain(|address| self.shared.backends.alive(BackendId(address.backend_id)));
         if addresses.is_empty() {
@@ -382,34 +381,34 @@ impl Loads {
         }
         let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed) % addresses.len();
         addresses.rotate_left(turn);
-        first_open(addresses, door).await
+        first_reachable(addresses, endpoint).await
     }
 }
 
-/// The first backend whose address, selected by `door`, accepts connections.
-async fn first_open(
+/// The first backend whose address, selected by `endpoint`, accepts connections.
+async fn first_reachable(
     addresses: Vec<v1::BackendAddress>,
-    door: fn(&v1::BackendAddress) -> &str,
+    endpoint: fn(&v1::BackendAddress) -> &str,
 ) -> Result<v1::BackendAddress> {
     let mut refused = Vec::new();
     for address in addresses {
         // On the HTTP port, wait for a response: the kernel accepts connections even for a hung process.
-        let web = door(&address).as_ptr() == address.http.as_ptr();
-        match timeout(DOOR_LIMIT, knock(door(&address), web)).await {
+        let web = endpoint(&address).as_ptr() == address.http.as_ptr();
+        match timeout(PROBE_TIMEOUT, probe(endpoint(&address), web)).await {
             Ok(Ok(())) => return Ok(address),
-            Ok(Err(error)) => refused.push(format!("{}: {error}", door(&address))),
-            Err(_) => refused.push(format!("{}: no answer in {} ms", door(&address), DOOR_LIMIT.as_millis())),
+            Ok(Err(error)) => refused.push(format!("{}: {error}", endpoint(&address))),
+            Err(_) => refused.push(format!("{}: no answer in {} ms", endpoint(&address), PROBE_TIMEOUT.as_millis())),
         }
     }
     Err(Error::unavailable(format!("no backend takes connections ({}); see SHOW BACKENDS", refused.join("; "))))
 }
 
 /// Connects and, if `web`, waits for the first response byte. A TLS port's error reply counts too.
-async fn knock(address: &str, web: bool) -> std::io::Result<()> {
-    let mut door = TcpStream::connect(address).await?;
+async fn probe(address: &str, web: bool) -> std::io::Result<()> {
+    let mut endpoint = TcpStream::connect(address).await?;
     if web {
-        door.write_all(b"GET /api/health HTTP/1.0\r\n\r\n").await?;
-        door.read_u8().await?;
+        endpoint.write_all(b"GET /api/health HTTP/1.0\r\n\r\n").await?;
+        endpoint.read_u8().await?;
     }
     Ok(())
 }
@@ -427,7 +426,7 @@ fn holders(table: &Table) -> BTreeSet<BackendId> {
 }
 
 /// Builds the load plan of a table. The caller fills in the transaction and timeout.
-fn plan(state: &State, (db, table): (DbId, TableId), addresses: Vec<v1::BackendAddress>) -> Option<v1::LoadPlan> {
+fn plan(state: &State, db: DbId, table: TableId, addresses: Vec<v1::BackendAddress>) -> Option<v1::LoadPlan> {
     let (_, table) = state.table_by_id(db, table)?;
     let holders = holders(table);
     let tablets = table.tablets().map(|(_, tablet)| v1::TabletReplicas {
@@ -447,7 +446,7 @@ fn plan(state: &State, (db, table): (DbId, TableId), addresses: Vec<v1::BackendA
 }
 
 /// Omits dead backends from the plan if every tablet keeps a majority, so that the load does not wait for them.
-fn spare_dead(plan: &mut v1::LoadPlan, alive: impl Fn(u64) -> bool) {
+fn omit_dead_backends(plan: &mut v1::LoadPlan, alive: impl Fn(u64) -> bool) {
     let lives = |tablet: &v1::TabletReplicas| tablet.backend_ids.iter().filter(|backend| alive(**backend)).count();
     if plan.tablets.iter().all(|tablet| lives(tablet) >= quorum::majority(tablet.backend_ids.len())) {
         plan.backends.retain(|backend| alive(backend.backend_id));

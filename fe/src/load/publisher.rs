@@ -36,7 +36,7 @@ const MAX_RUNNING_PER_BACKEND: usize = 32;
 /// Maximum queued loads per lane. Further loads are rediscovered from the backend's report.
 const MAX_LANE: usize = 10_000;
 /// Timeout of a publish task, after which it frees its slot and is retried.
-const PUBLISH_WITHIN: Duration = Duration::from_secs(120);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum attempts to publish a load on a backend that returns errors.
 const MAX_TRIES: u32 = 3;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -73,7 +73,7 @@ struct Lane {
     after: Option<Instant>,
 }
 
-struct Ended {
+struct TaskResult {
     lane: LaneKey,
     publication: Arc<Publication>,
     result: Result<Option<Output>>,
@@ -83,7 +83,7 @@ struct Publisher {
     loads: Loads,
     tracker: Tracker,
     lanes: HashMap<LaneKey, Lane>,
-    running: JoinSet<Ended>,
+    running: JoinSet<TaskResult>,
     /// Raft proposals in flight. Each returns its transaction id.
     proposals: JoinSet<TransactionId>,
     proposed: HashSet<TransactionId>,
@@ -92,7 +92,7 @@ struct Publisher {
     repairs: Repairs,
     orphans: Orphans,
     /// Backends with repaired replicas, with the time at which to publish newer loads there.
-    mended: HashMap<BackendId, Instant>,
+    catch_up_due: HashMap<BackendId, Instant>,
     ticks: u64,
     /// The count of lost-replica replacements at the last check.
     moved: u64,
@@ -110,7 +110,7 @@ impl Publisher {
             registered: HashMap::new(),
             repairs: Repairs::default(),
             orphans: Orphans::default(),
-            mended: HashMap::new(),
+            catch_up_due: HashMap::new(),
             ticks: 0,
             moved: 0,
         }
@@ -124,7 +124,7 @@ impl Publisher {
         self.expect_reports_of_all();
         loop {
             applied.borrow_and_update();
-            self.look();
+            self.sync_with_state();
             self.follow_up();
             self.start_tasks();
             self.make_visible();
@@ -134,7 +134,7 @@ impl Publisher {
                 Some(ended) = self.running.join_next() => if let Ok(ended) = ended { self.ended(ended) },
                 Some(done) = self.proposals.join_next() => if let Ok(id) = done { self.proposed.remove(&id); },
                 Some(repaired) = self.repairs.next() => self.repaired(&repaired),
-                event = events.recv() => self.happened(event),
+                event = events.recv() => self.handle_event(event),
                 _ = tick.tick() => self.tick(),
                 () = sleep_until(next_try) => (),
             }
@@ -142,7 +142,7 @@ impl Publisher {
     }
 
     /// Starts tracking newly committed loads and drops finished ones.
-    fn look(&mut self) {
+    fn sync_with_state(&mut self) {
         let moved = self.loads.shared.replicas.moved();
         if moved != std::mem::replace(&mut self.moved, moved) {
             // Replicas have moved, so restart all pending loads. Repeating a publish is harmless.
@@ -201,16 +201,16 @@ impl Publisher {
             let backends = self.loads.shared.backends.clone();
             let id = format!("publish/{}/{}", publication.id, key.1);
             self.running.spawn(async move {
-                let run = tokio::time::timeout(PUBLISH_WITHIN, backends.run(key.1, id, Work::Publish(task))).await;
-                let late = |_| Err(Error::timeout(format!("no result within {} s", PUBLISH_WITHIN.as_secs())));
-                Ended { lane: key, publication, result: run.unwrap_or_else(late) }
+                let run = tokio::time::timeout(PUBLISH_TIMEOUT, backends.run(key.1, id, Work::Publish(task))).await;
+                let late = |_| Err(Error::timeout(format!("no result within {} s", PUBLISH_TIMEOUT.as_secs())));
+                TaskResult { lane: key, publication, result: run.unwrap_or_else(late) }
             });
         }
     }
 
-    fn ended(&mut self, ended: Ended) {
+    fn ended(&mut self, ended: TaskResult) {
         let id = ended.publication.id;
-        let verdict = judge(ended.result);
+        let verdict = classify(ended.result);
         if let Verdict::Done(failed) | Verdict::Faulty(Some(failed), _) = &verdict {
             self.tracker.acked(id, ended.lane.1, failed);
         }
@@ -224,7 +224,7 @@ impl Publisher {
                 tracing::warn!(transaction = %id, backend = %ended.lane.1, %error, last, "publish failed");
                 !last
             }
-            Verdict::Away(error) => {
+            Verdict::Unreachable(error) => {
                 tracing::debug!(transaction = %id, backend = %ended.lane.1, %error, "publish waits");
                 true
             }
@@ -261,14 +261,14 @@ impl Publisher {
         }
     }
 
-    fn happened(&mut self, event: std::result::Result<Event, broadcast::error::RecvError>) {
+    fn handle_event(&mut self, event: std::result::Result<Event, broadcast::error::RecvError>) {
         match event {
             Ok(Event::Up { backend, staged }) => {
                 for (_, lane) in self.lanes.iter_mut().filter(|((_, at), _)| *at == backend) {
                     lane.after = None;
                 }
                 self.registered.insert(backend, self.ticks + REPORT_TICKS);
-                self.settle(backend, &staged);
+                self.resolve_staged(backend, &staged);
             }
             Ok(Event::Down { .. }) | Err(broadcast::error::RecvError::Closed) => (),
             Err(broadcast::error::RecvError::Lagged(_)) => self.expect_reports_of_all(),
@@ -276,7 +276,7 @@ impl Publisher {
     }
 
     /// Resolves a newly registered backend's staged loads: publishes committed ones, discards aborted or unknown ones.
-    fn settle(&mut self, backend: BackendId, staged: &[TransactionId]) {
+    fn resolve_staged(&mut self, backend: BackendId, staged: &[TransactionId]) {
         let (publish, discard) = self.loads.shared.meta.view(|state| {
             let (mut publish, mut discard) = (Vec::new(), Vec::new());
             for id in staged {
@@ -411,7 +411,7 @@ impl Publisher {
     fn repaired(&mut self, repaired: &Repaired) {
         if repaired.result.is_ok() {
             let due = Instant::now() + CATCH_UP_AFTER;
-            self.mended.entry(repaired.place.1).or_insert(due);
+            self.catch_up_due.entry(repaired.place.1).or_insert(due);
         }
         let backends = &self.loads.shared.backends;
         self.loads.shared.meta.view(|state| self.repairs.begin(state, backends));
@@ -420,7 +420,8 @@ impl Publisher {
     /// Runs the catch-ups that are due after repairs.
     fn follow_up(&mut self) {
         let now = Instant::now();
-        let due: Vec<BackendId> = self.mended.extract_if(|_, due| *due <= now).map(|(backend, _)| backend).collect();
+        let due: Vec<BackendId> =
+            self.catch_up_due.extract_if(|_, due| *due <= now).map(|(backend, _)| backend).collect();
         due.into_iter().for_each(|backend| self.catch_up(backend));
     }
 
@@ -432,7 +433,7 @@ impl Publisher {
 
     fn next_try(&self) -> Option<Instant> {
         let lanes = self.lanes.values().filter(|lane| !lane.running).filter_map(|lane| lane.after);
-        lanes.chain(self.mended.values().copied()).min()
+        lanes.chain(self.catch_up_due.values().copied()).min()
     }
 }
 
@@ -474,15 +475,15 @@ enum Verdict {
     /// A possibly transient failure of these tablets, or of all if `None`.
     Faulty(Option<HashSet<TabletId>>, Error),
     /// The backend was unreachable.
-    Away(Error),
+    Unreachable(Error),
 }
 
-fn judge(result: Result<Option<Output>>) -> Verdict {
+fn classify(result: Result<Option<Output>>) -> Verdict {
     let failures = match result {
         Ok(Some(Output::Tablets(done))) => done.failures,
         Ok(_) => Vec::new(),
         Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::Cancelled => {
-            return Verdict::Away(error);
+            return Verdict::Unreachable(error);
         }
         Err(error) => return Verdict::Faulty(None, error),
     };
@@ -519,13 +520,13 @@ mod tests {
     fn task_results_are_classified() {
         let (away, gap, disk) = (Error::unavailable("away"), Error::conflict("gap"), Error::no_space("full"));
         let first = HashSet::from([TabletId(0)]);
-        assert_eq!(judge(Ok(None)), Verdict::Done(HashSet::new()));
-        assert_eq!(judge(failures(&[])), Verdict::Done(HashSet::new()));
-        assert_eq!(judge(failures(std::slice::from_ref(&gap))), Verdict::Done(first));
+        assert_eq!(classify(Ok(None)), Verdict::Done(HashSet::new()));
+        assert_eq!(classify(failures(&[])), Verdict::Done(HashSet::new()));
+        assert_eq!(classify(failures(std::slice::from_ref(&gap))), Verdict::Done(first));
         let both = HashSet::from([TabletId(0), TabletId(1)]);
-        assert_eq!(judge(failures(&[gap, disk.clone()])), Verdict::Faulty(Some(both), disk.clone()));
-        assert_eq!(judge(Err(disk.clone())), Verdict::Faulty(None, disk));
-        assert_eq!(judge(Err(away.clone())), Verdict::Away(away));
+        assert_eq!(classify(failures(&[gap, disk.clone()])), Verdict::Faulty(Some(both), disk.clone()));
+        assert_eq!(classify(Err(disk.clone())), Verdict::Faulty(None, disk));
+        assert_eq!(classify(Err(away.clone())), Verdict::Unreachable(away));
     }
 
     #[test]

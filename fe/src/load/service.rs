@@ -30,7 +30,7 @@ pub struct Service {
 
 impl Service {
     /// Writes the commit or abort of a two-phase load to the audit log.
-    fn note_second_half(&self, request: &v1::EndLoadRequest, host: &str, (took, error): (Duration, Option<&Error>)) {
+    fn audit_second_phase(&self, request: &v1::EndLoadRequest, host: &str, took: Duration, error: Option<&Error>) {
         let deed = if request.commit { "COMMIT" } else { "ABORT" };
         let which = match request.transaction_id {
             0 => format!("LABEL {}", request.label),
@@ -44,7 +44,7 @@ impl Service {
     }
 
     #[allow(clippy::result_large_err, reason = "the trait's own error type")]
-    fn elsewhere<T>(&self, request: &Request<T>) -> Result<Option<FrontendClient<Channel>>, Status> {
+    fn leader_client<T>(&self, request: &Request<T>) -> Result<Option<FrontendClient<Channel>>, Status> {
         leader(self.loads.meta(), request).map_err(|error| to_status(&error))
     }
 }
@@ -52,16 +52,15 @@ impl Service {
 #[tonic::async_trait]
 impl Frontend for Service {
     async fn begin_load(&self, request: Request<v1::BeginLoadRequest>) -> Result<Response<v1::LoadPlan>, Status> {
-        if let Some(mut leader) = self.elsewhere(&request)? {
+        if let Some(mut leader) = self.leader_client(&request)? {
             return leader.begin_load(marked(request)).await;
         }
         let since = Instant::now();
         self.loads.newest().await.map_err(|error| to_status(&error))?;
         let request = request.into_inner();
         let host = host_of(&request.client);
-        let login = (request.user.as_str(), request.password.as_str(), host.as_str());
-        let place = (request.database.as_str(), request.table.as_str());
-        let checked = self.loads.check_login(login, place).await;
+        let checked =
+            self.loads.authorize(&request.user, &request.password, &host, &request.database, &request.table).await;
         let begin = Begin {
             database: request.database,
             table: request.table,
@@ -90,7 +89,7 @@ impl Frontend for Service {
         &self,
         request: Request<v1::FinishLoadRequest>,
     ) -> Result<Response<v1::FinishLoadReply>, Status> {
-        if let Some(mut leader) = self.elsewhere(&request)? {
+        if let Some(mut leader) = self.leader_client(&request)? {
             return leader.finish_load(marked(request)).await;
         }
         self.loads.newest().await.map_err(|error| to_status(&error))?;
@@ -108,7 +107,7 @@ impl Frontend for Service {
     }
 
     async fn end_load(&self, request: Request<v1::EndLoadRequest>) -> Result<Response<v1::EndLoadReply>, Status> {
-        if let Some(mut leader) = self.elsewhere(&request)? {
+        if let Some(mut leader) = self.leader_client(&request)? {
             return leader.end_load(marked(request)).await;
         }
         let since = Instant::now();
@@ -120,7 +119,7 @@ impl Frontend for Service {
             Ok(who) => self.loads.end_precommitted(&who, &request).await,
             Err(error) => Err(error),
         };
-        self.note_second_half(&request, &host, (since.elapsed(), ended.as_ref().err()));
+        self.audit_second_phase(&request, &host, since.elapsed(), ended.as_ref().err());
         let id = ended.map_err(|error| to_status(&error))?;
         tracing::info!(transaction = %id, commit = request.commit, client = request.client, "second half of a load");
         Ok(Response::new(v1::EndLoadReply { transaction_id: id.0 }))
@@ -130,7 +129,7 @@ impl Frontend for Service {
         &self,
         request: Request<v1::CheckLoginRequest>,
     ) -> Result<Response<v1::CheckLoginReply>, Status> {
-        if let Some(mut leader) = self.elsewhere(&request)? {
+        if let Some(mut leader) = self.leader_client(&request)? {
             return leader.check_login(marked(request)).await;
         }
         self.loads.newest().await.map_err(|error| to_status(&error))?;
@@ -138,13 +137,13 @@ impl Frontend for Service {
         let (user, password, host) = (request.user.as_str(), request.password.as_str(), host_of(&request.client));
         let checked = match request.table.is_empty() {
             true => self.loads.shared.login.check(user, password, &host).await,
-            false => self.loads.check_login((user, password, &host), (&request.database, &request.table)).await,
+            false => self.loads.authorize(user, password, &host, &request.database, &request.table).await,
         };
         checked.map(|_| Response::new(v1::CheckLoginReply {})).map_err(|error| to_status(&error))
     }
 
     async fn abort_load(&self, request: Request<v1::AbortLoadRequest>) -> Result<Response<v1::AbortLoadReply>, Status> {
-        if let Some(mut leader) = self.elsewhere(&request)? {
+        if let Some(mut leader) = self.leader_client(&request)? {
             return leader.abort_load(marked(request)).await;
         }
         self.loads.newest().await.map_err(|error| to_status(&error))?;

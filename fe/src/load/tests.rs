@@ -15,8 +15,8 @@ pub(super) async fn loads(publish_timeout_ms: u64) -> (Loads, Meta) {
     let publish_timeout_ms = Live::new(publish_timeout_ms);
     let config = Arc::new(Config { publish_timeout_ms, ..Config::default() });
     let backends = Backends::disconnected(Arc::clone(&config));
-    let front = front(&meta);
-    (Loads::new(meta.clone(), backends, config, front, Shutdown::new()), meta)
+    let (login, audit) = front(&meta);
+    (Loads::new(meta.clone(), backends, config, login, audit, Shutdown::new()), meta)
 }
 
 fn front(meta: &Meta) -> (Login, Audit) {
@@ -153,7 +153,7 @@ async fn a_load_without_rows_is_visible_at_once_and_changes_no_version() {
 #[tokio::test]
 async fn loads_need_a_login_and_the_right_to_load() {
     let (loads, meta) = loads(1).await;
-    let check = async |user: &str, password: &str| loads.check_login((user, password, "h"), ("d", "t")).await;
+    let check = async |user: &str, password: &str| loads.authorize(user, password, "h", "d", "t").await;
     assert_eq!(check("root", "").await.unwrap().account.as_deref(), Some("root"));
     assert!(check("root", "x").await.unwrap_err().message().contains("using password: YES"));
     assert_eq!(check("nobody", "").await.unwrap_err().number(), 1045);
@@ -174,8 +174,8 @@ async fn a_load_fails_without_backends() {
     let config = Arc::new(Config::default());
     let backends = Backends::disconnected(Arc::clone(&config));
     let meta = Meta::in_memory();
-    let front = front(&meta);
-    let loads = Loads::new(meta, backends, config, front, Shutdown::new());
+    let (login, audit) = front(&meta);
+    let loads = Loads::new(meta, backends, config, login, audit, Shutdown::new());
     assert_eq!(loads.next_backend(|backend| &backend.http).await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(holders(&table(&[(1, &[10])], &[1, 2])).len(), 2);
 }
@@ -184,9 +184,9 @@ async fn a_load_fails_without_backends() {
 async fn rows_go_to_a_backend_that_answers() {
     let listener = || async { TcpListener::bind("127.0.0.1:0").await.unwrap() };
     let (open, closed, hung) = (listener().await, listener().await, listener().await);
-    let address = |backend_id: u64, door: &TcpListener| v1::BackendAddress {
+    let address = |backend_id: u64, port_of: &TcpListener| v1::BackendAddress {
         backend_id,
-        http: door.local_addr().unwrap().to_string(),
+        http: port_of.local_addr().unwrap().to_string(),
         ..Default::default()
     };
     let (dead, alive, silent) = (address(1, &closed), address(2, &open), address(3, &hung));
@@ -195,9 +195,9 @@ async fn rows_go_to_a_backend_that_answers() {
         let (mut client, _) = open.accept().await.unwrap();
         client.write_all(b"HTTP/1.0 200 OK").await.unwrap();
     });
-    let found = first_open(vec![dead.clone(), silent, alive], |backend| &backend.http).await.unwrap();
+    let found = first_reachable(vec![dead.clone(), silent, alive], |backend| &backend.http).await.unwrap();
     assert_eq!(found.backend_id, 2);
-    let error = first_open(vec![dead.clone()], |backend| &backend.http).await.unwrap_err();
+    let error = first_reachable(vec![dead.clone()], |backend| &backend.http).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.message().contains(&dead.http), "{error}");
 }

@@ -43,7 +43,7 @@ impl Loads {
             if !state.rights(who)?.holds_on_table(Privilege::Load, &request.database, table) {
                 return Err(table_denied("LOAD", &who.name(), table));
             }
-            Ok((transaction.id, ready(transaction, request.commit, request.again)?))
+            Ok((transaction.id, is_already_done(transaction, request.commit, request.again)?))
         })?;
         if done {
             return Ok(id);
@@ -92,7 +92,7 @@ fn find<'a>(state: &'a State, request: &'a v1::EndLoadRequest) -> Result<(&'a Tr
 }
 
 /// True if the commit or abort is already done; an error if it is impossible. `again` marks a retry after a lost reply.
-fn ready(transaction: &Transaction, commit: bool, again: bool) -> Result<bool> {
+fn is_already_done(transaction: &Transaction, commit: bool, again: bool) -> Result<bool> {
     let id = transaction.id;
     let already = |state: &str| {
         let what = if commit { "not pre-committed" } else { "could not abort" };

@@ -4,8 +4,8 @@
 //! ([`PendingLogins`]), so they can neither exhaust memory nor lock others out.
 
 use super::errors::to_server_error;
-use super::session::Conversation;
-use super::unauthenticated::{Arrivals, MAX_ARRIVING};
+use super::session::ClientSession;
+use super::unauthenticated::{MAX_PENDING_LOGINS, PendingLogins};
 use crate::exec::{Context, Session, variables};
 use crate::metrics::Metrics;
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use coffer_fe_meta::account::Digests;
 use coffer_fe_meta::error::Error;
 use coffer_mysql::error::TOO_MANY_CONNECTIONS;
 use coffer_mysql::{Account, Client, Credentials, Peer, ServerError, ServerOptions, Service, serve};
-use coffer_proto::door::tune;
+use coffer_proto::listener::tune;
 use coffer_stdx::shutdown::Shutdown;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,11 +24,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Extra connection permits for connections that are closing.
-const LEAVING: usize = 64;
+const MAX_CLOSING: usize = 64;
 /// How long a login waits for the read barrier.
 const LOGIN_WAIT: Duration = Duration::from_secs(3);
 /// Delay before retrying a failed accept, such as when out of sockets.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// High bits of a connection id that identify the frontend.
 const FRONTEND_BITS: u32 = 4;
@@ -41,7 +41,7 @@ pub struct Server {
     options: Arc<ServerOptions>,
     shutdown: Shutdown,
     numbers: Arc<AtomicU32>,
-    arrivals: Arrivals,
+    arrivals: PendingLogins,
     fixed: Arc<BTreeMap<&'static str, String>>,
 }
 
@@ -63,14 +63,14 @@ impl Server {
             options: Arc::new(options),
             shutdown,
             numbers: Arc::default(),
-            arrivals: Arrivals::default(),
+            arrivals: PendingLogins::default(),
             fixed,
         }
     }
 
     /// Accepts connections until shutdown. Open connections close after their current statement.
     pub async fn run(self, listener: TcpListener) {
-        let places = Arc::new(Semaphore::new(self.context.config.max_connections + MAX_ARRIVING + LEAVING));
+        let places = Arc::new(Semaphore::new(self.context.config.max_connections + MAX_PENDING_LOGINS + MAX_CLOSING));
         loop {
             let accepted = tokio::select! {
                 () = self.shutdown.begun() => return,
@@ -86,7 +86,7 @@ impl Server {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "accept a MySQL connection");
-                    tokio::time::sleep(ACCEPT_AGAIN).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -97,7 +97,7 @@ impl Server {
         let connection = number(self.context.meta.node_id(), accepted);
         let host = address.ip().to_canonical().to_string();
         let (stop, _) = self.context.processes.open(connection, &address.to_string());
-        let sent_away = self.arrivals.came(connection, address.ip());
+        let sent_away = self.arrivals.register(connection, address.ip());
         self.metrics.connections.inc();
         let ended = async {
             tune(&stream)?;
@@ -116,7 +116,7 @@ impl Server {
             tracing::debug!(connection, %error, "connection broke");
         }
         self.metrics.connections.dec();
-        self.arrivals.over(connection);
+        self.arrivals.unregister(connection);
         self.context.processes.close(connection);
     }
 }
@@ -177,12 +177,12 @@ impl Service for Server {
         if !processes.admit(client.connection, who.account.as_deref(), self.context.config.max_connections) {
             return Err(TOO_MANY_CONNECTIONS.error("Too many connections"));
         }
-        self.arrivals.over(client.connection);
+        self.arrivals.unregister(client.connection);
         let mut session = Session::new(client.connection, client.user, client.host);
         session.account = who.account;
         session.fixed = Arc::clone(&self.fixed);
         session.tls = client.tls;
-        Ok(Box::new(Conversation::new(self.context.clone(), self.metrics.clone(), session, interrupt)))
+        Ok(Box::new(ClientSession::new(self.context.clone(), self.metrics.clone(), session, interrupt)))
     }
 }
 

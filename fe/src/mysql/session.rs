@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
 /// Adapts a [`Session`] to the protocol's session trait.
-pub(super) struct Conversation {
+pub(super) struct ClientSession {
     context: Context,
     metrics: Metrics,
     session: Session,
@@ -53,7 +53,7 @@ impl Limit {
         Limit { name, after, end: tokio::time::Instant::now().checked_add(after) }
     }
 
-    async fn over(self) {
+    async fn expired(self) {
         match self.end {
             Some(end) => tokio::time::sleep_until(end).await,
             None => std::future::pending().await,
@@ -70,11 +70,11 @@ impl Limit {
     }
 }
 
-impl Conversation {
-    pub(super) fn new(context: Context, metrics: Metrics, session: Session, interrupt: Arc<Notify>) -> Conversation {
+impl ClientSession {
+    pub(super) fn new(context: Context, metrics: Metrics, session: Session, interrupt: Arc<Notify>) -> ClientSession {
         let conversation = {
             let (limit, number, unanswered) = (Limit::NONE, 0, None);
-            Conversation { context, metrics, session, interrupt, limit, number, unanswered }
+            ClientSession { context, metrics, session, interrupt, limit, number, unanswered }
         };
         conversation.idle();
         conversation
@@ -112,7 +112,7 @@ impl Conversation {
         tokio::select! {
             answer = forward::run(&self.context, &mut self.session, text, statement) => answer,
             () = interrupted => Err(interrupted_error()),
-            () = limit.over() => Err(limit.error()),
+            () = limit.expired() => Err(limit.error()),
         }
     }
 
@@ -122,7 +122,7 @@ impl Conversation {
         for guess in [Value::Null, Value::Int(1), Value::text("1")] {
             let text = params::substitute(sql, &vec![guess; usize::from(params)])?;
             match forward::columns(&self.context, &mut self.session, &text).await {
-                Err(error) if params > 0 && !is_sure(error.kind()) => {}
+                Err(error) if params > 0 && !is_independent_of_parameters(error.kind()) => {}
                 // Ignore errors here; they are reported when the statement runs.
                 told => return Ok(told.unwrap_or_default()),
             }
@@ -131,13 +131,13 @@ impl Conversation {
     }
 
     fn note(&self, sql: &str, took: Duration, error: Option<&Error>, rows: u64) {
-        note(&self.context, &self.session, (sql, took), (error, rows));
+        note(&self.context, &self.session, sql, took, error, rows);
     }
 
     /// Streams a query's rows. KILL can interrupt it, and SHOW PROCESSLIST lists it until the last row.
     fn watched(&self, query: QueryStream, sql: &str, begun: Instant) -> Reply {
         let columns = query.columns.clone();
-        let busy = Busy {
+        let busy = QueryGuard {
             context: self.context.clone(),
             session: self.session.clone(),
             sql: sql.to_owned(),
@@ -157,7 +157,7 @@ impl Conversation {
 }
 
 /// Audits a statement whose client disconnected before the first row.
-impl Drop for Conversation {
+impl Drop for ClientSession {
     fn drop(&mut self) {
         if let Some((sql, begun)) = self.unanswered.take() {
             self.note(&sql, begun.elapsed(), Some(&interrupted_error()), 0);
@@ -169,7 +169,7 @@ struct Watched {
     batches: BoxStream<'static, Result<Vec<Row>>>,
     interrupted: Pin<Box<OwnedNotified>>,
     limit: Limit,
-    busy: Busy,
+    busy: QueryGuard,
 }
 
 type Batch = std::result::Result<Vec<Row>, ServerError>;
@@ -192,12 +192,12 @@ async fn next(mut watched: Watched) -> Option<(Batch, Option<Watched>)> {
             }
         },
         () = &mut watched.interrupted => Some((Err(to_server_error(&interrupted_error())), None)),
-        () = watched.limit.over() => Some((Err(to_server_error(&watched.limit.error())), None)),
+        () = watched.limit.expired() => Some((Err(to_server_error(&watched.limit.error())), None)),
     }
 }
 
 /// Guard of a streaming query, dropped after the last row or when the client stops reading.
-struct Busy {
+struct QueryGuard {
     context: Context,
     session: Session,
     sql: String,
@@ -207,15 +207,15 @@ struct Busy {
     error: Option<Error>,
 }
 
-impl Drop for Busy {
+impl Drop for QueryGuard {
     fn drop(&mut self) {
         let session = &self.session;
         self.context.processes.ended(session.connection, self.number);
-        note(&self.context, session, (&self.sql, self.begun.elapsed()), (self.error.as_ref(), self.rows));
+        note(&self.context, session, &self.sql, self.begun.elapsed(), self.error.as_ref(), self.rows);
     }
 }
 
-fn note(context: &Context, session: &Session, (sql, took): (&str, Duration), (error, rows): (Option<&Error>, u64)) {
+fn note(context: &Context, session: &Session, sql: &str, took: Duration, error: Option<&Error>, rows: u64) {
     context.audit.write(&Record {
         kind: "statement",
         user: &session.user,
@@ -230,7 +230,7 @@ fn note(context: &Context, session: &Session, (sql, took): (&str, Duration), (er
 }
 
 /// Whether an error would occur with any parameter values.
-fn is_sure(kind: ErrorKind) -> bool {
+fn is_independent_of_parameters(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Denied | ErrorKind::Limit)
 }
 
@@ -239,7 +239,7 @@ fn interrupted_error() -> Error {
 }
 
 #[async_trait]
-impl coffer_mysql::Session for Conversation {
+impl coffer_mysql::Session for ClientSession {
     async fn use_database(&mut self, name: &str) -> std::result::Result<(), ServerError> {
         let used = forward::use_database(&self.context, &mut self.session, name).await;
         self.idle();
@@ -293,7 +293,7 @@ impl coffer_mysql::Session for Conversation {
         let columns = tokio::select! {
             columns = self.columns(sql, params) => columns,
             () = interrupted => Err(to_server_error(&interrupted_error())),
-            () = limit.over() => Err(to_server_error(&limit.error())),
+            () = limit.expired() => Err(to_server_error(&limit.error())),
         };
         self.idle();
         Ok(Prepared { params, columns: columns? })

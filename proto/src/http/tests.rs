@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Timeout for a response, generous enough for a slow machine.
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Port {
     address: SocketAddr,
@@ -28,7 +28,7 @@ async fn port() -> Port {
 
 /// Sends `bytes` and returns the server's output until it closes. With `ends` the client half-closes, which cancels any
 /// unanswered request.
-async fn say(address: SocketAddr, bytes: &[u8], ends: bool) -> String {
+async fn exchange(address: SocketAddr, bytes: &[u8], ends: bool) -> String {
     let mut client = TcpStream::connect(address).await.unwrap();
     // The server may close before it has read everything.
     let _ = client.write_all(bytes).await;
@@ -36,12 +36,12 @@ async fn say(address: SocketAddr, bytes: &[u8], ends: bool) -> String {
         let _ = client.shutdown().await;
     }
     let mut answer = Vec::new();
-    let _ = tokio::time::timeout(SOON, client.read_to_end(&mut answer)).await.expect("the connection is closed");
+    let _ = tokio::time::timeout(TIMEOUT, client.read_to_end(&mut answer)).await.expect("the connection is closed");
     String::from_utf8_lossy(&answer).into_owned()
 }
 
 async fn still_serves(address: SocketAddr) {
-    let answer = say(address, b"GET /who HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", false).await;
+    let answer = exchange(address, b"GET /who HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", false).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("127.0.0.1"), "{answer}");
 }
 
@@ -50,15 +50,16 @@ async fn requests_are_answered_and_heads_are_bounded() {
     let port = port().await;
     still_serves(port.address).await;
     let put = b"PUT /length HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\nConnection: close\r\n\r\nabcde";
-    assert!(say(port.address, put, false).await.ends_with('5'));
+    assert!(exchange(port.address, put, false).await.ends_with('5'));
     let many = "x: y\r\n".repeat(MAX_HEADERS + 1);
     let long = format!("x: {}\r\n", "y".repeat(2 * MAX_HEAD_BYTES));
     for (head, code) in [(many, "431"), (long, "431")] {
-        let answer = say(port.address, format!("GET /who HTTP/1.1\r\nHost: h\r\n{head}\r\n").as_bytes(), false).await;
+        let answer =
+            exchange(port.address, format!("GET /who HTTP/1.1\r\nHost: h\r\n{head}\r\n").as_bytes(), false).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {code}")), "{answer}");
     }
     still_serves(port.address).await;
-    assert!(port.shutdown.finish(SOON).await, "it stops");
+    assert!(port.shutdown.finish(TIMEOUT).await, "it stops");
 }
 
 const WORDS: [&str; 12] = [
@@ -90,10 +91,10 @@ fn arbitrary_bytes_do_not_stop_the_server() {
     let port = runtime.block_on(port());
     let mut runner = TestRunner::default();
     let tried = runner.run(&garbage(), |bytes| {
-        runtime.block_on(say(port.address, &bytes, true));
+        runtime.block_on(exchange(port.address, &bytes, true));
         Ok(())
     });
     tried.unwrap();
     runtime.block_on(still_serves(port.address));
-    assert!(runtime.block_on(port.shutdown.finish(SOON)), "no connection is left");
+    assert!(runtime.block_on(port.shutdown.finish(TIMEOUT)), "no connection is left");
 }

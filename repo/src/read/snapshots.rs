@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 /// Maximum snapshots, including unfinished ones, in a listing.
 pub const MAX_SNAPSHOTS: usize = 1_000_000;
 /// Maximum concurrent label listings and info reads.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_READS: usize = 32;
 
 /// A snapshot in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Repository {
         &self,
         all: impl Iterator<Item = BoxFuture<'static, Result<Vec<T>>>> + Send,
     ) -> Result<Vec<T>> {
-        let mut found = stream::iter(all).buffered(AT_ONCE);
+        let mut found = stream::iter(all).buffered(MAX_CONCURRENT_READS);
         let mut together = Vec::new();
         while let Some(some) = found.try_next().await? {
             together.extend(some);

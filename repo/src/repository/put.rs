@@ -38,7 +38,7 @@ impl Repository {
         let stored = match failure() {
             // Report the source error itself, since the store may have wrapped it.
             Some(cause) => return Err(cause).context(|| format!("read the bytes for '{path}'")),
-            None => put.map_err(of_storage).context(|| format!("write '{path}'"))?.bytes,
+            None => put.map_err(as_storage_error).context(|| format!("write '{path}'"))?.bytes,
         };
         match options.length_hint.filter(|bytes| *bytes != stored) {
             // The sender's bytes are intact, so another attempt may succeed.
@@ -52,7 +52,7 @@ impl Repository {
 
 /// Maps the storage's `NotFound` and `Corrupt` write errors (a missing bucket, upload part or just-written object) to
 /// `Unavailable`. Callers would otherwise blame their own files and look for intact copies.
-fn of_storage(error: Error) -> Error {
+fn as_storage_error(error: Error) -> Error {
     match error.kind() {
         ErrorKind::NotFound | ErrorKind::Corrupt => Error::unavailable(error.message()),
         _ => error,

@@ -1,6 +1,6 @@
 //! Finds the snapshots and partitions that damaged packs affect.
 
-use super::metadata::{Head, partition_names};
+use super::metadata::{SnapshotHead, partition_names};
 use super::report::{Finding, MAX_FINDINGS};
 use super::request::Scope;
 use crate::format::layout::{PackId, SnapshotId};
@@ -31,7 +31,7 @@ type Losses = BTreeMap<PackId, BTreeSet<u64>>;
 
 impl Repository {
     /// The snapshots that may use one of these packs.
-    pub(super) async fn users_of(&self, packs: impl Iterator<Item = &PackId>) -> Result<Vec<Head>> {
+    pub(super) async fn users_of(&self, packs: impl Iterator<Item = &PackId>) -> Result<Vec<SnapshotHead>> {
         let jobs: BTreeSet<_> = packs.map(PackId::prefix).collect();
         if jobs.is_empty() {
             return Ok(Vec::new());
@@ -75,7 +75,7 @@ impl Repository {
     }
 
     /// Returns the snapshot's losses, and whether all its references were readable.
-    async fn losses(&self, head: &Head, damage: &BTreeMap<PackId, PackDamage>) -> Result<(Losses, bool)> {
+    async fn losses(&self, head: &SnapshotHead, damage: &BTreeMap<PackId, PackDamage>) -> Result<(Losses, bool)> {
         let (mut parts, mut losses) = (self.parts(std::slice::from_ref(head)), Losses::new());
         let mut is_complete = head.damage.is_empty();
         while let Some((_, _, part)) = parts.try_next().await? {

@@ -1,7 +1,7 @@
 //! The first step of a verification: checks the metadata and lists the packs to read.
 
 use super::check::PackContents;
-use super::metadata::{FileUse, Head};
+use super::metadata::{FileUse, SnapshotHead};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::format::checksum::Checksum;
@@ -144,7 +144,7 @@ impl Repository {
     /// Reads the manifests and returns the referenced packs. Records damaged parts in their `SnapshotHead`.
     async fn references(
         &self,
-        heads: &mut [Head],
+        heads: &mut [SnapshotHead],
         selection: Selection,
         window: &mut Window,
     ) -> Result<BTreeMap<PackId, Referenced>> {
@@ -165,7 +165,7 @@ impl Repository {
     }
 
     /// Builds an inventory that holds the snapshots and the metadata findings, but no packs yet.
-    async fn describe(&self, heads: &[Head], strays: Vec<Stray>, scope: &Scope) -> Result<Inventory> {
+    async fn describe(&self, heads: &[SnapshotHead], strays: Vec<Stray>, scope: &Scope) -> Result<Inventory> {
         let mut inventory = Inventory { is_narrow: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
         for head in heads {
             if !head.damage.is_empty() {

@@ -17,11 +17,11 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of manifest parts held in memory at once.
-const PARTS_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_PARTS: usize = 4;
 
 /// Verification state of a snapshot that was committed, even if its info has since been lost.
 #[derive(Debug)]
-pub(super) struct Head {
+pub(super) struct SnapshotHead {
     pub(super) id: SnapshotId,
     /// The snapshot's info object; `None` if it is missing.
     pub(super) info: Option<SnapshotObject>,
@@ -54,7 +54,7 @@ pub(super) struct FileUse {
 /// A snapshot's index, the path of one of its manifest parts, and the part or a description of its damage.
 pub(super) type ReadPart = (usize, String, std::result::Result<Part, String>);
 
-impl Head {
+impl SnapshotHead {
     pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
         self.jobs.as_ref().is_none_or(|own| !own.is_disjoint(jobs))
     }
@@ -78,7 +78,7 @@ pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
 
 impl Repository {
     /// The snapshots and strays in `scope`. Snapshots that are still being written or are already dropped are left out.
-    pub(super) async fn heads(&self, scope: &Scope) -> Result<(Vec<Head>, Vec<Stray>)> {
+    pub(super) async fn heads(&self, scope: &Scope) -> Result<(Vec<SnapshotHead>, Vec<Stray>)> {
         let census = match scope {
             Scope::Repository => self.full_census().await?,
             Scope::Label { label, .. } => check_label(label).map(|()| self.census_of(label))?.await?,
@@ -88,14 +88,14 @@ impl Repository {
         Ok((heads.into_iter().flatten().collect(), census.strays))
     }
 
-    async fn heads_of(&self, folder: LabelFolder, scope: &Scope) -> Result<Vec<Head>> {
+    async fn heads_of(&self, folder: LabelFolder, scope: &Scope) -> Result<Vec<SnapshotHead>> {
         let (label, listing, mut heads) = (folder.label, folder.objects, Vec::new());
         for (object, stat) in &listing {
             if matches!(scope, Scope::Label { timestamp: Some(wanted), .. } if *wanted != object.timestamp) {
                 continue;
             }
             let guards = listing.iter().filter(|(other, _)| other.is_guard() && other.timestamp == object.timestamp);
-            let mut head = Head {
+            let mut head = SnapshotHead {
                 id: SnapshotId::new(&label, &object.timestamp)?,
                 info: None,
                 committed_ms: stat.modified_ms,
@@ -147,7 +147,7 @@ impl Repository {
     }
 
     /// Checks each snapshot's meta and guard against the hashes in their names.
-    pub(super) async fn check_metas(&self, heads: &mut [Head]) -> Result<()> {
+    pub(super) async fn check_metas(&self, heads: &mut [SnapshotHead]) -> Result<()> {
         let objects = heads.iter().enumerate().flat_map(|(index, head)| {
             head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
         });
@@ -173,7 +173,7 @@ impl Repository {
     }
 
     /// Reads the manifest parts of `heads`, in order.
-    pub(super) fn parts<'a>(&'a self, heads: &[Head]) -> BoxStream<'a, Result<ReadPart>> {
+    pub(super) fn parts<'a>(&'a self, heads: &[SnapshotHead]) -> BoxStream<'a, Result<ReadPart>> {
         let named = heads.iter().enumerate();
         let named: Vec<(usize, SnapshotId, String)> = named
             .flat_map(|(index, head)| head.parts.iter().map(move |name| (index, head.id.clone(), name.clone())))
@@ -185,7 +185,7 @@ impl Repository {
             }
             .boxed()
         };
-        stream::iter(named).map(read).buffered(PARTS_AT_ONCE).boxed()
+        stream::iter(named).map(read).buffered(MAX_CONCURRENT_PARTS).boxed()
     }
 
     async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
@@ -202,7 +202,7 @@ impl Repository {
     }
 
     /// Re-reads a snapshot's info. `None` if it is missing or unreadable.
-    pub(super) async fn info_of(&self, head: &Head) -> Result<Option<SnapshotInfo>> {
+    pub(super) async fn info_of(&self, head: &SnapshotHead) -> Result<Option<SnapshotInfo>> {
         let Some(object) = head.info.as_ref().filter(|_| !head.others.iter().all(SnapshotObject::is_guard)) else {
             return Ok(None);
         };
@@ -210,13 +210,13 @@ impl Repository {
     }
 
     /// Whether the snapshot was dropped since it was listed. A drop deletes the info before anything else.
-    pub(super) async fn was_dropped(&self, head: &Head) -> Result<bool> {
+    pub(super) async fn was_dropped(&self, head: &SnapshotHead) -> Result<bool> {
         let Some(info) = &head.info else { return Ok(false) };
         Ok(!self.objects_of(&head.id).await?.contains(info))
     }
 
     /// Converts the damage recorded for a snapshot into findings.
-    pub(super) async fn findings_of(&self, head: &Head) -> Result<Vec<Finding>> {
+    pub(super) async fn findings_of(&self, head: &SnapshotHead) -> Result<Vec<Finding>> {
         let (mut all, mut unlisted) = (BTreeSet::new(), BTreeSet::new());
         if let Some(info) = self.info_of(head).await? {
             let mut tablets: BTreeMap<u64, u64> = BTreeMap::new();

@@ -125,7 +125,7 @@ impl Repository {
             if object.timestamp != info.timestamp
                 || self.read_info_object(snapshot, object).await?.pack_prefix != info.pack_prefix
             {
-                return Err(taken(info));
+                return Err(label_taken_error(info));
             }
             ours = Some(object.name());
         }
@@ -155,7 +155,7 @@ pub(crate) fn meta_object(snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<
     Ok(object(snapshot, ObjectKind::Meta, &to_json(meta)?))
 }
 
-fn taken(info: &SnapshotInfo) -> Error {
+fn label_taken_error(info: &SnapshotInfo) -> Error {
     Error::already_exists(format!(
         "label '{}' is already used by a complete snapshot in the repository: choose another label",
         info.label

@@ -86,7 +86,7 @@ pub(crate) fn pack_id() -> PackId {
 
 /// Write packs, parts and meta, but not the info, which is returned.
 pub(crate) async fn write_all_but_info(repository: &Repository, dir: &Path, pack: PackId) -> SnapshotInfo {
-    write_with(repository, dir, pack, (&meta(), &[])).await
+    write_with(repository, dir, pack, &meta(), &[]).await
 }
 
 /// Like `write_all_but_info`, with the given meta and with DELETEs in the last tablet.
@@ -94,7 +94,8 @@ pub(crate) async fn write_with(
     repository: &Repository,
     dir: &Path,
     pack: PackId,
-    (meta, deletes): (&SnapshotMeta, &[DeleteRecord]),
+    meta: &SnapshotMeta,
+    deletes: &[DeleteRecord],
 ) -> SnapshotInfo {
     let mut files = Vec::new();
     for content in FILES.iter().flat_map(|(_, files)| *files) {
@@ -172,13 +173,14 @@ pub(crate) async fn write_with(
 
 /// Reads the whole sample back and compares it with what was written.
 pub(crate) async fn check(repository: &Repository) -> coffer_stdx::Result<()> {
-    check_with(repository, (&meta(), &[])).await
+    check_with(repository, &meta(), &[]).await
 }
 
 /// Like `check`, for a snapshot written by `write_with`.
 pub(crate) async fn check_with(
     repository: &Repository,
-    (meta, deletes): (&SnapshotMeta, &[DeleteRecord]),
+    meta: &SnapshotMeta,
+    deletes: &[DeleteRecord],
 ) -> coffer_stdx::Result<()> {
     use futures::TryStreamExt;
     let info = repository.read_info(&id()).await?;

@@ -5,7 +5,7 @@
 //! authentication each DataNode is queried directly. Those queries do not support Kerberos, so there a block counts as
 //! damaged if its DataNodes respond, another read succeeds, and this read keeps failing.
 
-use super::pool::{ANSWER_WITHIN, Cluster};
+use super::pool::{CALL_TIMEOUT, Cluster};
 use super::replica::{self, DatanodeId, Replica};
 use super::{diagnose, failure};
 use coffer_stdx::Error;
@@ -52,7 +52,7 @@ impl FailedRead<'_> {
         let problem = match damage {
             Some(Damage::Corrupt) => "every replica of the HDFS block is corrupt",
             Some(Damage::Missing) => MISSING,
-            None => return failure::failed(doing, &self.cluster.settings, error),
+            None => return failure::convert(doing, &self.cluster.settings, error),
         };
         Error::corrupt(format!("{problem}; see hdfs fsck ({doing})"))
     }
@@ -66,7 +66,7 @@ impl FailedRead<'_> {
         let block = diagnose::block_at(settings, self.path, self.rest.start).await?;
         if block.nodes.is_empty() {
             // Without any live DataNode the cluster is down, and nothing is known about this block.
-            return diagnose::room(settings).await.map(|_| Damage::Missing);
+            return diagnose::cluster_free_bytes(settings).await.map(|_| Damage::Missing);
         }
         if block.corrupt {
             return Some(Damage::Corrupt);
@@ -96,7 +96,7 @@ impl FailedRead<'_> {
 
     /// Reads the first packet of `range` with fresh block locations. `None` if the read cannot start or times out.
     async fn reread(&self, path: &str, range: Range<u64>) -> Option<Result<(), HdfsError>> {
-        let opened = self.cluster.ask_once("open a file again", ANSWER_WITHIN, |client| {
+        let opened = self.cluster.call_once("open a file again", CALL_TIMEOUT, |client| {
             let path = path.to_owned();
             async move { client.read(&path).await }
         });

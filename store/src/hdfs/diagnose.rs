@@ -20,18 +20,18 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 /// Timeout for one RPC to one NameNode.
-const ASK_WITHIN: Duration = Duration::from_secs(3);
+const RPC_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for one connection probe of a DataNode.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-const ANSWER_BYTES: usize = 1 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Number of free space checks, `HEARTBEAT` apart. A DataNode that failed but accepts connections may be full, which
 /// the NameNode learns only from its next heartbeat.
-const ROOM_ASKED: u32 = 5;
+const FREE_SPACE_CHECKS: u32 = 5;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The default HDFS block size, which a DataNode needs free to accept another block.
-pub(super) const USUAL_BLOCK: u64 = 128 << 20;
+pub(super) const DEFAULT_BLOCK_BYTES: u64 = 128 << 20;
 /// Maximum number of DataNodes to probe.
-const MOST_DATANODES: usize = 8;
+const MAX_PROBED_DATANODES: usize = 8;
 
 const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
 /// "hrpc", version 9, service class 0, no authentication.
@@ -43,9 +43,9 @@ const CONTEXT_CALL: i32 = -3;
 pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u64>, error: Error) -> Error {
     let settings = &cluster.settings;
     if settings.kerberos.is_some() {
-        return Error::new(error.kind(), format!("{}; {}", error.message(), with_kerberos(settings)));
+        return Error::new(error.kind(), format!("{}; {}", error.message(), kerberos_advice(settings)));
     }
-    let block = block_bytes.unwrap_or(USUAL_BLOCK).max(USUAL_BLOCK);
+    let block = block_bytes.unwrap_or(DEFAULT_BLOCK_BYTES).max(DEFAULT_BLOCK_BYTES);
     let doing = error.message().split_once(": ").map_or(error.message(), |(doing, _)| doing);
     let no_room = |of: String, free: u64| {
         Error::no_space(format!(
@@ -54,11 +54,11 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
         ))
     };
     let mut said = Vec::new();
-    for asked in 0..ROOM_ASKED {
+    for asked in 0..FREE_SPACE_CHECKS {
         if asked > 0 {
             tokio::time::sleep(HEARTBEAT).await;
         }
-        said = tried(settings, path).await;
+        said = probe_datanodes(settings, path).await;
         if said.iter().any(|node| !node.answers) || said.is_empty() {
             break;
         }
@@ -68,19 +68,19 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
     }
     // The block was abandoned and its locations are unknown, so check the whole cluster's free space.
     if said.is_empty()
-        && let Some(room) = room(settings).await
+        && let Some(room) = cluster_free_bytes(settings).await
         && room < block
     {
         return no_room(settings.name(), room);
     }
     // The NameNode has just responded, so drop any earlier guess that it caused the failed connection.
     let head = if said.iter().all(|node| node.answers) { format!("{};", error.message()) } else { format!("{doing}:") };
-    let said: Vec<String> = said.into_iter().map(|node| node.said).collect();
+    let said: Vec<String> = said.into_iter().map(|node| node.description).collect();
     if said.is_empty() { error } else { Error::new(error.kind(), format!("{head} {}", said.join("; "))) }
 }
 
 /// Generic advice for Kerberos clusters, where the DataNodes cannot be looked up.
-fn with_kerberos(settings: &ClusterSettings) -> String {
+fn kerberos_advice(settings: &ClusterSettings) -> String {
     let protection = match settings.properties.get("dfs.data.transfer.protection") {
         None => "set dfs.data.transfer.protection to the value in the cluster's hdfs-site.xml".to_owned(),
         Some(set) => {
@@ -91,41 +91,45 @@ fn with_kerberos(settings: &ClusterSettings) -> String {
 }
 
 /// Describes the unresponsive DataNodes of a file being written. `None` if all respond or none can be located.
-pub(super) async fn silence(settings: &ClusterSettings, path: &str) -> Option<String> {
+pub(super) async fn unresponsive_datanodes(settings: &ClusterSettings, path: &str) -> Option<String> {
     if settings.kerberos.is_some() {
-        return Some(with_kerberos(settings));
+        return Some(kerberos_advice(settings));
     }
-    let silent: Vec<String> =
-        tried(settings, path).await.into_iter().filter(|node| !node.answers).map(|node| node.said).collect();
+    let silent: Vec<String> = probe_datanodes(settings, path)
+        .await
+        .into_iter()
+        .filter(|node| !node.answers)
+        .map(|node| node.description)
+        .collect();
     (!silent.is_empty()).then(|| silent.join("; "))
 }
 
-struct Tried {
+struct Probe {
     address: String,
     answers: bool,
     free: u64,
-    said: String,
+    description: String,
 }
 
-impl Tried {
+impl Probe {
     fn is_full(&self, block: u64) -> bool {
         self.answers && self.free < block
     }
 }
 
 /// Probes each DataNode of the file's last block with a connection.
-async fn tried(settings: &ClusterSettings, path: &str) -> Vec<Tried> {
+async fn probe_datanodes(settings: &ClusterSettings, path: &str) -> Vec<Probe> {
     let request = BlockLocationsRequest { path: path.to_owned(), offset: 0, length: i64::MAX as u64 };
-    let answer = ask(settings, "getBlockLocations", &request.encode_length_delimited_to_vec()).await;
-    let nodes = answer.and_then(|answer| located(&answer));
+    let answer = call_namenodes(settings, "getBlockLocations", &request.encode_length_delimited_to_vec()).await;
+    let nodes = answer.and_then(|answer| last_block_datanodes(&answer));
     let nodes = nodes.unwrap_or_default();
-    let tries = nodes.iter().take(MOST_DATANODES).filter_map(|node| {
+    let tries = nodes.iter().take(MAX_PROBED_DATANODES).filter_map(|node| {
         let id = node.id.as_ref()?;
         Some(async move {
             let (address, fault) = describe(id, settings.by_hostname()).await;
             let (answers, free) = (fault.is_none(), node.remaining);
             let said = fault.unwrap_or_else(|| format!("DataNode {address} accepts connections"));
-            Tried { address, answers, free, said }
+            Probe { address, answers, free, description: said }
         })
     });
     futures::future::join_all(tries).await
@@ -159,14 +163,14 @@ pub(super) async fn connects(address: &str) -> Result<(), String> {
         let _ = connection.read_u8().await;
         Ok(())
     };
-    let silent = |_| Err(format!("no answer within {} s", CONNECT_WITHIN.as_secs()));
-    timeout(CONNECT_WITHIN, ended).await.unwrap_or_else(silent)
+    let silent = |_| Err(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
+    timeout(CONNECT_TIMEOUT, ended).await.unwrap_or_else(silent)
 }
 
 /// Bytes left on the disks of all DataNodes; `None` if no DataNode is alive, or no NameNode answers.
-pub(super) async fn room(settings: &ClusterSettings) -> Option<u64> {
+pub(super) async fn cluster_free_bytes(settings: &ClusterSettings) -> Option<u64> {
     // An empty request: just a length prefix of 0.
-    let answer = ask(settings, "getFsStats", &[0]).await?;
+    let answer = call_namenodes(settings, "getFsStats", &[0]).await?;
     let mut answer = answer.as_slice();
     ResponseHeader::decode_length_delimited(&mut answer).ok()?;
     let stats = StatsResponse::decode_length_delimited(&mut answer).ok()?;
@@ -175,9 +179,9 @@ pub(super) async fn room(settings: &ClusterSettings) -> Option<u64> {
 }
 
 /// Sends an RPC to each NameNode in turn until one succeeds.
-async fn ask(settings: &ClusterSettings, method: &str, request: &[u8]) -> Option<Vec<u8>> {
+async fn call_namenodes(settings: &ClusterSettings, method: &str, request: &[u8]) -> Option<Vec<u8>> {
     for namenode in &settings.namenodes {
-        let asked = timeout(ASK_WITHIN, ask_one(settings, &namenode.address, method, request)).await;
+        let asked = timeout(RPC_TIMEOUT, call_namenode(settings, &namenode.address, method, request)).await;
         if let Some(answer) = asked.ok().flatten() {
             return Some(answer);
         }
@@ -185,7 +189,7 @@ async fn ask(settings: &ClusterSettings, method: &str, request: &[u8]) -> Option
     None
 }
 
-async fn ask_one(settings: &ClusterSettings, address: &str, method: &str, request: &[u8]) -> Option<Vec<u8>> {
+async fn call_namenode(settings: &ClusterSettings, address: &str, method: &str, request: &[u8]) -> Option<Vec<u8>> {
     let mut connection = TcpStream::connect(address).await.ok()?;
     let mut sent = PREAMBLE.to_vec();
     let client: Vec<u8> = Uuid::new_v4().as_bytes().to_vec();
@@ -196,7 +200,7 @@ async fn ask_one(settings: &ClusterSettings, address: &str, method: &str, reques
     frame(&mut sent, &[&header(&client, 0), &method.encode_length_delimited_to_vec(), request]);
     connection.write_all(&sent).await.ok()?;
     let length = connection.read_u32().await.ok()? as usize;
-    if length > ANSWER_BYTES {
+    if length > MAX_RESPONSE_BYTES {
         return None;
     }
     let mut answer = vec![0; length];
@@ -209,7 +213,7 @@ async fn ask_one(settings: &ClusterSettings, address: &str, method: &str, reques
 /// The block that holds the byte at `offset` of a file.
 pub(super) async fn block_at(settings: &ClusterSettings, path: &str, offset: u64) -> Option<LocatedBlock> {
     let request = BlockLocationsRequest { path: path.to_owned(), offset, length: 1 };
-    let answer = ask(settings, "getBlockLocations", &request.encode_length_delimited_to_vec()).await?;
+    let answer = call_namenodes(settings, "getBlockLocations", &request.encode_length_delimited_to_vec()).await?;
     blocks_in(&answer)?.blocks.into_iter().find(|block| block.range().contains(&offset))
 }
 
@@ -221,7 +225,7 @@ fn blocks_in(mut answer: &[u8]) -> Option<LocatedBlocks> {
     BlockLocationsResponse::decode_length_delimited(&mut answer).ok()?.blocks
 }
 
-fn located(answer: &[u8]) -> Option<Vec<DatanodeInfo>> {
+fn last_block_datanodes(answer: &[u8]) -> Option<Vec<DatanodeInfo>> {
     let blocks = blocks_in(answer)?;
     let block = blocks.last.or_else(|| blocks.blocks.into_iter().next_back())?;
     Some(block.nodes)
@@ -340,12 +344,12 @@ mod tests {
             bytes.extend(BlockLocationsResponse { blocks: Some(blocks) }.encode_length_delimited_to_vec());
             bytes
         };
-        let port = |bytes: Vec<u8>| located(&bytes).map(|nodes| nodes[0].id.clone().unwrap().xfer_port);
+        let port = |bytes: Vec<u8>| last_block_datanodes(&bytes).map(|nodes| nodes[0].id.clone().unwrap().xfer_port);
         assert_eq!(port(answer(0, Some(block(3)))), Some(3));
         assert_eq!(port(answer(0, None)), Some(2));
         assert_eq!(port(answer(1, None)), None);
-        assert_eq!(located(b"nonsense"), None);
-        assert_eq!(located(&answer(0, None)).unwrap()[0].remaining, 7);
+        assert_eq!(last_block_datanodes(b"nonsense"), None);
+        assert_eq!(last_block_datanodes(&answer(0, None)).unwrap()[0].remaining, 7);
     }
 
     #[test]

@@ -14,15 +14,15 @@ pub(super) const HOSTNAME_ADVICE: &str = "when DataNodes announce addresses that
                                dfs.client.use.datanode.hostname = true";
 const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and check that the realm's KDC is in krb5.conf";
 
-pub(super) fn failed(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
-    let (kind, cause) = explained(cluster, error);
+pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
+    let (kind, cause) = classify(cluster, error);
     // The NameNode reports this as a plain IOException.
     let not_placed = kind == ErrorKind::NoSpace && cause.contains("minReplication");
     Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced))
 }
 
 /// The error for a call that got no response within `seconds`.
-pub(super) fn silent(doing: &str, cluster: &ClusterSettings, seconds: u64) -> Error {
+pub(super) fn timed_out(doing: &str, cluster: &ClusterSettings, seconds: u64) -> Error {
     let name = cluster.name();
     Error::timeout(format!(
         "{doing}: no answer within {seconds} s from {name}; check host and RPC port (that of fs.defaultFS), and that a \
@@ -41,21 +41,21 @@ pub(super) fn blames_datanodes(error: &HdfsError) -> bool {
 }
 
 /// Whether the error says that a parent component of the path is a file.
-pub(super) fn runs_through_a_file(error: &HdfsError) -> bool {
+pub(super) fn parent_is_file(error: &HdfsError) -> bool {
     matches!(error, HdfsError::RPCError(class, _) if class.ends_with(".ParentNotDirectoryException"))
 }
 
 /// Whether retrying the write, possibly on other DataNodes, may succeed.
-pub(super) fn worth_another_try(error: &Error) -> bool {
+pub(super) fn is_retryable_write(error: &Error) -> bool {
     error.kind().is_transient() || error.reason() == Some(Reason::BlockNotPlaced)
 }
 
-fn explained(cluster: &ClusterSettings, error: HdfsError) -> (ErrorKind, String) {
+fn classify(cluster: &ClusterSettings, error: HdfsError) -> (ErrorKind, String) {
     let name = cluster.name();
     match error {
         HdfsError::IOError(error) => connection(cluster, &error),
         HdfsError::RPCError(class, message) | HdfsError::FatalRPCError(class, message) => {
-            refused(cluster, &class, &message)
+            classify_exception(cluster, &class, &message)
         }
         HdfsError::AlreadyExists(message) => (ErrorKind::AlreadyExists, first_line(&message).to_owned()),
         HdfsError::FileNotFound(path) => (ErrorKind::NotFound, format!("{path} does not exist")),
@@ -116,7 +116,7 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
 }
 
 /// Maps a Java exception to an error kind and message, by its class.
-fn refused(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind, String) {
+fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind, String) {
     let short = class.rsplit(['.', '$']).next().unwrap_or(class);
     let text = first_line(message);
     let name = cluster.name();
@@ -292,7 +292,7 @@ mod tests {
             (HdfsError::SASLError("The referenced credentials have expired".to_owned()), Denied, "renew it with kinit"),
             (rpc("SaslException", "GSS initiate failed"), Denied, "log of the NameNode"),
         ] {
-            let error = failed("put hdfs://h:1/x", &cluster("hdfs://h:1/"), error);
+            let error = convert("put hdfs://h:1/x", &cluster("hdfs://h:1/"), error);
             assert_eq!(error.kind(), kind, "{error}");
             assert!(error.message().contains(says) && error.message().starts_with("put hdfs://h:1/x: "), "{error}");
             assert!(!error.message().contains("java.Stack"), "{error}");
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn a_possible_nameservice_gets_nameservice_advice() {
         let error =
-            failed("look", &cluster("hdfs://ns/"), io(io::ErrorKind::Other, "failed to lookup address information"));
+            convert("look", &cluster("hdfs://ns/"), io(io::ErrorKind::Other, "failed to lookup address information"));
         assert!(error.message().contains("dfs.nameservices"), "{error}");
     }
 
@@ -310,7 +310,7 @@ mod tests {
     fn datanodes_are_named_by_address() {
         let text = "All DataNodes failed: [DatanodeInfoProto { id: DatanodeIdProto { ip_addr: \"10.0.0.7\", host_name: \
                     \"dn7.x\", datanode_uuid: \"u\", xfer_port: 9866, info_port: 1 } }]";
-        let error = failed("get", &cluster("hdfs://h:1/"), HdfsError::DataTransferError(text.to_owned()));
+        let error = convert("get", &cluster("hdfs://h:1/"), HdfsError::DataTransferError(text.to_owned()));
         assert!(error.message().contains("All DataNodes failed: 10.0.0.7:9866 (dn7.x); when"), "{error}");
         assert!(blames_datanodes(&HdfsError::DataTransferError(String::new())));
         assert!(blames_datanodes(&io(io::ErrorKind::ConnectionRefused, "refused")));

@@ -7,7 +7,7 @@ pub(super) fn encoded(object: &str) -> String {
     for (at, c) in object.char_indices() {
         match c {
             ':' => file.push_str("%3A"),
-            '%' if is_taken_for_ours(&object[at + 1..]) => file.push_str("%25"),
+            '%' if looks_like_escape(&object[at + 1..]) => file.push_str("%25"),
             other => file.push(other),
         }
     }
@@ -21,7 +21,7 @@ pub(super) fn decoded(file: &str) -> String {
     while let Some(c) = rest.chars().next() {
         let (decoded, length) = match rest.strip_prefix("%25") {
             _ if rest.starts_with("%3A") => (':', 3),
-            Some(after) if is_taken_for_ours(after) => ('%', 3),
+            Some(after) if looks_like_escape(after) => ('%', 3),
             _ => (c, c.len_utf8()),
         };
         object.push(decoded);
@@ -31,7 +31,7 @@ pub(super) fn decoded(file: &str) -> String {
 }
 
 /// Whether a `%` followed by `after` would be decoded as an escape.
-fn is_taken_for_ours(after: &str) -> bool {
+fn looks_like_escape(after: &str) -> bool {
     after.trim_start_matches("25").starts_with("3A")
 }
 

@@ -5,8 +5,8 @@
 //! isolates callers from the library's panics and blocking calls, such as Kerberos requests to a KDC.
 
 use super::failure;
-use super::rounds::Rounds;
 use super::settings::{ClusterSettings, Kerberos};
+use super::sweep_schedule::SweepSchedule;
 use base64::Engine;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, retry};
@@ -21,23 +21,23 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
 /// Maximum number of pooled clients. The least recently used one is evicted first.
-const MOST_CLUSTERS: usize = 64;
+const MAX_CLUSTERS: usize = 64;
 /// Worker threads of the HDFS runtime, shared by all clusters. Some may block on a KDC.
 const THREADS: usize = 4;
 /// Timeout for an ordinary NameNode call.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for NameNode calls that process many files.
-pub(super) const WORK_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const BULK_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to retry when there are several NameNodes, to cover a fail-over.
-const TAKE_OVER: Duration = Duration::from_secs(12);
+const FAILOVER_RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long to retry when there is only one NameNode.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SINGLE_NAMENODE_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a NameNode with default settings may keep assigning blocks to a dead DataNode.
-const UNNOTICED: Duration = Duration::from_secs(16 * 60);
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const DEAD_DATANODE_WINDOW: Duration = Duration::from_secs(16 * 60);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A dummy configuration folder for hdfs-native, because we have already read the site files.
-const NO_FOLDER: &str = "/dev/null";
+const DUMMY_CONF_DIR: &str = "/dev/null";
 
 pub(super) fn io() -> Result<Handle> {
     static IO: OnceLock<Result<Runtime>> = OnceLock::new();
@@ -50,31 +50,31 @@ pub(super) fn io() -> Result<Handle> {
 }
 
 /// A task handle that aborts the task when dropped.
-pub(super) struct Tied<T>(JoinHandle<T>);
+pub(super) struct AbortOnDrop<T>(JoinHandle<T>);
 
-impl<T> Tied<T> {
+impl<T> AbortOnDrop<T> {
     /// Waits for the task to finish.
-    pub(super) async fn ended(&mut self) -> Result<T> {
-        (&mut self.0).await.map_err(|error| broke(&error))
+    pub(super) async fn join(&mut self) -> Result<T> {
+        (&mut self.0).await.map_err(|error| task_error(&error))
     }
 }
 
-impl<T> Drop for Tied<T> {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 /// Spawns `work` on the HDFS runtime. Errors from its retries are still reported to the waiting caller.
-pub(super) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<Tied<T>> {
-    Ok(Tied(io()?.spawn(retry::carried(work))))
+pub(super) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<AbortOnDrop<T>> {
+    Ok(AbortOnDrop(io()?.spawn(retry::carried(work))))
 }
 
 pub(super) async fn on_io<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T> {
-    spawn(work)?.ended().await
+    spawn(work)?.join().await
 }
 
-fn broke(error: &JoinError) -> Error {
+fn task_error(error: &JoinError) -> Error {
     match error.is_panic() {
         true => Error::bug("the HDFS client failed unexpectedly"),
         false => Error::cancelled("the HDFS client stopped"),
@@ -89,7 +89,7 @@ pub(super) struct Cluster {
     _keytab: Option<File>,
     keytab_path: Option<String>,
     current: Mutex<Current>,
-    rounds: Mutex<Rounds>,
+    rounds: Mutex<SweepSchedule>,
     /// When a write last failed at a DataNode.
     failed: Mutex<Option<Instant>>,
     /// The file and offset that a DataNode last delivered.
@@ -113,7 +113,7 @@ pub(super) fn cluster(settings: &ClusterSettings) -> Result<Arc<Cluster>> {
         return Ok(Arc::clone(cluster));
     }
     let cluster = Arc::new(Cluster::new(settings.clone())?);
-    if pool.len() >= MOST_CLUSTERS {
+    if pool.len() >= MAX_CLUSTERS {
         let oldest = pool.iter().min_by_key(|(_, (_, used))| *used).map(|(settings, _)| settings.clone());
         oldest.and_then(|settings| pool.remove(&settings));
     }
@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     /// The temporary file sweep schedule for this cluster's locations.
-    pub(super) fn rounds(&self) -> MutexGuard<'_, Rounds> {
+    pub(super) fn rounds(&self) -> MutexGuard<'_, SweepSchedule> {
         locked(&self.rounds)
     }
 
@@ -156,7 +156,7 @@ impl Cluster {
 
     /// Whether the NameNode may still be assigning new blocks to a dead DataNode.
     pub(super) fn may_have_dead_datanode(&self) -> bool {
-        locked(&self.failed).is_some_and(|at| at.elapsed() < UNNOTICED)
+        locked(&self.failed).is_some_and(|at| at.elapsed() < DEAD_DATANODE_WINDOW)
     }
 
     pub(super) fn note_read(&self, path: &str, offset: u64) {
@@ -174,28 +174,29 @@ impl Cluster {
 
     /// Makes a NameNode call, retrying lost connections, fail-overs and timeouts for a limited time. `ask` must be
     /// idempotent.
-    pub(super) async fn ask<T, F>(&self, doing: &str, within: Duration, ask: impl Fn(Client) -> F) -> Result<T>
+    pub(super) async fn call<T, F>(&self, doing: &str, within: Duration, ask: impl Fn(Client) -> F) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, HdfsError>> + Send + 'static,
     {
-        let patience = if self.settings.namenodes.len() > 1 { TAKE_OVER } else { PATIENCE };
-        let (begun, mut pause) = (Instant::now(), FIRST_PAUSE);
+        let timeout =
+            if self.settings.namenodes.len() > 1 { FAILOVER_RETRY_TIMEOUT } else { SINGLE_NAMENODE_RETRY_TIMEOUT };
+        let (begun, mut pause) = (Instant::now(), INITIAL_BACKOFF);
         loop {
-            match self.ask_once(doing, within, &ask).await {
-                Err(error) if error.kind().is_transient() && begun.elapsed() + pause < patience => {
+            match self.call_once(doing, within, &ask).await {
+                Err(error) if error.kind().is_transient() && begun.elapsed() + pause < timeout => {
                     retry::note(&error);
                     tracing::debug!(%error, "asking again");
                 }
                 outcome => return outcome,
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
     /// Like [`Cluster::call`], without retries.
-    pub(super) async fn ask_once<T, F>(&self, doing: &str, within: Duration, ask: impl Fn(Client) -> F) -> Result<T>
+    pub(super) async fn call_once<T, F>(&self, doing: &str, within: Duration, ask: impl Fn(Client) -> F) -> Result<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, HdfsError>> + Send + 'static,
@@ -205,16 +206,16 @@ impl Cluster {
             (current.client.clone(), current.number)
         };
         match tokio::time::timeout(within, on_io(ask(client))).await {
-            Ok(outcome) => outcome?.map_err(|error| failure::failed(doing, &self.settings, error)),
+            Ok(outcome) => outcome?.map_err(|error| failure::convert(doing, &self.settings, error)),
             Err(_) => {
-                self.renew(number);
-                Err(failure::silent(doing, &self.settings, within.as_secs()))
+                self.reconnect(number);
+                Err(failure::timed_out(doing, &self.settings, within.as_secs()))
             }
         }
     }
 
     /// Reconnects after a timeout, starting with the next NameNode. hdfs-native would keep using the unresponsive one.
-    fn renew(&self, number: u64) {
+    fn reconnect(&self, number: u64) {
         let mut current = locked(&self.current);
         if current.number != number {
             return;
@@ -237,7 +238,7 @@ fn connect(settings: &ClusterSettings, keytab: Option<&str>, first: usize) -> Re
     }
     let mut builder = ClientBuilder::new()
         .with_url(&settings.url)
-        .with_config_dir(NO_FOLDER)
+        .with_config_dir(DUMMY_CONF_DIR)
         .with_config(properties)
         .with_io_runtime(io()?);
     if let Some(user) = &settings.user {
@@ -245,7 +246,7 @@ fn connect(settings: &ClusterSettings, keytab: Option<&str>, first: usize) -> Re
     }
     if let Some(kerberos) = &settings.kerberos {
         if let Some(principal) = &kerberos.principal {
-            builder = builder.with_kerberos_principal(expanded(principal));
+            builder = builder.with_kerberos_principal(expand_principal(principal));
         }
         if let Some(cache) = &kerberos.cache {
             builder = builder.with_kerberos_cache(cache);
@@ -254,11 +255,11 @@ fn connect(settings: &ClusterSettings, keytab: Option<&str>, first: usize) -> Re
             builder = builder.with_kerberos_keytab(keytab);
         }
     }
-    builder.build().map_err(|error| failure::failed("connect to HDFS", settings, error))
+    builder.build().map_err(|error| failure::convert("connect to HDFS", settings, error))
 }
 
 /// Replaces `_HOST` in a principal with this machine's host name.
-fn expanded(principal: &str) -> String {
+fn expand_principal(principal: &str) -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().to_ascii_lowercase();
     principal.replace("_HOST", &host)
 }

@@ -10,11 +10,11 @@
 //! succeed, files are written as a single block until the NameNode must have noticed the dead DataNode.
 
 use super::failure;
-use super::pool::{ANSWER_WITHIN, Cluster, io};
+use super::pool::{CALL_TIMEOUT, Cluster, io};
 use super::replay::Replay;
 use super::umask::Umask;
-use super::window::{PROBE_BYTES, Passed, Window};
-use super::{Place, diagnose, parent};
+use super::window::{Admitted, PROBE_BYTES, Window};
+use super::{HdfsLocation, diagnose, parent};
 use crate::PutOptions;
 use crate::path::TEMPORARY;
 use bytes::Bytes;
@@ -28,42 +28,42 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 /// Retry policy for rewriting a file whose bytes are still buffered.
-const TRIES: Policy = Policy { attempts: 5, first_ms: 200, max_ms: 1_600 };
+const WRITE_RETRY: Policy = Policy { attempts: 5, first_ms: 200, max_ms: 1_600 };
 /// After this delay, a put reports unresponsive DataNodes to a caller that has a deadline. hdfs-native's own timeout
 /// would fire after such deadlines.
-const SLOW: Duration = Duration::from_secs(4);
+const SLOW_PUT_DELAY: Duration = Duration::from_secs(4);
 /// Number of initial attempts that write with full replication.
-const WHOLE_TRIES: u32 = 2;
+const FULL_REPLICATION_ATTEMPTS: u32 = 2;
 /// Timeout for an acknowledgement from the DataNodes. hdfs-native drops an unresponsive DataNode after 60 s.
-const STALL: Duration = Duration::from_secs(90);
+const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a close, long enough to send the remaining packets and drop one unresponsive DataNode.
-const CLOSE_WITHIN: Duration = Duration::from_secs(180);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Initial interval for polling the temporary file's length during a close. Doubles after each poll.
-const FIRST_LOOK: Duration = Duration::from_millis(4);
-const LONGEST_LOOK: Duration = Duration::from_millis(250);
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(4);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Largest file that is polled during a close. Polling is expensive for files with many blocks.
-const HURRIED_BYTES: u64 = 2 << 30;
+const MAX_EARLY_CLOSE_BYTES: u64 = 2 << 30;
 /// Largest block size used to fit a whole file in one block.
 const LARGEST_BLOCK_BYTES: u64 = 4 << 30;
 /// Retry policy for a rename whose response was lost.
-const RENAMES: Policy = Policy { attempts: 6, first_ms: 200, max_ms: 3_000 };
+const RENAME_RETRY: Policy = Policy { attempts: 6, first_ms: 200, max_ms: 3_000 };
 
 pub(super) struct Put {
-    pub(super) place: Arc<Place>,
+    pub(super) place: Arc<HdfsLocation>,
     pub(super) target: String,
     pub(super) options: PutOptions,
 }
 
 /// A temporary file, removed on drop unless it was renamed to the target.
 struct Temporary {
-    place: Arc<Place>,
+    place: Arc<HdfsLocation>,
     path: String,
-    there: bool,
+    needs_removal: bool,
 }
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        let Some(io) = io().ok().filter(|_| self.there) else { return };
+        let Some(io) = io().ok().filter(|_| self.needs_removal) else { return };
         let (place, path) = (Arc::clone(&self.place), std::mem::take(&mut self.path));
         io.spawn(async move { remove(&place, &path).await });
     }
@@ -71,13 +71,13 @@ impl Drop for Temporary {
 
 impl Temporary {
     async fn remove(mut self) {
-        if std::mem::take(&mut self.there) {
+        if std::mem::take(&mut self.needs_removal) {
             remove(&self.place, &self.path).await;
         }
     }
 }
 
-async fn remove(place: &Place, path: &str) {
+async fn remove(place: &HdfsLocation, path: &str) {
     match place.remove_file(path).await {
         // Also remove the empty folders above the location that the first put created.
         Ok(()) => place.prune(path, place.made.get().and_then(Option::as_deref)).await,
@@ -98,24 +98,24 @@ impl Put {
             if let Some(cause) = body.failed() {
                 return Err(cause.clone());
             }
-            if tries >= TRIES.attempts || !failure::worth_another_try(&error) || !body.rewind() {
+            if tries >= WRITE_RETRY.attempts || !failure::is_retryable_write(&error) || !body.rewind() {
                 return Err(error);
             }
             tries += 1;
             retry::note(&error);
             tracing::warn!(path = self.target, tries, %error, "file is written again");
-            tokio::time::sleep(TRIES.ceiling(tries)).await;
+            tokio::time::sleep(WRITE_RETRY.ceiling(tries)).await;
         }
     }
 
     async fn attempt(&self, body: &mut Replay, tries: u32) -> Result<u64> {
         let temporary = format!("{}/{TEMPORARY}{}", parent(&self.target), Uuid::new_v4().simple());
-        let mut temporary = Temporary { place: Arc::clone(&self.place), path: temporary, there: true };
+        let mut temporary = Temporary { place: Arc::clone(&self.place), path: temporary, needs_removal: true };
         match self.write(&temporary.path, body, tries).await {
             Ok(bytes) => {
                 // Once the rename has succeeded, cleanup must not remove the file.
                 let outcome = self.publish(&temporary.path).await;
-                temporary.there = outcome.is_err();
+                temporary.needs_removal = outcome.is_err();
                 outcome.map(|()| bytes)
             }
             Err(error) => {
@@ -126,15 +126,15 @@ impl Put {
     }
 
     async fn write(&self, temporary: &str, body: &mut Replay, tries: u32) -> Result<u64> {
-        let lonely = tries > WHOLE_TRIES && self.place.replication != Some(1);
+        let lonely = tries > FULL_REPLICATION_ATTEMPTS && self.place.replication != Some(1);
         let (block_size, replication) = (self.block_bytes(), self.place.replication);
         let umask = self.place.umask;
         let options =
             WriteOptions { block_size, replication, permission: umask.file_mode(), ..WriteOptions::default() };
-        let doing = format!("put {}", self.place.shown(&self.target));
+        let doing = format!("put {}", self.place.url_of(&self.target));
         let cluster = &self.place.cluster;
-        self.place.made.get_or_try_init(|| self.place.missing()).await?;
-        let created = cluster.ask_once(&doing, ANSWER_WITHIN, |client| {
+        self.place.made.get_or_try_init(|| self.place.topmost_missing_folder()).await?;
+        let created = cluster.call_once(&doing, CALL_TIMEOUT, |client| {
             let (path, options) = (temporary.to_owned(), options.clone());
             async move {
                 // A directory that is created implicitly inherits its parent's mode, whatever the umask.
@@ -149,8 +149,8 @@ impl Put {
             ErrorKind::NotFound => Error::invalid(error.message()),
             _ => error,
         })?;
-        let copies = if lonely { self.alone(temporary, &doing).await? } else { None };
-        let mut file = Writing { cluster, doing: &doing, writer, window: Window::new(), bytes: 0 };
+        let copies = if lonely { self.use_single_replica(temporary, &doing).await? } else { None };
+        let mut file = OpenFile { cluster, doing: &doing, writer, window: Window::new(), bytes: 0 };
         let written = async {
             while let Some(chunk) = body.chunk().await? {
                 file.write(chunk).await?;
@@ -159,9 +159,9 @@ impl Put {
         };
         let outcome = tokio::select! {
             outcome = written => outcome,
-            never = blame(cluster, temporary, &doing) => match never {},
+            never = report_slow_datanodes(cluster, temporary, &doing) => match never {},
         };
-        if let Err(Stopped { error, datanodes }) = outcome {
+        if let Err(WriteError { error, datanodes }) = outcome {
             if !datanodes {
                 return Err(error);
             }
@@ -178,14 +178,14 @@ impl Put {
     /// The block size, or `None` for the cluster's default. While a DataNode may be dead, the file is fitted into one
     /// block, because only the first block can be retried from the buffered bytes.
     fn block_bytes(&self) -> Option<u64> {
-        let usual = self.place.block_bytes.unwrap_or(diagnose::USUAL_BLOCK);
+        let usual = self.place.block_bytes.unwrap_or(diagnose::DEFAULT_BLOCK_BYTES);
         let whole =
             self.options.length_hint.filter(|bytes| *bytes > usual && self.place.cluster.may_have_dead_datanode());
         whole.map(|bytes| bytes.min(LARGEST_BLOCK_BYTES).next_multiple_of(1 << 20)).max(self.place.block_bytes)
     }
 
     /// Lowers the file's replication to 1 for the write. Returns the factor to restore afterwards.
-    async fn alone(&self, temporary: &str, doing: &str) -> Result<Option<u32>> {
+    async fn use_single_replica(&self, temporary: &str, doing: &str) -> Result<Option<u32>> {
         let copies =
             self.place.file(temporary).await?.and_then(|status| status.replication).filter(|copies| *copies > 1);
         if copies.is_some() {
@@ -195,7 +195,7 @@ impl Put {
     }
 
     async fn replicate(&self, temporary: &str, copies: u32, doing: &str) -> Result<()> {
-        let asked = self.place.cluster.ask(doing, ANSWER_WITHIN, |client| {
+        let asked = self.place.cluster.call(doing, CALL_TIMEOUT, |client| {
             let path = temporary.to_owned();
             async move { client.set_replication(&path, copies).await }
         });
@@ -205,10 +205,10 @@ impl Put {
     /// Renames the temporary file to the target. After a lost response, checks whether the temporary file still exists;
     /// no other writer knows its name.
     async fn publish(&self, temporary: &str) -> Result<()> {
-        let doing = format!("put {}", self.place.shown(&self.target));
+        let doing = format!("put {}", self.place.url_of(&self.target));
         let mut tries = 1;
         loop {
-            let renamed = self.place.cluster.ask_once(&doing, ANSWER_WITHIN, |client| {
+            let renamed = self.place.cluster.call_once(&doing, CALL_TIMEOUT, |client| {
                 let (from, to, overwrite) = (temporary.to_owned(), self.target.clone(), !self.options.create_new);
                 async move { client.rename(&from, &to, overwrite).await }
             });
@@ -223,43 +223,43 @@ impl Put {
             if error.kind() == ErrorKind::AlreadyExists {
                 return Err(exists(&self.place, &self.target));
             }
-            if tries >= RENAMES.attempts || !error.kind().is_transient() {
+            if tries >= RENAME_RETRY.attempts || !error.kind().is_transient() {
                 return Err(error);
             }
             tries += 1;
-            tokio::time::sleep(RENAMES.ceiling(tries)).await;
+            tokio::time::sleep(RENAME_RETRY.ceiling(tries)).await;
         }
     }
 }
 
 /// Reports once which DataNode a slow put is waiting for, if the caller has a deadline. Never returns.
-async fn blame(cluster: &Cluster, temporary: &str, doing: &str) -> Infallible {
+async fn report_slow_datanodes(cluster: &Cluster, temporary: &str, doing: &str) -> Infallible {
     if retry::is_awaited() {
-        tokio::time::sleep(SLOW).await;
-        if let Some(said) = diagnose::silence(&cluster.settings, temporary).await {
+        tokio::time::sleep(SLOW_PUT_DELAY).await;
+        if let Some(said) = diagnose::unresponsive_datanodes(&cluster.settings, temporary).await {
             retry::note(&Error::timeout(format!("{doing}: {said}")));
         }
     }
     std::future::pending().await
 }
 
-pub(super) fn exists(place: &Place, target: &str) -> Error {
-    Error::already_exists(format!("object {} exists already", place.shown(target)))
+pub(super) fn exists(place: &HdfsLocation, target: &str) -> Error {
+    Error::already_exists(format!("object {} exists already", place.url_of(target)))
 }
 
 /// A failed write. `datanodes` is true if a DataNode caused the failure.
-struct Stopped {
+struct WriteError {
     error: Error,
     datanodes: bool,
 }
 
-impl From<Error> for Stopped {
-    fn from(error: Error) -> Stopped {
-        Stopped { error, datanodes: false }
+impl From<Error> for WriteError {
+    fn from(error: Error) -> WriteError {
+        WriteError { error, datanodes: false }
     }
 }
 
-struct Writing<'a> {
+struct OpenFile<'a> {
     cluster: &'a Arc<Cluster>,
     doing: &'a str,
     writer: FileWriter,
@@ -267,62 +267,62 @@ struct Writing<'a> {
     bytes: u64,
 }
 
-impl Writing<'_> {
-    fn stopped(&self, error: HdfsError) -> Stopped {
+impl OpenFile<'_> {
+    fn stopped(&self, error: HdfsError) -> WriteError {
         let datanodes = failure::blames_datanodes(&error);
-        Stopped { error: failure::failed(self.doing, &self.cluster.settings, error), datanodes }
+        WriteError { error: failure::convert(self.doing, &self.cluster.settings, error), datanodes }
     }
 
-    fn stalled(&self, limit: Duration) -> Stopped {
+    fn stalled(&self, limit: Duration) -> WriteError {
         let (doing, name) = (self.doing, self.cluster.settings.name());
         let seconds = limit.as_secs();
         let error = Error::timeout(format!("{doing}: DataNodes of {name} accepted no data for {seconds} s"));
-        Stopped { error, datanodes: true }
+        WriteError { error, datanodes: true }
     }
 
-    async fn write(&mut self, mut chunk: Bytes) -> Result<(), Stopped> {
+    async fn write(&mut self, mut chunk: Bytes) -> Result<(), WriteError> {
         let (mut probes, mut moved) = (0, Instant::now());
         while !chunk.is_empty() {
-            let piece = match self.window.pass(&mut chunk, probes).await {
-                Passed::Piece(piece) => {
+            let piece = match self.window.admit(&mut chunk, probes).await {
+                Admitted::Piece(piece) => {
                     (probes, moved) = (0, Instant::now());
                     piece
                 }
-                Passed::Probe(_) if moved.elapsed() > STALL => return Err(self.stalled(STALL)),
-                Passed::Probe(piece) => {
+                Admitted::Probe(_) if moved.elapsed() > STALL_TIMEOUT => return Err(self.stalled(STALL_TIMEOUT)),
+                Admitted::Probe(piece) => {
                     probes += 1;
                     debug_assert!(piece.len() <= PROBE_BYTES);
                     piece
                 }
             };
             let length = piece.len() as u64;
-            match tokio::time::timeout(STALL, self.writer.write_bytes(piece)).await {
+            match tokio::time::timeout(STALL_TIMEOUT, self.writer.write_bytes(piece)).await {
                 Ok(Ok(_)) => self.bytes += length,
                 Ok(Err(error)) => return Err(self.stopped(error)),
-                Err(_) => return Err(self.stalled(STALL)),
+                Err(_) => return Err(self.stalled(STALL_TIMEOUT)),
             }
         }
         Ok(())
     }
 
-    async fn close(&mut self, temporary: &str) -> Result<(), Stopped> {
-        match tokio::time::timeout(CLOSE_WITHIN, self.close_early(temporary)).await {
+    async fn close(&mut self, temporary: &str) -> Result<(), WriteError> {
+        match tokio::time::timeout(CLOSE_TIMEOUT, self.close_early(temporary)).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(self.stalled(CLOSE_WITHIN)),
+            Err(_) => Err(self.stalled(CLOSE_TIMEOUT)),
         }
     }
 
     /// Closes the file without the 0.5 s sleep that hdfs-native adds when the last block has not been reported yet,
     /// which would dominate small files. Polls the NameNode during the close; once it knows all bytes, a second close
     /// finds the file complete.
-    async fn close_early(&mut self, temporary: &str) -> Result<(), Stopped> {
+    async fn close_early(&mut self, temporary: &str) -> Result<(), WriteError> {
         let (cluster, window, bytes) = (self.cluster, &self.window, self.bytes);
         let known = async {
-            let mut look = FIRST_LOOK;
-            let hurried = bytes > 0 && bytes <= HURRIED_BYTES;
+            let mut look = INITIAL_POLL_INTERVAL;
+            let hurried = bytes > 0 && bytes <= MAX_EARLY_CLOSE_BYTES;
             while !(hurried && window.is_empty() && known_bytes(cluster, temporary).await == Some(bytes)) {
                 tokio::time::sleep(look).await;
-                look = (look * 2).min(LONGEST_LOOK);
+                look = (look * 2).min(MAX_POLL_INTERVAL);
             }
         };
         // Keep polling both futures: a suspended close may hold a lock that the length query needs.
@@ -340,11 +340,11 @@ impl Writing<'_> {
         };
         // The response may have been lost, so check the file's length at the NameNode.
         let stopped = self.stopped(error);
-        for next in 2..=TRIES.attempts {
+        for next in 2..=WRITE_RETRY.attempts {
             if self.bytes > 0 && known_bytes(self.cluster, temporary).await == Some(self.bytes) {
                 return Ok(());
             }
-            tokio::time::sleep(TRIES.ceiling(next)).await;
+            tokio::time::sleep(WRITE_RETRY.ceiling(next)).await;
             if !stopped.error.kind().is_transient() || stopped.datanodes {
                 break;
             }
@@ -355,7 +355,7 @@ impl Writing<'_> {
 
 /// The file's length, counting only blocks that the NameNode considers complete.
 async fn known_bytes(cluster: &Cluster, path: &str) -> Option<u64> {
-    let asked = cluster.ask_once("look at a file being closed", ANSWER_WITHIN, |client| {
+    let asked = cluster.call_once("look at a file being closed", CALL_TIMEOUT, |client| {
         let path = path.to_owned();
         async move { client.read(&path).await.map(|reader| reader.file_length() as u64) }
     });

@@ -7,14 +7,14 @@ use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 
 /// Size of the retry buffer. `MIN_BUFFER_BYTES` is used instead when the memory budget is exhausted.
-const KEPT_BYTES: usize = 4 << 20;
-const FEW_KEPT_BYTES: usize = 512 << 10;
+const BUFFER_BYTES: usize = 4 << 20;
+const MIN_BUFFER_BYTES: usize = 512 << 10;
 
 /// An upload body that buffers its prefix for a retry.
 pub(super) struct Replay {
     body: ByteStream,
     kept: Vec<Bytes>,
-    most: usize,
+    max_kept_bytes: usize,
     _memory: Option<Permit>,
     kept_bytes: usize,
     // Index of the next buffered chunk; `None` once the buffer has overflowed.
@@ -24,9 +24,17 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn new(body: ByteStream, memory: &Budget) -> Replay {
-        let memory = memory.try_take(KEPT_BYTES as u64);
-        let most = if memory.is_some() { KEPT_BYTES } else { FEW_KEPT_BYTES };
-        Replay { body, kept: Vec::new(), most, _memory: memory, kept_bytes: 0, next: Some(0), failed: None }
+        let memory = memory.try_take(BUFFER_BYTES as u64);
+        let most = if memory.is_some() { BUFFER_BYTES } else { MIN_BUFFER_BYTES };
+        Replay {
+            body,
+            kept: Vec::new(),
+            max_kept_bytes: most,
+            _memory: memory,
+            kept_bytes: 0,
+            next: Some(0),
+            failed: None,
+        }
     }
 
     pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>> {
@@ -49,7 +57,7 @@ impl Replay {
         };
         if let Some(next) = &mut self.next {
             self.kept_bytes += chunk.len();
-            if self.kept_bytes <= self.most {
+            if self.kept_bytes <= self.max_kept_bytes {
                 self.kept.push(chunk.clone());
                 *next += 1;
             } else {
@@ -94,12 +102,12 @@ mod tests {
             assert!(small.rewind());
             assert_eq!(read(&mut small).await.unwrap(), b"abc");
         }
-        let chunk = Bytes::from(vec![1; KEPT_BYTES]);
+        let chunk = Bytes::from(vec![1; BUFFER_BYTES]);
         let large = stream::iter([Ok(chunk), Ok(Bytes::from("x"))]).boxed();
         let mut large = Replay::new(large, &Budget::new(64 << 20));
         large.chunk().await.unwrap();
         assert!(large.rewind());
-        assert_eq!(read(&mut large).await.unwrap().len(), KEPT_BYTES + 1);
+        assert_eq!(read(&mut large).await.unwrap().len(), BUFFER_BYTES + 1);
         assert!(!large.rewind());
     }
 

@@ -12,16 +12,16 @@ use std::fmt;
 
 const DEFAULT_PORT: u16 = 8020;
 /// HDFS's default maximum replication factor.
-const MOST_REPLICAS: u32 = 512;
+const MAX_REPLICATION: u32 = 512;
 /// Prefixes of Hadoop property names.
-const HADOOP: [&str; 4] = ["dfs.", "hadoop.", "fs.", "ipc."];
+const HADOOP_PREFIXES: [&str; 4] = ["dfs.", "hadoop.", "fs.", "ipc."];
 /// Deprecated names that Hadoop still reads, and their replacements.
 const DEPRECATED: [(&str, &str); 3] =
     [("fs.default.name", "fs.defaultFS"), ("dfs.block.size", "dfs.blocksize"), ("dfs.umaskmode", Umask::PROPERTY)];
 /// Default DataNode socket timeout for hdfs-native, in milliseconds.
-const DATANODE_SILENCE_MS: &str = "20000";
+const DATANODE_TIMEOUT_MS: &str = "20000";
 /// Number of times per call that hdfs-native tries each NameNode. Further retries happen in `pool`.
-const ROUNDS: usize = 2;
+const FAILOVER_ROUNDS: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Settings {
@@ -103,7 +103,7 @@ impl Settings {
         properties: impl IntoIterator<Item = (&'a String, &'a String)>,
         site: BTreeMap<String, String>,
     ) -> Result<Settings> {
-        let mut given = Given::default();
+        let mut given = RepositoryProperties::default();
         for (name, value) in properties {
             given.take(location, name, value.trim())?;
         }
@@ -111,17 +111,17 @@ impl Settings {
         let mut merged = with_current_names(site);
         merged.extend(with_current_names(given.hadoop.clone()));
         let (authority, folder) = split(location, &merged)?;
-        let mut namenodes = Names { location, given: &given.hadoop, merged: &merged, site: &from_site };
+        let mut namenodes = NamenodeResolver { location, given: &given.hadoop, merged: &merged, site: &from_site };
         let (url, nameservice, namenodes) = namenodes.find(&authority)?;
         let kerberos = given.kerberos(&merged, location)?;
         let replication = number(&merged, "dfs.replication")?;
-        if replication.is_some_and(|copies| copies == 0 || copies > u64::from(MOST_REPLICAS)) {
-            return Err(Error::invalid(format!("property 'dfs.replication' must be from 1 to {MOST_REPLICAS}")));
+        if replication.is_some_and(|copies| copies == 0 || copies > u64::from(MAX_REPLICATION)) {
+            return Err(Error::invalid(format!("property 'dfs.replication' must be from 1 to {MAX_REPLICATION}")));
         }
         let block_bytes = number(&merged, "dfs.blocksize")?;
         let umask = Umask::parse(merged.get(Umask::PROPERTY).map_or("", String::as_str))?;
         let user = given.user.filter(|_| kerberos.is_none());
-        complete(&mut merged, nameservice.as_deref(), &namenodes, kerberos.is_some());
+        add_client_properties(&mut merged, nameservice.as_deref(), &namenodes, kerberos.is_some());
         let password = given.password;
         let cluster = ClusterSettings { url, namenodes, nameservice, properties: merged, user, kerberos, password };
         Ok(Settings { cluster, folder, replication: replication.map(|copies| copies as u32), block_bytes, umask })
@@ -146,7 +146,7 @@ impl ClusterSettings {
 
 /// The repository's properties, split into Hadoop properties and credentials.
 #[derive(Debug, Default)]
-struct Given {
+struct RepositoryProperties {
     hadoop: BTreeMap<String, String>,
     user: Option<String>,
     password: Option<Hidden>,
@@ -157,10 +157,10 @@ struct Given {
 
 /// Whether two names are aliases of the same property.
 pub fn same_property(one: &str, other: &str) -> bool {
-    usual_name(one) == usual_name(other)
+    canonical_name(one) == canonical_name(other)
 }
 
-fn usual_name(name: &str) -> &str {
+fn canonical_name(name: &str) -> &str {
     match name {
         "hadoop.username" => "username",
         "hadoop.kerberos.principal" => "kerberos_principal",
@@ -179,9 +179,9 @@ fn with_current_names(mut properties: BTreeMap<String, String>) -> BTreeMap<Stri
     properties
 }
 
-impl Given {
+impl RepositoryProperties {
     fn take(&mut self, location: &str, name: &str, value: &str) -> Result<()> {
-        let place = match usual_name(name) {
+        let place = match canonical_name(name) {
             "username" => &mut self.user,
             "kerberos_principal" => &mut self.principal,
             "kerberos_keytab" => &mut self.keytab,
@@ -190,7 +190,7 @@ impl Given {
                 self.password = Some(Hidden(Secret::new(value)));
                 return Ok(());
             }
-            hadoop if HADOOP.iter().any(|prefix| hadoop.starts_with(prefix)) => {
+            hadoop if HADOOP_PREFIXES.iter().any(|prefix| hadoop.starts_with(prefix)) => {
                 self.hadoop.insert(name.to_owned(), value.to_owned());
                 return Ok(());
             }
@@ -303,7 +303,7 @@ fn host_and_port(authority: &str) -> (&str, Option<&str>) {
 }
 
 /// Finds the NameNodes of an authority.
-struct Names<'a> {
+struct NamenodeResolver<'a> {
     location: &'a str,
     given: &'a BTreeMap<String, String>,
     merged: &'a BTreeMap<String, String>,
@@ -312,7 +312,7 @@ struct Names<'a> {
 
 type Found = (String, Option<String>, Vec<Namenode>);
 
-impl Names<'_> {
+impl NamenodeResolver<'_> {
     fn find(&mut self, authority: &str) -> Result<Found> {
         let single = |address: String| {
             let node = Namenode { id: String::new(), address: address.clone() };
@@ -393,7 +393,12 @@ fn number(properties: &BTreeMap<String, String>, key: &str) -> Result<Option<u64
 }
 
 /// Adds the properties that hdfs-native requires, in the form it expects.
-fn complete(properties: &mut BTreeMap<String, String>, nameservice: Option<&str>, nodes: &[Namenode], secure: bool) {
+fn add_client_properties(
+    properties: &mut BTreeMap<String, String>,
+    nameservice: Option<&str>,
+    nodes: &[Namenode],
+    secure: bool,
+) {
     let authentication = if secure { "kerberos" } else { "simple" };
     properties.insert("hadoop.security.authentication".to_owned(), authentication.to_owned());
     // Read only from the active NameNode: an observer may not yet show another Coffer process's latest write.
@@ -406,12 +411,12 @@ fn complete(properties: &mut BTreeMap<String, String>, nameservice: Option<&str>
         }
     }
     // Keep hdfs-native's own retries few, because it waits forever for an unresponsive NameNode.
-    let attempts = (nodes.len() * ROUNDS).saturating_sub(1).to_string();
+    let attempts = (nodes.len() * FAILOVER_ROUNDS).saturating_sub(1).to_string();
     for (key, value) in [
         ("dfs.client.failover.max.attempts", attempts.as_str()),
         ("dfs.client.failover.sleep.base.millis", "200"),
         ("dfs.client.failover.sleep.max.millis", "1000"),
-        ("dfs.client.socket-timeout", DATANODE_SILENCE_MS),
+        ("dfs.client.socket-timeout", DATANODE_TIMEOUT_MS),
         // Otherwise a dying DataNode fails the write when no replacement exists, e.g. in a three-node cluster.
         ("dfs.client.block.write.replace-datanode-on-failure.best-effort", "true"),
     ] {

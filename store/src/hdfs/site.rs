@@ -12,11 +12,11 @@ use std::time::SystemTime;
 
 /// The files to read. The later one overrides the earlier.
 const FILES: [&str; 2] = ["core-site.xml", "hdfs-site.xml"];
-const FILE_BYTES: u64 = 4 << 20;
+const MAX_FILE_BYTES: u64 = 4 << 20;
 /// Maximum `${name}` substitutions per value, which stops circular references.
-const REPLACEMENTS: usize = 20;
+const MAX_SUBSTITUTIONS: usize = 20;
 /// Expansion stops once a value exceeds this size.
-const VALUE_BYTES: usize = 64 << 10;
+const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// Modification time and size of each file, to detect changes. `None` if a file is missing or inaccessible.
 pub type Stamp = [Option<(SystemTime, u64)>; FILES.len()];
@@ -38,7 +38,9 @@ pub(super) fn read(folder: &Path) -> Result<BTreeMap<String, String>> {
         match std::fs::metadata(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             Err(error) => return Err(fault(error.to_string())),
-            Ok(meta) if meta.len() > FILE_BYTES => return Err(fault(format!("is larger than {FILE_BYTES} bytes"))),
+            Ok(meta) if meta.len() > MAX_FILE_BYTES => {
+                return Err(fault(format!("is larger than {MAX_FILE_BYTES} bytes")));
+            }
             Ok(_) => {}
         }
         let bytes = std::fs::read(&path).map_err(|error| fault(error.to_string()))?;
@@ -94,8 +96,8 @@ fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
 fn expanded(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let expand = |value: &str| {
         let mut value = value.to_owned();
-        for _ in 0..REPLACEMENTS {
-            let Some((found, name)) = variable(&value, properties).filter(|_| value.len() <= VALUE_BYTES) else {
+        for _ in 0..MAX_SUBSTITUTIONS {
+            let Some((found, name)) = variable(&value, properties).filter(|_| value.len() <= MAX_VALUE_BYTES) else {
                 break;
             };
             value = value.replace(&found, &properties[&name]);

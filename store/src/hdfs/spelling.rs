@@ -1,7 +1,7 @@
 //! Detects misspelt property names. All Hadoop names are accepted, so a typo would otherwise be silently ignored.
 
 /// Names that have an effect, as `HDFS.md` lists them.
-const WHOLE: [&str; 14] = [
+const KNOWN_NAMES: [&str; 14] = [
     "dfs.block.size",
     "dfs.blocksize",
     "dfs.client.socket-timeout",
@@ -18,28 +18,28 @@ const WHOLE: [&str; 14] = [
     "hadoop.username",
 ];
 /// Prefixes of effective property names, followed by a nameservice, a NameNode id or a sub-setting.
-const BEGINNINGS: [&str; 4] = [
+const KNOWN_PREFIXES: [&str; 4] = [
     "dfs.client.block.write.replace-datanode-on-failure",
     "dfs.client.failover.proxy.provider",
     "dfs.ha.namenodes",
     "dfs.namenode.rpc-address",
 ];
 /// Maximum edit distance that counts as a typo.
-const LETTERS: usize = 2;
+const MAX_EDIT_DISTANCE: usize = 2;
 
 /// Suggests the supported property name that `name` is probably a misspelling of.
-pub fn meant(name: &str) -> Option<String> {
-    if WHOLE.contains(&name) {
+pub fn suggest_property(name: &str) -> Option<String> {
+    if KNOWN_NAMES.contains(&name) {
         return None;
     }
-    if let Some(known) = WHOLE.iter().find(|known| distance(known, name) <= LETTERS) {
+    if let Some(known) = KNOWN_NAMES.iter().find(|known| distance(known, name) <= MAX_EDIT_DISTANCE) {
         return Some((*known).to_owned());
     }
-    BEGINNINGS.iter().find_map(|known| {
+    KNOWN_PREFIXES.iter().find_map(|known| {
         let dots = known.matches('.').count();
         let (end, _) = name.match_indices('.').nth(dots)?;
         let (beginning, rest) = name.split_at(end);
-        (distance(known, beginning) <= LETTERS && *known != beginning).then(|| format!("{known}{rest}"))
+        (distance(known, beginning) <= MAX_EDIT_DISTANCE && *known != beginning).then(|| format!("{known}{rest}"))
     })
 }
 
@@ -73,10 +73,10 @@ mod tests {
             ("dfs.ha.namenode.ns", "dfs.ha.namenodes.ns"),
             ("dfs.namenodes.rpc-adress.ns.nn1", "dfs.namenode.rpc-address.ns.nn1"),
         ] {
-            assert_eq!(meant(name).as_deref(), Some(wanted), "{name}");
+            assert_eq!(suggest_property(name).as_deref(), Some(wanted), "{name}");
         }
-        let right = WHOLE.iter().map(|name| (*name).to_owned());
-        let right = right.chain(BEGINNINGS.iter().map(|beginning| format!("{beginning}.ns")));
+        let right = KNOWN_NAMES.iter().map(|name| (*name).to_owned());
+        let right = right.chain(KNOWN_PREFIXES.iter().map(|beginning| format!("{beginning}.ns")));
         // Hadoop names that have no effect here, and unrelated names.
         let others = [
             "dfs.replication.max",
@@ -90,7 +90,7 @@ mod tests {
             "",
         ];
         for name in right.chain(others.map(str::to_owned)) {
-            assert_eq!(meant(&name), None, "{name}");
+            assert_eq!(suggest_property(&name), None, "{name}");
         }
     }
 }

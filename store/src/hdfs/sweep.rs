@@ -1,11 +1,11 @@
 //! Removes temporary files left by crashed puts. They are hidden from listings but use space.
 //!
 //! The first successful put into a location starts a sweep, and then one put a day does. A sweep removes old temporary
-//! files, examining a bounded number of entries at a time (see `rounds`). Entries that cannot be listed or removed are
+//! files, examining a bounded number of entries at a time (see `sweep_schedule`). Entries that cannot be listed or removed are
 //! skipped and logged. Sweep errors never affect the put.
 
 use super::walk::Walk;
-use super::{Place, names, pool};
+use super::{HdfsLocation, names, pool};
 use crate::Child;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
@@ -16,50 +16,50 @@ use std::time::{Duration, Instant};
 /// and the largest puts may take days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Entries examined per sweep step, about 100 NameNode calls.
-const ENTRIES_AT_ONCE: u64 = 100_000;
+const ENTRIES_PER_STEP: u64 = 100_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Swept {
+pub(super) struct SweepResult {
     pub(super) removed: u64,
     /// Number of entries skipped because of errors. `first_error` holds the first error.
-    passed: u64,
-    why: Option<Error>,
+    skipped: u64,
+    first_error: Option<Error>,
     /// The folder to resume at.
     pub(super) next: Option<String>,
 }
 
-impl Swept {
-    fn pass(&mut self, error: Error) -> Result<()> {
+impl SweepResult {
+    fn skip(&mut self, error: Error) -> Result<()> {
         // A transient error would affect the remaining entries too, so stop.
         if error.kind().is_transient() {
             return Err(error);
         }
-        self.passed += 1;
-        self.why.get_or_insert(error);
+        self.skipped += 1;
+        self.first_error.get_or_insert(error);
         Ok(())
     }
 
-    fn tell(&self, location: &str) {
-        let (removed, passed) = (self.removed, self.passed);
+    fn log(&self, location: &str) {
+        let (removed, passed) = (self.removed, self.skipped);
         if removed > 0 {
             tracing::info!(removed, location, "removed temporary files that were left behind");
         }
-        if let Some(error) = &self.why {
+        if let Some(error) = &self.first_error {
             tracing::warn!(passed, location, %error, "this user may not remove leftover temporary files");
         }
     }
 }
 
-impl Place {
+impl HdfsLocation {
     /// Starts a background sweep if one is due.
-    pub(super) fn sweep_at_times(self: &Arc<Self>) {
+    pub(super) fn sweep_if_due(self: &Arc<Self>) {
         let Some(from) = self.cluster.rounds().due(&self.folder, Instant::now()) else { return };
         let Ok(io) = pool::io() else { return };
         let place = Arc::clone(self);
         io.spawn(async move {
-            let next = match place.sweep(ABANDONED_AFTER, from.clone(), ENTRIES_AT_ONCE).await {
+            let next = match place.sweep(ABANDONED_AFTER, from.clone(), ENTRIES_PER_STEP).await {
                 Ok(swept) => {
-                    swept.tell(&place.folder);
+                    swept.log(&place.folder);
                     swept.next
                 }
                 Err(error) => {
@@ -68,17 +68,17 @@ impl Place {
                 }
             };
             if let Some(next) = next {
-                place.cluster.rounds().stopped(&place.folder, next);
+                place.cluster.rounds().resume_at(&place.folder, next);
             }
         });
     }
 
     /// Removes temporary files older than `older` by this host's clock, starting at the folder `from`. Stops at the
     /// first folder after examining `entries` entries.
-    pub(super) async fn sweep(self: &Arc<Self>, older: Duration, from: String, entries: u64) -> Result<Swept> {
+    pub(super) async fn sweep(self: &Arc<Self>, older: Duration, from: String, entries: u64) -> Result<SweepResult> {
         let before = now_ms().saturating_sub(older.as_millis() as u64);
         let mut walk = Walk::of_temporary(Arc::clone(self), from, entries);
-        let mut swept = Swept::default();
+        let mut swept = SweepResult::default();
         loop {
             match walk.next().await {
                 Ok(None) => break,
@@ -89,11 +89,11 @@ impl Place {
                             self.prune(&path, None).await;
                             swept.removed += 1;
                         }
-                        Err(error) => swept.pass(error)?,
+                        Err(error) => swept.skip(error)?,
                     }
                 }
                 Ok(Some(_)) => {}
-                Err(error) => swept.pass(error)?,
+                Err(error) => swept.skip(error)?,
             }
         }
         swept.next = walk.stopped();

@@ -3,8 +3,8 @@
 //! hdfs-native cannot resume a listing, so a failed folder listing is restarted and skipped up to the last entry seen.
 //! Entries created or deleted during the walk may or may not be listed.
 
-use super::pool::ANSWER_WITHIN;
-use super::{Place, failure};
+use super::pool::CALL_TIMEOUT;
+use super::{HdfsLocation, failure};
 use crate::path::TEMPORARY;
 use crate::{Child, ObjectInfo};
 use coffer_stdx::{Error, ErrorKind, Result, retry};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum consecutive restarts of a folder listing without progress.
-const BREAKS: u32 = 4;
-const PAUSE: Duration = Duration::from_millis(300);
+const MAX_RESTARTS: u32 = 4;
+const RESTART_DELAY: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
@@ -29,7 +29,7 @@ pub(super) enum Depth {
 }
 
 pub(super) struct Walk {
-    place: Arc<Place>,
+    place: Arc<HdfsLocation>,
     depth: Depth,
     open: Vec<Level>,
     /// Entries before this path are skipped.
@@ -44,13 +44,13 @@ struct Level {
     entries: Arc<ListStatusIterator>,
     last: Option<String>,
     // Set after a restart, while entries up to `last` are being skipped.
-    passing: bool,
-    breaks: u32,
+    skipping: bool,
+    restarts: u32,
 }
 
 impl Walk {
     /// Starts a walk of `folder`, which is an HDFS path.
-    pub(super) fn start(place: Arc<Place>, folder: String, depth: Depth) -> Walk {
+    pub(super) fn start(place: Arc<HdfsLocation>, folder: String, depth: Depth) -> Walk {
         let from = String::new();
         let mut walk = Walk { place, depth, open: Vec::new(), from, entries: u64::MAX, stopped: None };
         walk.enter(folder);
@@ -59,7 +59,7 @@ impl Walk {
 
     /// Walks the location's temporary files, starting at the folder `from`. Stops at the first folder after `entries`
     /// entries.
-    pub(super) fn of_temporary(place: Arc<Place>, from: String, entries: u64) -> Walk {
+    pub(super) fn of_temporary(place: Arc<HdfsLocation>, from: String, entries: u64) -> Walk {
         let folder = place.folder.clone();
         Walk { from, entries, ..Walk::start(place, folder, Depth::Temporary) }
     }
@@ -76,22 +76,22 @@ impl Walk {
 
     fn enter(&mut self, folder: String) {
         let entries = self.entries(&folder);
-        self.open.push(Level { folder, entries, last: None, passing: false, breaks: 0 });
+        self.open.push(Level { folder, entries, last: None, skipping: false, restarts: 0 });
     }
 
     /// Returns the next entry without validating its name, or `None` at the end. After an error, the walk continues
     /// after the folder that could not be listed.
     pub(super) async fn next(&mut self) -> Result<Option<Child>> {
         while let Some(level) = self.open.last_mut() {
-            let doing = format!("list {}", self.place.shown(&level.folder));
+            let doing = format!("list {}", self.place.url_of(&level.folder));
             let entries = Arc::clone(&level.entries);
             let cluster = &self.place.cluster;
-            let next = cluster.ask_once(&doing, ANSWER_WITHIN, move |_| {
+            let next = cluster.call_once(&doing, CALL_TIMEOUT, move |_| {
                 let entries = Arc::clone(&entries);
                 async move { entries.next().await.transpose() }
             });
             match next.await {
-                Ok(None) if level.passing => {
+                Ok(None) if level.skipping => {
                     return Err(Error::unavailable(format!(
                         "{doing}: the folder changed while its listing was repeated"
                     )));
@@ -99,7 +99,7 @@ impl Walk {
                 Ok(None) => drop(self.open.pop()),
                 // The folder was deleted during the walk, or never existed.
                 Err(error) if error.kind() == ErrorKind::NotFound => drop(self.open.pop()),
-                Err(error) => self.again(error).await?,
+                Err(error) => self.restart_folder(error).await?,
                 Ok(Some(entry)) => {
                     if let Some(child) = self.visit(entry) {
                         return Ok(Some(child));
@@ -110,21 +110,21 @@ impl Walk {
         Ok(None)
     }
 
-    async fn again(&mut self, error: Error) -> Result<()> {
-        let breaks = self.open.last().map_or(BREAKS, |level| level.breaks);
-        if breaks >= BREAKS || !error.kind().is_transient() {
+    async fn restart_folder(&mut self, error: Error) -> Result<()> {
+        let breaks = self.open.last().map_or(MAX_RESTARTS, |level| level.restarts);
+        if breaks >= MAX_RESTARTS || !error.kind().is_transient() {
             self.open.pop();
             return Err(error);
         }
         retry::note(&error);
         tracing::debug!(%error, "listing is begun again");
-        tokio::time::sleep(PAUSE * (breaks + 1)).await;
+        tokio::time::sleep(RESTART_DELAY * (breaks + 1)).await;
         let folder = self.open.last().map(|level| level.folder.clone()).unwrap_or_default();
         let entries = self.entries(&folder);
         if let Some(level) = self.open.last_mut() {
             level.entries = entries;
-            level.passing = level.last.is_some();
-            level.breaks += 1;
+            level.skipping = level.last.is_some();
+            level.restarts += 1;
         }
         Ok(())
     }
@@ -132,8 +132,8 @@ impl Walk {
     fn visit(&mut self, entry: FileStatus) -> Option<Child> {
         let level = self.open.last_mut()?;
         let name = entry.path.rsplit('/').next().unwrap_or_default();
-        if level.passing {
-            level.passing = level.last.as_deref() != Some(name);
+        if level.skipping {
+            level.skipping = level.last.as_deref() != Some(name);
             return None;
         }
         // The folder turned out to be a file: nothing lies below it.
@@ -141,12 +141,12 @@ impl Walk {
             return None;
         }
         level.last = Some(name.to_owned());
-        level.breaks = 0;
+        level.restarts = 0;
         let side = side(&entry.path, &self.from);
         match side {
             Side::Before => return None,
             // Ancestors of the start do not count against the limit, so every walk makes progress.
-            Side::Towards => {}
+            Side::StartOrAncestor => {}
             Side::After => self.entries = self.entries.saturating_sub(1),
         }
         if entry.isdir && self.depth != Depth::One {
@@ -172,20 +172,20 @@ enum Side {
     /// The path and all its descendants sort before the start.
     Before,
     /// The path is the start or one of its ancestors.
-    Towards,
+    StartOrAncestor,
     After,
 }
 
 fn side(path: &str, from: &str) -> Side {
     match Path::new(from).starts_with(path) {
-        true => Side::Towards,
-        false if listed(path).lt(listed(from)) => Side::Before,
+        true => Side::StartOrAncestor,
+        false if sort_key(path).lt(sort_key(from)) => Side::Before,
         false => Side::After,
     }
 }
 
 /// Sort key that matches the NameNode's listing order, which compares names as signed Java bytes.
-fn listed(path: &str) -> impl Iterator<Item = Option<i8>> {
+fn sort_key(path: &str) -> impl Iterator<Item = Option<i8>> {
     path.bytes().map(|byte| (byte != b'/').then_some(byte as i8))
 }
 
@@ -194,11 +194,11 @@ pub(super) fn info(path: String, status: &FileStatus) -> ObjectInfo {
 }
 
 /// Converts the "not found" errors of a status lookup to `None`.
-pub(super) fn found(outcome: Result<FileStatus, HdfsError>) -> Result<Option<FileStatus>, HdfsError> {
+pub(super) fn none_if_missing(outcome: Result<FileStatus, HdfsError>) -> Result<Option<FileStatus>, HdfsError> {
     match outcome {
         Ok(status) => Ok(Some(status)),
         Err(HdfsError::FileNotFound(_)) => Ok(None),
-        Err(error) if failure::runs_through_a_file(&error) => Ok(None),
+        Err(error) if failure::parent_is_file(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -211,7 +211,7 @@ mod tests {
     fn a_walk_resumes_at_the_folder_where_it_stopped() {
         let cases: [(Side, &[&str]); 3] = [
             (Side::Before, &["/r/a", "/r/a/z", "/r/b/a", "/r/ü"]),
-            (Side::Towards, &["/r", "/r/b", "/r/b/m", "/r/b/m/x"]),
+            (Side::StartOrAncestor, &["/r", "/r/b", "/r/b/m", "/r/b/m/x"]),
             (Side::After, &["/r/b-c", "/r/b/m/x/y", "/r/b/m/z", "/r/c"]),
         ];
         for (wanted, paths) in cases {

@@ -15,7 +15,7 @@ pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// Size of a probe, which is sent even though the window is full: one HDFS packet.
 pub(super) const PROBE_BYTES: usize = 64 << 10;
 /// Initial wait for acknowledgements before a probe is sent. Doubles after each probe.
-const FIRST_PROBE: Duration = Duration::from_millis(250);
+const INITIAL_PROBE_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Window {
@@ -23,7 +23,7 @@ pub(super) struct Window {
 }
 
 /// The next bytes to send.
-pub(super) enum Passed {
+pub(super) enum Admitted {
     /// A piece that fits in the window.
     Piece(Bytes),
     /// A small piece to send although the window is full. hdfs-native notices a dead DataNode only when it has data to
@@ -50,13 +50,13 @@ impl Window {
 
     /// Splits the next piece off `rest` once the window has room, or a probe after a timeout. `probes` is the number of
     /// preceding probes.
-    pub(super) async fn pass(&self, rest: &mut Bytes, probes: u32) -> Passed {
+    pub(super) async fn admit(&self, rest: &mut Bytes, probes: u32) -> Admitted {
         let size = rest.len().min(PIECE_BYTES);
         let free = Arc::clone(&self.free).acquire_many_owned(size as u32);
-        match tokio::time::timeout(FIRST_PROBE * (1 << probes.min(8)), free).await {
+        match tokio::time::timeout(INITIAL_PROBE_DELAY * (1 << probes.min(8)), free).await {
             // The semaphore is never closed.
-            Ok(part) => Passed::Piece(Bytes::from_owner(Tracked { bytes: rest.split_to(size), _part: part.ok() })),
-            Err(_) => Passed::Probe(rest.split_to(size.min(PROBE_BYTES))),
+            Ok(part) => Admitted::Piece(Bytes::from_owner(Tracked { bytes: rest.split_to(size), _part: part.ok() })),
+            Err(_) => Admitted::Probe(rest.split_to(size.min(PROBE_BYTES))),
         }
     }
 
@@ -76,12 +76,12 @@ mod tests {
         let mut rest = Bytes::from(vec![7; WINDOW_BYTES + 3 * PROBE_BYTES]);
         let mut held = Vec::new();
         while rest.len() > 3 * PROBE_BYTES {
-            let Passed::Piece(piece) = window.pass(&mut rest, 0).await else { panic!("there is room") };
+            let Admitted::Piece(piece) = window.admit(&mut rest, 0).await else { panic!("there is room") };
             assert!(piece.iter().all(|byte| *byte == 7));
             held.push(piece);
         }
         assert!(!window.is_empty());
-        let Passed::Probe(probe) = window.pass(&mut rest, 0).await else { panic!("there is no room") };
+        let Admitted::Probe(probe) = window.admit(&mut rest, 0).await else { panic!("there is no room") };
         assert_eq!(probe.len(), PROBE_BYTES);
         // A slice of a piece keeps the whole piece's permit.
         let part = held.remove(0).slice(10..20);
@@ -89,6 +89,6 @@ mod tests {
         assert!(!window.is_empty());
         drop(part);
         assert!(window.is_empty());
-        assert!(matches!(window.pass(&mut rest, 0).await, Passed::Piece(piece) if piece.len() == 2 * PROBE_BYTES));
+        assert!(matches!(window.admit(&mut rest, 0).await, Admitted::Piece(piece) if piece.len() == 2 * PROBE_BYTES));
     }
 }

@@ -5,7 +5,7 @@
 //! Directories known to be durable are cached, so a typical put syncs only one directory. If another process removes an
 //! empty directory between the check and the write, the write is retried.
 
-use super::writer;
+use super::temp_owner;
 use crate::path::TEMPORARY;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
@@ -16,14 +16,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Capacity of the durable directory cache, which is cleared when full.
-const REMEMBERED: usize = 10_000;
+const MAX_CACHED_DIRS: usize = 10_000;
 /// Maximum attempts to write into a directory that other processes keep removing.
-const TRIES: usize = 10;
+const MAX_ATTEMPTS: usize = 10;
 
 /// Removes temporary files left by crashes, ignoring errors. Returns whether any was removed.
 fn sweep(dir: &Path) -> bool {
     let Ok(entries) = fs::read_dir(dir) else { return false };
-    entries.flatten().filter(remove_left).count() > 0
+    entries.flatten().filter(remove_if_abandoned).count() > 0
 }
 
 /// Whether a directory contains only temporary files. Stops at the first other entry.
@@ -33,12 +33,12 @@ fn holds_only_temporary(dir: &Path) -> bool {
 }
 
 /// Removes `entry` if it is a temporary file left by a crash. Returns whether it was removed.
-fn remove_left(entry: &DirEntry) -> bool {
+fn remove_if_abandoned(entry: &DirEntry) -> bool {
     let name = entry.file_name();
     let Some(name) = name.to_str().filter(|name| name.starts_with(TEMPORARY)) else { return false };
     let written = entry.metadata().and_then(|meta| meta.modified()).ok();
     let age = written.and_then(|at| at.elapsed().ok());
-    if !writer::is_left(name, age) || fs::remove_file(entry.path()).is_err() {
+    if !temp_owner::is_abandoned(name, age) || fs::remove_file(entry.path()).is_err() {
         return false;
     }
     tracing::info!(path = %entry.path().display(), "removed a temporary file that a crash left");
@@ -84,7 +84,7 @@ impl Dirs {
             let done = made.and_then(|()| Ok(act()?));
             match done {
                 // Another process removed a cached directory or one of its ancestors.
-                Err(error) if error.kind() == ErrorKind::NotFound && tries < TRIES => {
+                Err(error) if error.kind() == ErrorKind::NotFound && tries < MAX_ATTEMPTS => {
                     self.durable().clear();
                     tries += 1;
                 }
@@ -151,7 +151,7 @@ impl Dirs {
             other => other.context(|| format!("create directory {}", dir.display()))?,
         }
         fsx::sync_dir(parent)?;
-        if durable.len() >= REMEMBERED {
+        if durable.len() >= MAX_CACHED_DIRS {
             durable.clear();
         }
         durable.insert(dir.to_owned());

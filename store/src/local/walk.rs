@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// Maximum nesting of followed directory symlinks, which stops any cycle.
 const MAX_NESTED_LINKS: u32 = 3;
 /// Entries per page.
-const PAGE: usize = 1_000;
+const PAGE_ENTRIES: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
@@ -25,7 +25,7 @@ pub(super) enum Depth {
 
 /// How a walk treats symlinks and unreadable directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum WalkMode {
     /// Symlinks are not followed, and an unreadable directory is an error.
     Plain,
     /// Symlinks are followed, and an unreadable directory is reported as an entry.
@@ -36,7 +36,7 @@ pub(super) enum Reach {
 pub(super) struct Walk {
     root: PathBuf,
     depth: Depth,
-    reach: Reach,
+    reach: WalkMode,
     /// The open directories, outermost first.
     open: Vec<Level>,
 }
@@ -51,7 +51,7 @@ struct Level {
 }
 
 impl Walk {
-    pub(super) fn start(root: &Path, prefix: &str, depth: Depth, reach: Reach) -> Result<Walk> {
+    pub(super) fn start(root: &Path, prefix: &str, depth: Depth, reach: WalkMode) -> Result<Walk> {
         let mut walk = Walk { root: root.to_owned(), depth, reach, open: Vec::new() };
         walk.enter(prefix, 0).context(|| format!("list {}", root.join(prefix).display()))?;
         Ok(walk)
@@ -60,7 +60,7 @@ impl Walk {
     /// Returns the next page of entries, which is empty at the end.
     pub(super) fn page(&mut self) -> Result<Vec<Entry>> {
         let mut page = Vec::new();
-        while page.len() < PAGE {
+        while page.len() < PAGE_ENTRIES {
             let Some(level) = self.open.last_mut() else { break };
             let Some(entry) = level.entries.next() else {
                 self.open.pop();
@@ -74,7 +74,7 @@ impl Walk {
             match self.visit(&path, &entry, links) {
                 Ok(found) => page.extend(found),
                 Err(error) if is_gone(&error) => {}
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && self.reach == Reach::Complete => {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && self.reach == WalkMode::Complete => {
                     page.push(unreadable(&path, false, error.to_string()));
                 }
                 Err(error) => return Err(error).context(|| format!("list {}", entry.path().display())),
@@ -86,7 +86,7 @@ impl Walk {
     fn visit(&mut self, path: &str, entry: &DirEntry, mut links: u32) -> io::Result<Option<Entry>> {
         let mut meta = entry.metadata()?;
         let is_link = meta.is_symlink();
-        if is_link && self.reach == Reach::Complete {
+        if is_link && self.reach == WalkMode::Complete {
             links += 1;
             meta = match follow(&entry.path(), links) {
                 Ok(target) => target,
@@ -110,7 +110,7 @@ impl Walk {
         // An empty directory, made by hand or by a put in progress, does not count as a folder.
         let is_filled = match fs::read_dir(entry.path()) {
             Ok(mut inside) => inside.any(|entry| !entry.is_ok_and(|entry| is_temporary(&entry))),
-            Err(error) if self.reach == Reach::Complete => return Err(error),
+            Err(error) if self.reach == WalkMode::Complete => return Err(error),
             Err(error) => !is_gone(&error),
         };
         if is_link && !is_filled {

@@ -3,7 +3,7 @@
 //! Dropping a [`Pending`] without committing it removes the temporary file; only a crash leaves it behind.
 
 use super::dirs::Dirs;
-use super::writer;
+use super::temp_owner;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Bytes written between syncs, so that no single sync is slow, even for a large object.
-const SYNC_EVERY: u64 = 256 << 20;
+const SYNC_INTERVAL_BYTES: u64 = 256 << 20;
 
 /// A temporary file beside its target.
 #[derive(Debug)]
@@ -32,11 +32,11 @@ impl Pending {
         if create_new && target.exists() {
             return Err(exists(&target));
         }
-        let path = target.with_file_name(writer::name());
+        let path = target.with_file_name(temp_owner::name());
         let file = dirs
             .with_parent(&path, || File::create_new(&path))
             .context(|| format!("create a file for {}", target.display()))?;
-        Ok(Pending { file, temporary: Temporary { dirs, path, in_force: false }, target, create_new, unsynced: 0 })
+        Ok(Pending { file, temporary: Temporary { dirs, path, renamed: false }, target, create_new, unsynced: 0 })
     }
 
     pub(super) fn write(mut self, batch: &[Bytes]) -> Result<Pending> {
@@ -45,7 +45,7 @@ impl Pending {
             self.file.write_all(chunk).context(doing)?;
             self.unsynced += chunk.len() as u64;
         }
-        if self.unsynced >= SYNC_EVERY {
+        if self.unsynced >= SYNC_INTERVAL_BYTES {
             self.file.sync_data().context(doing)?;
             self.unsynced = 0;
         }
@@ -69,7 +69,7 @@ impl Pending {
         }
         .context(doing)?;
         // A hard link leaves the temporary name in place, so it must still be removed.
-        self.temporary.in_force = !self.create_new;
+        self.temporary.renamed = !self.create_new;
         let dir = target.parent().unwrap_or(target).to_owned();
         drop(self);
         fsx::sync_dir(&dir)?;
@@ -85,12 +85,12 @@ fn exists(target: &Path) -> Error {
 struct Temporary {
     dirs: Arc<Dirs>,
     path: PathBuf,
-    in_force: bool,
+    renamed: bool,
 }
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        if self.in_force {
+        if self.renamed {
             return;
         }
         if let Err(error) = fs::remove_file(&self.path) {

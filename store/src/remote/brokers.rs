@@ -2,15 +2,15 @@
 //!
 //! The broker that served the last call is tried first. If it is unreachable the next one is tried, as long as no body
 //! byte has been sent. If all brokers are out of memory, the request queues at the first of them. A broker that cannot
-//! reach the storage returns the error, and the retry goes to another broker (`setbacks`).
+//! reach the storage returns the error, and the retry goes to another broker (`recent_failures`).
 //!
 //! A slow storage may delay a call, but a broker that accepts connections and never responds (stopped, swapping,
 //! partitioned) must not. So the client pings the broker while it waits, on a separate connection that a body's flow
 //! control cannot block. A broker that misses a ping counts as unreachable. Once a body is being sent it takes several
 //! missed pings, because the body would have to be read and sent again.
 
-use super::setbacks;
-use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_patient};
+use super::recent_failures;
+use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_bulk};
 use coffer_proto::status::{from_status, is_busy, is_refused, is_transport};
 use coffer_proto::v1::PingRequest;
 use coffer_proto::v1::broker_client::BrokerClient;
@@ -21,11 +21,11 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 /// Interval between pings while waiting for a response, and the delay before the first.
-const PING_EVERY: Duration = Duration::from_secs(3);
+const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// Timeout for one ping.
-const PING_WITHIN: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Consecutive missed pings, with no bytes sent, after which an upload in progress is abandoned.
-const MISSES: u32 = 3;
+const MAX_MISSED_PINGS: u32 = 3;
 /// How long a broker may wait for memory while other brokers are untried, in milliseconds.
 const MEMORY_WAIT_MS: u32 = 1_000;
 
@@ -52,7 +52,7 @@ pub(super) struct Broker {
 }
 
 /// Why a call moved on to the next broker.
-enum Left {
+enum FailoverCause {
     Unreachable(Error),
     Busy(Error),
 }
@@ -73,21 +73,21 @@ impl Brokers {
     }
 
     /// Moves the currently preferred broker to the end of the order. Returns false if `tried` covers all brokers.
-    pub(super) fn pass_over(&self, tried: usize) -> bool {
+    pub(super) fn demote_first(&self, tried: usize) -> bool {
         let first = self.in_order().first().copied().filter(|_| tried < self.all.len());
-        first.inspect(|at| setbacks::note(&self.location, &self.all[*at].name)).is_some()
+        first.inspect(|at| recent_failures::record_failure(&self.location, &self.all[*at].name)).is_some()
     }
 
     fn in_order(&self) -> Vec<usize> {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut candidates: Vec<usize> = (0..self.all.len()).map(|turn| (first + turn) % self.all.len()).collect();
-        candidates.sort_by_cached_key(|at| setbacks::last(&self.location, &self.all[*at].name));
+        candidates.sort_by_cached_key(|at| recent_failures::last_failure(&self.location, &self.all[*at].name));
         candidates
     }
 
     /// Makes a call with fail-over. `request` receives a client and the broker's memory wait limit in milliseconds (0:
     /// unlimited). `sent` returns the number of body messages sent; fail-over is possible only while it is 0.
-    pub(super) async fn ask<T, F>(
+    pub(super) async fn call<T, F>(
         &self,
         sent: impl Fn() -> u64,
         request: impl Fn(Client, u32) -> F,
@@ -104,7 +104,7 @@ impl Brokers {
                 let broker = &self.all[at];
                 let outcome = broker.outcome(request(broker.client.clone(), wait), &sent).await;
                 if outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
-                    setbacks::note(&self.location, &broker.name);
+                    recent_failures::record_failure(&self.location, &broker.name);
                 }
                 // `NotFound` also marks the broker as working, so that the next call does not retry an unresponsive
                 // one.
@@ -114,8 +114,8 @@ impl Brokers {
                 match outcome? {
                     Ok(answer) => return Ok((answer, broker)),
                     Err(left) if sent() > 0 => return Err(left.cause()),
-                    Err(Left::Unreachable(error)) => unreachable.push(error.message().to_owned()),
-                    Err(Left::Busy(error)) => {
+                    Err(FailoverCause::Unreachable(error)) => unreachable.push(error.message().to_owned()),
+                    Err(FailoverCause::Busy(error)) => {
                         busy.push(error.message().to_owned());
                         waits_for_memory.push(at);
                     }
@@ -132,18 +132,18 @@ impl Brokers {
     }
 }
 
-impl Left {
+impl FailoverCause {
     fn cause(self) -> Error {
         match self {
-            Left::Unreachable(error) => Error::unavailable(error.message()),
-            Left::Busy(error) => error,
+            FailoverCause::Unreachable(error) => Error::unavailable(error.message()),
+            FailoverCause::Busy(error) => error,
         }
     }
 }
 
 impl Broker {
     fn open(address: &str) -> Result<Broker> {
-        let channel = connect_patient(address)?;
+        let channel = connect_bulk(address)?;
         let calls = BrokerClient::new(channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -157,31 +157,31 @@ impl Broker {
         &self,
         call: impl Future<Output = Result<T, Status>>,
         sent: impl Fn() -> u64,
-    ) -> Result<Result<T, Left>> {
+    ) -> Result<Result<T, FailoverCause>> {
         let answer = tokio::select! {
             biased;
             answer = call => answer,
-            silent = self.silent(sent) => Err(silent),
+            silent = self.until_unresponsive(sent) => Err(silent),
         };
         match answer {
             Ok(answer) => Ok(Ok(answer)),
-            Err(status) if is_busy(&status) => Ok(Err(Left::Busy(self.error(&status)))),
+            Err(status) if is_busy(&status) => Ok(Err(FailoverCause::Busy(self.error(&status)))),
             Err(status) if is_transport(&status) => {
                 let error = self.error(&status);
                 tracing::warn!(broker = self.name, %error, "broker not reached");
-                Ok(Err(Left::Unreachable(error)))
+                Ok(Err(FailoverCause::Unreachable(error)))
             }
             Err(status) => Err(self.error(&status)),
         }
     }
 
     /// Pings the broker, and completes with an error once it counts as unresponsive.
-    async fn silent(&self, sent: impl Fn() -> u64) -> Status {
-        let mut watch = Watch::default();
+    async fn until_unresponsive(&self, sent: impl Fn() -> u64) -> Status {
+        let mut watch = PingTracker::default();
         loop {
-            tokio::time::sleep(PING_EVERY).await;
+            tokio::time::sleep(PING_INTERVAL).await;
             let mut pings = self.pings.clone();
-            let status = match tokio::time::timeout(PING_WITHIN, pings.ping(PingRequest::default())).await {
+            let status = match tokio::time::timeout(PING_TIMEOUT, pings.ping(PingRequest::default())).await {
                 // A refused ping is not a miss: a stopping broker refuses new connections but finishes its calls, and a
                 // dead one has already failed the call.
                 Ok(Err(status)) if is_transport(&status) && !is_refused(&status) => Some(status),
@@ -189,7 +189,7 @@ impl Broker {
                 Err(_) => Some(Status::unavailable(format!(
                     "answered neither the request nor a ping within {} s; is its process stopped or its host overloaded or \
                      cut off? See SHOW BROKER",
-                    PING_WITHIN.as_secs()
+                    PING_TIMEOUT.as_secs()
                 ))),
             };
             if watch.gives_up(status.is_none(), sent())
@@ -208,17 +208,17 @@ impl Broker {
 
 /// Counts missed pings during one call.
 #[derive(Debug, Default)]
-struct Watch {
+struct PingTracker {
     missed: u32,
     sent: u64,
 }
 
-impl Watch {
+impl PingTracker {
     /// Records a ping result and returns whether to abandon the call. `sent` counts the body messages sent.
     fn gives_up(&mut self, answered: bool, sent: u64) -> bool {
         let moves = std::mem::replace(&mut self.sent, sent) != sent;
         self.missed = if answered || moves { 0 } else { self.missed + 1 };
-        !answered && (sent == 0 || self.missed >= MISSES)
+        !answered && (sent == 0 || self.missed >= MAX_MISSED_PINGS)
     }
 }
 
@@ -254,7 +254,7 @@ mod tests {
         }
 
         async fn play(&self, brokers: &Brokers, may_repeat: bool) -> Result<(u8, String)> {
-            let asked = brokers.ask(
+            let asked = brokers.call(
                 || u64::from(!may_repeat),
                 |_, wait| {
                     self.waits.lock().unwrap().push(wait);
@@ -293,9 +293,9 @@ mod tests {
 
     #[test]
     fn an_upload_in_progress_survives_a_few_missed_pings() {
-        let mut watch = Watch::default();
+        let mut watch = PingTracker::default();
         assert!(watch.gives_up(false, 0), "another broker can be asked at once");
-        let mut watch = Watch::default();
+        let mut watch = PingTracker::default();
         // Progress in sending resets the count of missed pings.
         let pings = [(false, 1), (false, 9), (false, 9), (false, 9), (true, 9), (false, 9), (false, 9), (false, 9)];
         let given_up = pings.map(|(answered, sent)| watch.gives_up(answered, sent));
@@ -313,14 +313,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_broker_error_is_returned_and_the_retry_uses_another_broker() {
-        let anew = || Brokers { location: "s3://walled-off".to_owned(), ..brokers(2) };
+        let recreate = || Brokers { location: "s3://walled-off".to_owned(), ..brokers(2) };
         let down = || Err(to_status(&Error::unavailable("s3 is down")));
         let script = Script::new(vec![down(), Ok(1), Ok(2), down(), Ok(3)]);
-        let error = script.play(&anew(), true).await.unwrap_err();
+        let error = script.play(&recreate(), true).await.unwrap_err();
         assert_eq!((error.kind(), error.message()), (ErrorKind::Unavailable, "broker 127.0.0.1:1: s3 is down"));
-        assert_eq!(script.play(&anew(), true).await.unwrap().1, "broker 127.0.0.1:2");
+        assert_eq!(script.play(&recreate(), true).await.unwrap().1, "broker 127.0.0.1:2");
         assert_eq!(script.play(&brokers(2), true).await.unwrap().1, "broker 127.0.0.1:1", "for another location");
-        script.play(&anew(), true).await.unwrap_err();
-        assert_eq!(script.play(&anew(), true).await.unwrap().1, "broker 127.0.0.1:1", "its setback is the older one");
+        script.play(&recreate(), true).await.unwrap_err();
+        assert_eq!(
+            script.play(&recreate(), true).await.unwrap().1,
+            "broker 127.0.0.1:1",
+            "its setback is the older one"
+        );
     }
 }

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Maximum number of yielded entries tracked, at 16 bytes each.
-const REMEMBERED: usize = 1 << 18;
+const MAX_TRACKED_ENTRIES: usize = 1 << 18;
 
 type Entries<T> = BoxStream<'static, Result<T>>;
 
@@ -18,19 +18,19 @@ struct Listing<T, F> {
     list: F,
     path: fn(&T) -> &str,
     entries: Entries<T>,
-    given: HashSet<u128>,
+    yielded: HashSet<u128>,
     /// Whether this attempt yielded a new entry. Without progress, an error is final.
-    moved: bool,
+    made_progress: bool,
 }
 
 /// Yields the entries of `list`, restarting it after transient errors and deduplicating by `path`.
-pub(super) async fn patient<T, F>(list: F, path: fn(&T) -> &str) -> Result<Entries<T>>
+pub(super) async fn resumable<T, F>(list: F, path: fn(&T) -> &str) -> Result<Entries<T>>
 where
     T: Send + 'static,
     F: Fn() -> BoxFuture<'static, Result<Entries<T>>> + Send + 'static,
 {
     let entries = list().await?;
-    let listing = Listing { list, path, entries, given: HashSet::new(), moved: false };
+    let listing = Listing { list, path, entries, yielded: HashSet::new(), made_progress: false };
     Ok(stream::try_unfold(listing, Listing::next).boxed())
 }
 
@@ -40,19 +40,23 @@ impl<T, F: Fn() -> BoxFuture<'static, Result<Entries<T>>>> Listing<T, F> {
             match self.entries.try_next().await {
                 Ok(None) => return Ok(None),
                 Ok(Some(entry)) => {
-                    if self.given.len() > REMEMBERED || self.given.insert(hash((self.path)(&entry))) {
-                        self.moved = true;
+                    if self.yielded.len() > MAX_TRACKED_ENTRIES || self.yielded.insert(hash((self.path)(&entry))) {
+                        self.made_progress = true;
                         return Ok(Some((entry, self)));
                     }
                 }
-                Err(error) if !self.moved || self.given.len() > REMEMBERED || !error.kind().is_transient() => {
+                Err(error)
+                    if !self.made_progress
+                        || self.yielded.len() > MAX_TRACKED_ENTRIES
+                        || !error.kind().is_transient() =>
+                {
                     return Err(error);
                 }
                 Err(error) => {
-                    tracing::warn!(given = self.given.len(), %error, "listing interrupted; restarting");
+                    tracing::warn!(given = self.yielded.len(), %error, "listing interrupted; restarting");
                     retry::note(&error);
                     self.entries = (self.list)().await?;
-                    self.moved = false;
+                    self.made_progress = false;
                 }
             }
         }
@@ -83,7 +87,7 @@ mod tests {
             let entries = rest.lock().unwrap().next().unwrap();
             async move { Ok(stream::iter(entries).boxed()) }.boxed()
         };
-        patient(list, |name: &&'static str| name).await?.try_collect().await
+        resumable(list, |name: &&'static str| name).await?.try_collect().await
     }
 
     #[tokio::test]

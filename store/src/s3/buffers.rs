@@ -1,7 +1,7 @@
 //! A pool of upload part buffers. Without it, the allocator would return these large blocks to the kernel, which zeroes
 //! them page by page for the next part.
 
-use super::parts::SMALLEST;
+use super::parts::MIN_PART_BYTES;
 use bytes::Bytes;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -16,7 +16,7 @@ fn idle() -> MutexGuard<'static, Vec<Vec<u8>>> {
 
 /// An empty buffer for `capacity` bytes.
 pub(super) fn take(capacity: usize) -> Vec<u8> {
-    let reused = if capacity == SMALLEST { idle().pop() } else { None };
+    let reused = if capacity == MIN_PART_BYTES { idle().pop() } else { None };
     reused.unwrap_or_else(|| Vec::with_capacity(capacity))
 }
 
@@ -36,7 +36,7 @@ impl AsRef<[u8]> for Reusable {
 impl Drop for Reusable {
     fn drop(&mut self) {
         let mut idle = idle();
-        if self.0.capacity() == SMALLEST && idle.len() < MAX_IDLE {
+        if self.0.capacity() == MIN_PART_BYTES && idle.len() < MAX_IDLE {
             self.0.clear();
             idle.push(std::mem::take(&mut self.0));
         }

@@ -1,7 +1,7 @@
 //! The SDK's client for one location: credentials, checksums, timeouts.
 
 use super::settings::Settings;
-use super::{CONNECT_WITHIN, transport};
+use super::{CONNECT_TIMEOUT, transport};
 use aws_config::default_provider::credentials::DefaultCredentialsChain;
 use aws_config::provider_config::ProviderConfig;
 use aws_config::sts::AssumeRoleProvider;
@@ -19,12 +19,12 @@ use std::time::Duration;
 
 /// Timeout for loading credentials from the environment. Shorter than any request timeout, so that its error is the one
 /// reported.
-const CREDENTIALS_WITHIN: Duration = Duration::from_secs(6);
+const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Builds a client without connecting. `stall` is the stall timeout for response bodies. Certificates are verified
 /// against the system roots, or the file in `SSL_CERT_FILE`.
 pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
-    let http = transport::for_service(CONNECT_WITHIN);
+    let http = transport::for_service(CONNECT_TIMEOUT);
     let (send, expect) = match settings.checksums {
         true => (RequestChecksumCalculation::WhenSupported, ResponseChecksumValidation::WhenSupported),
         // Many services reject the chunked framing of streaming checksums, or silently store it as data.
@@ -33,15 +33,15 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
     let mut config = aws_sdk_s3::Config::builder()
         .behavior_version(BehaviorVersion::latest())
         .credentials_provider(credentials(settings, &http).await)
-        .identity_cache(IdentityCache::lazy().load_timeout(CREDENTIALS_WITHIN).build())
+        .identity_cache(IdentityCache::lazy().load_timeout(CREDENTIALS_TIMEOUT).build())
         .http_client(http)
         .region(Region::new(settings.region.clone()))
-        .endpoint_resolver(OneBucket::default())
+        .endpoint_resolver(CachedEndpoint::default())
         .force_path_style(settings.path_style)
         .request_checksum_calculation(send)
         .response_checksum_validation(expect)
         .retry_config(RetryConfig::disabled())
-        .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_WITHIN).build())
+        .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).build())
         // `moving` detects stalled uploads more accurately than the SDK does.
         .stalled_stream_protection(
             StalledStreamProtectionConfig::enabled().upload_enabled(false).grace_period(stall).build(),
@@ -55,12 +55,12 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
 /// Caches the resolved endpoint. The SDK's own cache is keyed by object name, so it resolves again for each request. A
 /// client serves one bucket, so the first result applies to all; only AWS directory buckets use several endpoints.
 #[derive(Debug, Default)]
-struct OneBucket {
+struct CachedEndpoint {
     rules: DefaultResolver,
     found: OnceLock<Endpoint>,
 }
 
-impl ResolveEndpoint for OneBucket {
+impl ResolveEndpoint for CachedEndpoint {
     fn resolve_endpoint<'a>(&'a self, params: &'a Params) -> EndpointFuture<'a> {
         if let Some(endpoint) = self.found.get() {
             return EndpointFuture::ready(Ok(endpoint.clone()));

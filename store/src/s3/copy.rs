@@ -1,6 +1,6 @@
 //! Server-side copy within the bucket.
 
-use super::{Inner, S3Store, WORK_WITHIN, answered};
+use super::{Inner, S3Store, SLOW_REQUEST_TIMEOUT, await_response};
 use coffer_stdx::Result;
 
 impl Inner {
@@ -14,9 +14,9 @@ impl Inner {
             let copy = copy.set_server_side_encryption(settings.encryption.clone());
             let copy = copy.set_ssekms_key_id(settings.kms_key.clone());
             let copy = copy.set_storage_class(settings.storage_class.clone());
-            Ok(answered(&request, WORK_WITHIN, copy.send()).await?)
+            Ok(await_response(&request, SLOW_REQUEST_TIMEOUT, copy.send()).await?)
         };
-        S3Store::PATIENT.run_within(WORK_WITHIN, attempt).await.map(|_| ())
+        S3Store::UPLOAD_RETRY.run_within(SLOW_REQUEST_TIMEOUT, attempt).await.map(|_| ())
     }
 }
 

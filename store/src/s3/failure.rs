@@ -12,7 +12,7 @@ use std::error::Error as StdError;
 use std::time::{Duration, SystemTime};
 
 /// Clock skew above this many seconds is reported as the reason for a rejected request.
-const CLOCKS_DIFFER_SECONDS: i64 = 240;
+const MAX_CLOCK_SKEW_SECONDS: i64 = 240;
 /// Credential failures that a retry cannot fix: the SDK's texts for a bad profile (on the first request and on later
 /// ones), and error codes of STS.
 const PERMANENT_CREDENTIAL_ERRORS: [&str; 6] = [
@@ -45,7 +45,7 @@ pub(super) struct Failure {
     pub(super) error: Error,
     pub(super) code: String,
     /// Whether the request was rejected without an error body, as is always the case for HEAD.
-    pub(super) untold: bool,
+    pub(super) lacks_reason: bool,
 }
 
 impl From<Failure> for Error {
@@ -56,21 +56,21 @@ impl From<Failure> for Error {
 
 impl Request {
     /// The failure for a request that got no response within `limit`.
-    pub(super) fn late(&self, limit: Duration) -> Failure {
-        self.silent(&format!("did not answer within {} s", limit.as_secs_f32()))
+    pub(super) fn timed_out(&self, limit: Duration) -> Failure {
+        self.timeout_failure(&format!("did not answer within {} s", limit.as_secs_f32()))
     }
 
     /// The failure for a request that neither sent bytes nor got a response for `limit`.
     pub(super) fn stalled(&self, limit: Duration) -> Failure {
-        self.silent(&format!("neither accepted data nor answered for {} s", limit.as_secs_f32()))
+        self.timeout_failure(&format!("neither accepted data nor answered for {} s", limit.as_secs_f32()))
     }
 
-    fn silent(&self, what: &str) -> Failure {
+    fn timeout_failure(&self, what: &str) -> Failure {
         let message = format!(
             "{}: {} {what}; check s3.endpoint, and that a firewall lets this host reach it",
             self.doing, self.endpoint
         );
-        Failure { error: Error::timeout(message), code: String::new(), untold: false }
+        Failure { error: Error::timeout(message), code: String::new(), lacks_reason: false }
     }
 
     pub(super) fn failed<E>(&self, error: SdkError<E, HttpResponse>) -> Failure
@@ -90,11 +90,12 @@ impl Request {
             (code, said) => format!("{code}: {said}"),
         };
         let header = |name: &str| raw.headers().get(name).unwrap_or_default();
-        let told = Told { status, region: header("x-amz-bucket-region"), ahead: seconds_ahead(header("date")) };
+        let told =
+            ResponseDetails { status, region: header("x-amz-bucket-region"), ahead: seconds_ahead(header("date")) };
         let advice = self.advice(kind, &code, &told);
         let message = format!("{}: endpoint {} answered {status}: {cause}{advice}", self.doing, self.endpoint);
         let untold = code.is_empty() && said.is_empty() && (300..404).contains(&status);
-        Failure { error: Error::new(kind, message), code, untold }
+        Failure { error: Error::new(kind, message), code, lacks_reason: untold }
     }
 
     /// Converts an SDK error that has no HTTP response, adding the cause and advice.
@@ -110,7 +111,7 @@ impl Request {
                  has no regions",
                 self.doing
             );
-            return Failure { error: Error::invalid(message), code: String::new(), untold: false };
+            return Failure { error: Error::invalid(message), code: String::new(), lacks_reason: false };
         }
         let lacks_credentials = (self.has_role || !self.has_keys) && is_about_credentials(&chain);
         let (kind, what) = match error {
@@ -145,7 +146,7 @@ impl Request {
             .map(|name| format!("; {name} is set, so requests use that proxy unless NO_PROXY lists the host"))
             .unwrap_or_default();
         let message = format!("{}: endpoint {}: {what}: {cause}{advice}{proxy}", self.doing, self.endpoint);
-        Failure { error: Error::new(kind, message), code: String::new(), untold: false }
+        Failure { error: Error::new(kind, message), code: String::new(), lacks_reason: false }
     }
 
     /// The failure for one object that a batch request rejected.
@@ -154,16 +155,16 @@ impl Request {
         // Per-object errors have no HTTP status, so treat unknown codes as server errors.
         let kind = kind(code, 500);
         let message = format!("{}: endpoint {} refused '{key}': {code}: {said}", self.doing, self.endpoint);
-        Failure { error: Error::new(kind, message), code: code.to_owned(), untold: false }
+        Failure { error: Error::new(kind, message), code: code.to_owned(), lacks_reason: false }
     }
 
     /// The error for a truncated response body.
-    pub(super) fn broke_off(&self, error: &(dyn StdError + 'static)) -> Error {
+    pub(super) fn body_truncated(&self, error: &(dyn StdError + 'static)) -> Error {
         let cause = root_cause(error);
         Error::unavailable(format!("{}: endpoint {}: the body broke off: {cause}", self.doing, self.endpoint))
     }
 
-    fn advice(&self, kind: ErrorKind, code: &str, told: &Told<'_>) -> String {
+    fn advice(&self, kind: ErrorKind, code: &str, told: &ResponseDetails<'_>) -> String {
         let bucket = &self.bucket;
         match (kind, code) {
             (_, "NoSuchBucket") => format!(
@@ -213,7 +214,7 @@ impl Request {
 }
 
 /// Details of a response other than its error code.
-struct Told<'a> {
+struct ResponseDetails<'a> {
     status: u16,
     /// The bucket's region; empty if the response does not name it.
     region: &'a str,
@@ -221,9 +222,9 @@ struct Told<'a> {
     ahead: i64,
 }
 
-impl Told<'_> {
+impl ResponseDetails<'_> {
     fn clocks_differ(&self) -> bool {
-        self.ahead.abs() > CLOCKS_DIFFER_SECONDS
+        self.ahead.abs() > MAX_CLOCK_SKEW_SECONDS
     }
 }
 

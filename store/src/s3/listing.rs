@@ -3,7 +3,7 @@
 //! A service that supports only ListObjects V1 answers a V2 request without a continuation token. The listing then
 //! continues with V1 markers.
 
-use super::{ANSWER_WITHIN, GIVE_UP_AFTER, Inner, S3Store, answered, milliseconds};
+use super::{Inner, RESPONSE_TIMEOUT, RETRY_DEADLINE, S3Store, await_response, milliseconds};
 use crate::{Child, Entry, EntryStream, ObjectInfo};
 use aws_sdk_s3::types::{CommonPrefix, Object};
 use coffer_stdx::{Error, Result};
@@ -48,7 +48,7 @@ impl Inner {
         let pages =
             stream::try_unfold((self, folder, Some(Cursor::Token(None))), move |(inner, folder, at)| async move {
                 let Some(at) = at else { return Ok(None) };
-                let page = S3Store::RETRY.run_within(GIVE_UP_AFTER, || inner.page(&folder, depth, &at)).await?;
+                let page = S3Store::RETRY.run_within(RETRY_DEADLINE, || inner.page(&folder, depth, &at)).await?;
                 let next =
                     page.is_truncated.then(|| page.continuation(&at).ok_or_else(|| inner.incomplete("list", &folder)));
                 let (next, entries) = (next.transpose()?, inner.entries_of(&page));
@@ -75,13 +75,15 @@ impl Inner {
             Cursor::Token(token) => {
                 let list =
                     client.list_objects_v2().bucket(&self.settings.bucket).prefix(folder).set_delimiter(delimiter);
-                let page = answered(&request, ANSWER_WITHIN, list.set_continuation_token(token.clone()).send()).await?;
+                let page =
+                    await_response(&request, RESPONSE_TIMEOUT, list.set_continuation_token(token.clone()).send())
+                        .await?;
                 let next = given(page.next_continuation_token).map(|token| Cursor::Token(Some(token)));
                 (page.contents, page.common_prefixes, page.is_truncated, next)
             }
             Cursor::Marker(marker) => {
                 let list = client.list_objects().bucket(&self.settings.bucket).prefix(folder).set_delimiter(delimiter);
-                let page = answered(&request, ANSWER_WITHIN, list.marker(marker).send()).await?;
+                let page = await_response(&request, RESPONSE_TIMEOUT, list.marker(marker).send()).await?;
                 (page.contents, page.common_prefixes, page.is_truncated, given(page.next_marker).map(Cursor::Marker))
             }
         };

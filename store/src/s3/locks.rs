@@ -5,7 +5,7 @@
 
 use super::dialect::add_md5;
 use super::failure::Failure;
-use super::{ANSWER_WITHIN, DELETES_UNDER_WAY, GIVE_UP_AFTER, Inner, S3Store, answered, milliseconds};
+use super::{Inner, MAX_CONCURRENT_DELETES, RESPONSE_TIMEOUT, RETRY_DEADLINE, S3Store, await_response, milliseconds};
 use crate::lock::{LockMode, LockState, LockSupport, Retention};
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use aws_sdk_s3::primitives::DateTime;
@@ -54,18 +54,18 @@ fn with_advice(error: Error) -> Error {
 
 impl Inner {
     pub(super) async fn lock_state(&self, path: &str) -> Result<LockState> {
-        Ok(state_of(&self.look(&self.key(path)?).await?))
+        Ok(state_of(&self.head(&self.key(path)?).await?))
     }
 
     /// HEAD silently omits a retention that the credentials may not read, whereas GetObjectRetention is refused.
     pub(super) async fn lock_support(&self, path: &str) -> Result<LockSupport> {
         let key = self.key(path)?;
         // Object Lock requires versioning.
-        if self.look(&key).await?.version_id().is_none() {
+        if self.head(&key).await?.version_id().is_none() {
             return Ok(LockSupport::Absent);
         }
         let get = self.client().await.get_object_retention().bucket(&self.settings.bucket).key(&key);
-        match answered(&self.request("read the retention of", &key), ANSWER_WITHIN, get.send()).await {
+        match await_response(&self.request("read the retention of", &key), RESPONSE_TIMEOUT, get.send()).await {
             Ok(_) => Ok(LockSupport::Visible),
             Err(Failure { code, .. }) if NO_RETENTION.contains(&code.as_str()) => Ok(LockSupport::Visible),
             Err(Failure { error, .. }) if error.kind() == ErrorKind::Denied => Ok(LockSupport::Hidden),
@@ -105,14 +105,14 @@ impl Inner {
         let retention = ObjectLockRetention::builder().mode(mode).retain_until_date(until).build();
         let put = self.client().await.put_object_retention().bucket(&self.settings.bucket).key(&key);
         let put = put.retention(retention).customize().mutate_request(add_md5);
-        answered(&self.request("lock", &key), ANSWER_WITHIN, put.send()).await?;
+        await_response(&self.request("lock", &key), RESPONSE_TIMEOUT, put.send()).await?;
         Ok(())
     }
 
     pub(super) async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
         let histories = self.histories(&self.key(path)?, recursive).await.map_err(with_advice)?;
         let purges: Vec<_> = histories.into_iter().map(|(key, history)| self.purge_key(key, history).boxed()).collect();
-        let kept: Vec<bool> = stream::iter(purges).buffer_unordered(DELETES_UNDER_WAY).try_collect().await?;
+        let kept: Vec<bool> = stream::iter(purges).buffer_unordered(MAX_CONCURRENT_DELETES).try_collect().await?;
         Ok(kept.into_iter().map(u64::from).sum())
     }
 
@@ -126,9 +126,9 @@ impl Inner {
             let attempt = || async {
                 let list = self.client().await.list_object_versions().bucket(&self.settings.bucket).prefix(key);
                 let list = list.set_key_marker(at.0.clone()).set_version_id_marker(at.1.clone());
-                Ok(answered(&self.request("list the versions of", key), ANSWER_WITHIN, list.send()).await?)
+                Ok(await_response(&self.request("list the versions of", key), RESPONSE_TIMEOUT, list.send()).await?)
             };
-            let page = S3Store::RETRY.run_within(GIVE_UP_AFTER, attempt).await?;
+            let page = S3Store::RETRY.run_within(RETRY_DEADLINE, attempt).await?;
             let versions = page.versions().iter().map(|found| (found.key(), found.version_id(), false));
             let markers = page.delete_markers().iter().map(|found| (found.key(), found.version_id(), true));
             for (found, id, is_marker) in versions.chain(markers) {
@@ -170,19 +170,19 @@ impl Inner {
     async fn delete_version(&self, key: &str, id: &str) -> Result<()> {
         let attempt = || async {
             let delete = self.client().await.delete_object().bucket(&self.settings.bucket).key(key).version_id(id);
-            match answered(&self.request("delete a version of", key), ANSWER_WITHIN, delete.send()).await {
+            match await_response(&self.request("delete a version of", key), RESPONSE_TIMEOUT, delete.send()).await {
                 Err(Failure { error, code, .. }) if error.kind() == ErrorKind::NotFound && code != "NoSuchBucket" => {
                     Ok(())
                 }
                 answer => Ok(answer.map(drop)?),
             }
         };
-        S3Store::RETRY.run_within(GIVE_UP_AFTER, attempt).await
+        S3Store::RETRY.run_within(RETRY_DEADLINE, attempt).await
     }
 
     async fn is_version_locked(&self, key: &str, id: &str) -> bool {
         let head = self.client().await.head_object().bucket(&self.settings.bucket).key(key).version_id(id);
-        let answer = answered(&self.request("look at", key), ANSWER_WITHIN, head.send()).await;
+        let answer = await_response(&self.request("look at", key), RESPONSE_TIMEOUT, head.send()).await;
         answer.is_ok_and(|head| state_of(&head).is_locked(now_ms().saturating_sub(CLOCK_SKEW_MS)))
     }
 }

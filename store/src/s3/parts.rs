@@ -6,12 +6,12 @@
 //! the other half is for other objects. An object that would need more than 10,000 such parts is rejected up front.
 
 /// S3's maximum object size.
-pub(super) const LARGEST_OBJECT: u64 = 5 << 40;
+pub(super) const MAX_OBJECT_BYTES: u64 = 5 << 40;
 /// The minimum part size, and the largest object stored by a single request.
-pub(super) const SMALLEST: usize = 8 << 20;
+pub(super) const MIN_PART_BYTES: usize = 8 << 20;
 /// The maximum part size. S3's own limit of 5 GiB is too much to buffer.
-const LARGEST: usize = 1 << 30;
-pub(super) const MOST_PARTS: u64 = 10_000;
+const MAX_PART_BYTES: usize = 1 << 30;
+pub(super) const MAX_PARTS: u64 = 10_000;
 const DOUBLE_EVERY: u32 = 640;
 pub(super) const MIB: u64 = 1 << 20;
 
@@ -29,8 +29,8 @@ impl Sizes {
     /// Part sizes for an object of about `hint` bytes. `smallest` is the initial size, usually [`MIN_PART_BYTES`], and
     /// `memory` is the part budget shared by all objects.
     pub(super) fn new(hint: Option<u64>, smallest: usize, memory: u64) -> Sizes {
-        let half = usize::try_from(memory / 2).unwrap_or(LARGEST);
-        Sizes { announced: hint.unwrap_or(0), smallest, largest: half.min(LARGEST).max(smallest) }
+        let half = usize::try_from(memory / 2).unwrap_or(MAX_PART_BYTES);
+        Sizes { announced: hint.unwrap_or(0), smallest, largest: half.min(MAX_PART_BYTES).max(smallest) }
     }
 
     pub(super) fn largest(&self) -> usize {
@@ -38,16 +38,16 @@ impl Sizes {
     }
 
     /// The part size that the object needs, if that exceeds what the memory budget allows.
-    pub(super) fn lacking(&self) -> Option<u64> {
-        let needed = self.announced.div_ceil(MOST_PARTS);
+    pub(super) fn unaffordable_part_size(&self) -> Option<u64> {
+        let needed = self.announced.div_ceil(MAX_PARTS);
         (needed > self.largest as u64).then_some(needed)
     }
 
     /// The size of part `number`, counted from 1.
     pub(super) fn of(&self, number: u32) -> usize {
         // A tenth more than needed, because a hint may be a little short.
-        let needed = self.announced.div_ceil(MOST_PARTS * 9 / 10).next_multiple_of(MIB);
-        let even = self.smallest.max(usize::try_from(needed).unwrap_or(LARGEST)).min(self.largest);
+        let needed = self.announced.div_ceil(MAX_PARTS * 9 / 10).next_multiple_of(MIB);
+        let even = self.smallest.max(usize::try_from(needed).unwrap_or(MAX_PART_BYTES)).min(self.largest);
         if u64::from(number) <= self.announced.div_ceil(even as u64) {
             return even;
         }
@@ -63,17 +63,17 @@ mod tests {
     const TIB: u64 = 1 << 40;
 
     fn sizes(hint: Option<u64>) -> Sizes {
-        Sizes::new(hint, SMALLEST, 4 << 30)
+        Sizes::new(hint, MIN_PART_BYTES, 4 << 30)
     }
 
     #[test]
     fn large_objects_fit_without_a_hint() {
         let sizes = sizes(None);
-        let all: u64 = (1..=MOST_PARTS as u32).map(|number| sizes.of(number) as u64).sum();
-        assert!(all >= LARGEST_OBJECT, "{all}");
+        let all: u64 = (1..=MAX_PARTS as u32).map(|number| sizes.of(number) as u64).sum();
+        assert!(all >= MAX_OBJECT_BYTES, "{all}");
         let first_5_gib: u64 = (1..=640).map(|number| sizes.of(number) as u64).sum();
         assert_eq!(first_5_gib, 5 << 30);
-        assert_eq!(sizes.of(1), SMALLEST);
+        assert_eq!(sizes.of(1), MIN_PART_BYTES);
     }
 
     #[test]
@@ -84,31 +84,31 @@ mod tests {
 
     #[test]
     fn a_hint_sizes_the_parts_from_the_start() {
-        assert_eq!(sizes(Some(100 << 20)).of(1), SMALLEST);
+        assert_eq!(sizes(Some(100 << 20)).of(1), MIN_PART_BYTES);
         let first = sizes(Some(TIB)).of(1);
-        assert!(first as u64 * MOST_PARTS >= TIB && first < 200 << 20, "{first}");
-        assert_eq!(sizes(Some(u64::MAX)).of(1), LARGEST);
-        let largest = sizes(Some(LARGEST_OBJECT));
-        let all: u64 = (1..=MOST_PARTS as u32).map(|number| largest.of(number) as u64).sum();
-        assert!(all >= LARGEST_OBJECT && largest.of(1) < 600 << 20, "{all}");
+        assert!(first as u64 * MAX_PARTS >= TIB && first < 200 << 20, "{first}");
+        assert_eq!(sizes(Some(u64::MAX)).of(1), MAX_PART_BYTES);
+        let largest = sizes(Some(MAX_OBJECT_BYTES));
+        let all: u64 = (1..=MAX_PARTS as u32).map(|number| largest.of(number) as u64).sum();
+        assert!(all >= MAX_OBJECT_BYTES && largest.of(1) < 600 << 20, "{all}");
         // The size stays constant up to the hinted length, and grows beyond it.
         let announced = sizes(Some(70 << 30));
-        assert_eq!([1, 641, 8_960].map(|number| announced.of(number)), [SMALLEST; 3]);
-        assert_eq!(announced.of(8_961), LARGEST);
+        assert_eq!([1, 641, 8_960].map(|number| announced.of(number)), [MIN_PART_BYTES; 3]);
+        assert_eq!(announced.of(8_961), MAX_PART_BYTES);
     }
 
     #[test]
     fn parts_use_at_most_half_the_budget_and_oversized_objects_are_detected_early() {
         const HALF: u64 = 32 << 20;
-        let of = |bytes: u64| Sizes::new(Some(bytes), SMALLEST, 2 * HALF);
-        let most = HALF * MOST_PARTS;
+        let of = |bytes: u64| Sizes::new(Some(bytes), MIN_PART_BYTES, 2 * HALF);
+        let most = HALF * MAX_PARTS;
         for (bytes, lacking) in [(1, None), (most, None), (most + 1, Some(HALF + 1)), (5 * TIB, Some(549_755_814))] {
-            assert_eq!(of(bytes).lacking(), lacking, "{bytes}");
-            assert!((1..=MOST_PARTS as u32).all(|number| of(bytes).of(number) as u64 <= HALF), "{bytes}");
+            assert_eq!(of(bytes).unaffordable_part_size(), lacking, "{bytes}");
+            assert!((1..=MAX_PARTS as u32).all(|number| of(bytes).of(number) as u64 <= HALF), "{bytes}");
         }
-        let all: u64 = (1..=MOST_PARTS as u32).map(|number| of(most).of(number) as u64).sum();
+        let all: u64 = (1..=MAX_PARTS as u32).map(|number| of(most).of(number) as u64).sum();
         assert_eq!(all, most);
         // A budget below two minimum parts still allows one minimum part.
-        assert_eq!(Sizes::new(None, SMALLEST, 1 << 20).of(9_999), SMALLEST);
+        assert_eq!(Sizes::new(None, MIN_PART_BYTES, 1 << 20).of(9_999), MIN_PART_BYTES);
     }
 }

@@ -3,7 +3,7 @@
 //! A crash during a put leaves one behind. A store's first successful multipart put starts a sweep of old uploads below
 //! the location. Sweep errors never affect the put.
 
-use super::{ANSWER_WITHIN, Inner, S3Store, answered};
+use super::{Inner, RESPONSE_TIMEOUT, S3Store, await_response};
 use coffer_stdx::Result;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 /// Age at which an upload counts as abandoned. The largest puts may take days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
-const MOST_PAGES: usize = 100;
+const MAX_PAGES: usize = 100;
 
 impl Inner {
     /// Starts a background sweep, at most once per store.
@@ -43,12 +43,13 @@ impl Inner {
     pub(super) async fn sweep(&self, folder: &str, older: Duration) -> Result<u64> {
         let before = SystemTime::now().checked_sub(older).unwrap_or(SystemTime::UNIX_EPOCH);
         let (mut aborted, mut at) = (0, (None, None));
-        for _ in 0..MOST_PAGES {
+        for _ in 0..MAX_PAGES {
             let page = S3Store::RETRY
                 .run(|| async {
                     let list = self.client().await.list_multipart_uploads().bucket(&self.settings.bucket);
                     let list = list.prefix(folder).set_key_marker(at.0.clone()).set_upload_id_marker(at.1.clone());
-                    Ok(answered(&self.request("list uploads below", folder), ANSWER_WITHIN, list.send()).await?)
+                    Ok(await_response(&self.request("list uploads below", folder), RESPONSE_TIMEOUT, list.send())
+                        .await?)
                 })
                 .await?;
             for upload in page.uploads() {

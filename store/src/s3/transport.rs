@@ -36,7 +36,7 @@ pub(super) fn proxy_variable(endpoint: &str) -> Option<&'static str> {
 
 fn connector(settings: HttpConnectorSettings, proxy: ProxyConfig) -> Connector {
     let builder = Connector::builder().connector_settings(settings).proxy_config(proxy);
-    builder.tls_provider(Provider::Rustls(CryptoMode::Ring)).build_with_resolver(Names)
+    builder.tls_provider(Provider::Rustls(CryptoMode::Ring)).build_with_resolver(Resolver)
 }
 
 /// Proxies HTTPS only (STS, SSO). Instance and container metadata use plain HTTP and are local to the host: a proxy would
@@ -55,9 +55,9 @@ impl HttpConnector for CredentialConnector {
 /// Uses the system resolver, but always resolves `*.localhost` to loopback (RFC 6761), so that virtual-hosted
 /// addressing works with a local server.
 #[derive(Debug, Clone, Copy)]
-struct Names;
+struct Resolver;
 
-impl ResolveDns for Names {
+impl ResolveDns for Resolver {
     fn resolve_dns<'a>(&'a self, name: &'a str) -> DnsFuture<'a> {
         if name.to_ascii_lowercase().ends_with(".localhost") {
             return DnsFuture::ready(Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]));

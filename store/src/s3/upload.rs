@@ -10,12 +10,12 @@
 //!
 //! Nothing is visible until the upload completes. Dropping an unfinished upload aborts it in the background.
 
-use super::cut::{Cut, Room};
 use super::dialect::{Headers, Write};
 use super::failure::{Failure, Request};
-use super::moving::Moving;
-use super::parts::{LARGEST_OBJECT, MIB, MOST_PARTS, Sizes};
-use super::{ANSWER_WITHIN, GIVE_UP_AFTER, Inner, S3Store, WORK_WITHIN, answered};
+use super::parts::{MAX_OBJECT_BYTES, MAX_PARTS, MIB, Sizes};
+use super::progress::UploadProgress;
+use super::splitter::{PartMemory, PartSplitter};
+use super::{Inner, RESPONSE_TIMEOUT, RETRY_DEADLINE, S3Store, SLOW_REQUEST_TIMEOUT, await_response};
 use crate::budget::Permit;
 use crate::{ByteStream, ObjectInfo, PutOptions};
 use aws_sdk_s3::operation::upload_part::UploadPartOutput;
@@ -34,17 +34,17 @@ use tokio::task::{JoinError, JoinSet};
 use uuid::Uuid;
 
 /// Maximum concurrent part uploads per object.
-const PARTS_UNDER_WAY: usize = 4;
+const MAX_CONCURRENT_PARTS: usize = 4;
 /// Minimum memory reserved for a put, however small its length hint.
-const LEAST_BYTES: u64 = 64 << 10;
+const MIN_RESERVED_BYTES: u64 = 64 << 10;
 /// Puts up to this size use the retry policy of small requests. Larger ones have a stall timeout too long for a second
 /// attempt within [`RETRY_DEADLINE`].
-const FEW_BYTES: usize = 8 << 10;
+const SMALL_PUT_BYTES: usize = 8 << 10;
 /// A broker's memory budget must be this many times the part size: half the budget is for parts, and one part may use
 /// half of that.
-const PART_OF_BROKER: u64 = 4;
+const BROKER_BUDGET_PER_PART: u64 = 4;
 /// The object metadata key that holds the put's unique id.
-const MARK: &str = "coffer-put";
+const PUT_ID_KEY: &str = "coffer-put";
 
 type Parts = JoinSet<Result<CompletedPart>>;
 
@@ -75,9 +75,9 @@ impl Upload {
         self.check_length()?;
         let size = self.sizes.of(1);
         let expected =
-            self.options.length_hint.map_or(size as u64, |hint| hint.clamp(LEAST_BYTES, size as u64)) as usize;
-        let mut room = Room::take(&self.inner.parts, expected).await;
-        let mut cut = Cut::new(body);
+            self.options.length_hint.map_or(size as u64, |hint| hint.clamp(MIN_RESERVED_BYTES, size as u64)) as usize;
+        let mut room = PartMemory::take(&self.inner.parts, expected).await;
+        let mut cut = PartSplitter::new(body);
         let first = cut.part(size, expected).await?;
         if first.len() > expected {
             // A body longer than its hint must not wait for memory here. It overshoots by at most one part.
@@ -96,15 +96,15 @@ impl Upload {
     /// Rejects an object whose length hint exceeds the S3 limit or the memory budget.
     fn check_length(&self) -> Result<()> {
         let bytes = self.options.length_hint.unwrap_or(0);
-        if bytes > LARGEST_OBJECT {
+        if bytes > MAX_OBJECT_BYTES {
             return Err(self.too_large(&format!("has {bytes} bytes, and the S3 limit is 5 TiB")));
         }
-        let Some(needed) = self.sizes.lacking() else { return Ok(()) };
+        let Some(needed) = self.sizes.unaffordable_part_size() else { return Ok(()) };
         let (needed, there) = (needed.div_ceil(MIB), self.sizes.largest() as u64 / MIB);
         Err(self.too_large(&format!(
             "has {bytes} bytes, which needs upload parts of {needed} MiB, but there is only memory for parts of \
              {there} MiB; back up through a broker with memory_budget_mib = {} or more",
-            needed * PART_OF_BROKER
+            needed * BROKER_BUDGET_PER_PART
         )))
     }
 
@@ -117,7 +117,7 @@ impl Upload {
     }
 
     fn marked(&self) -> HashMap<String, String> {
-        [(MARK.to_owned(), self.mark.clone())].into()
+        [(PUT_ID_KEY.to_owned(), self.mark.clone())].into()
     }
 
     async fn put_object(&self, body: &Bytes, headers: Headers) -> Result<(), Failure> {
@@ -129,9 +129,9 @@ impl Upload {
         let put = put.set_if_none_match(headers.if_none_match()).set_content_md5(headers.content_md5(body));
         let put = put.body(Payload::from(body.clone())).customize();
         let put = if headers.signs_payload() { put } else { put.disable_payload_signing() };
-        let moving = Moving::new(body);
+        let moving = UploadProgress::new(body);
         let sent = put.interceptor(moving.clone()).send();
-        moving.answered(&request, self.inner.scale.stall, sent).await.map(drop)
+        moving.await_response(&request, self.inner.scale.stall, sent).await.map(drop)
     }
 
     async fn single(&self, body: Bytes) -> Result<()> {
@@ -142,18 +142,18 @@ impl Upload {
             let again = tried.swap(true, Ordering::Relaxed);
             match answer {
                 Err(failure) if again && failure.error.kind() == ErrorKind::AlreadyExists => {
-                    self.is_there(failure).await
+                    self.check_already_stored(failure).await
                 }
-                other => other.map_err(sent_again),
+                other => other.map_err(corruption_as_transient),
             }
         };
-        let (policy, limit) = patience(body.len());
+        let (policy, limit) = retry_policy(body.len());
         policy.run_within(limit, attempt).await
     }
 
-    async fn parts(&self, first: Bytes, mut cut: Cut, mut room: Room) -> Result<u64> {
+    async fn parts(&self, first: Bytes, mut cut: PartSplitter, mut room: PartMemory) -> Result<u64> {
         let begun = self.begin().await?;
-        let sent = self.send(&begun.id, first, (&mut cut, &mut room)).await;
+        let sent = self.send(&begun.id, first, &mut cut, &mut room).await;
         let outcome = self.finish(begun, sent).await;
         if outcome.is_ok() {
             self.inner.sweep_once(&self.key);
@@ -162,7 +162,7 @@ impl Upload {
     }
 
     /// Completes the multipart upload if all parts were sent, and aborts it on any error.
-    async fn finish(&self, mut begun: Begun, sent: Result<(Vec<CompletedPart>, u64)>) -> Result<u64> {
+    async fn finish(&self, mut begun: MultipartUpload, sent: Result<(Vec<CompletedPart>, u64)>) -> Result<u64> {
         let outcome = match sent {
             Ok((parts, bytes)) => self.complete(&begun.id, parts).await.map(|()| bytes),
             Err(error) => Err(error),
@@ -174,7 +174,7 @@ impl Upload {
         outcome
     }
 
-    async fn begin(&self) -> Result<Begun> {
+    async fn begin(&self) -> Result<MultipartUpload> {
         let request = self.request("begin to put");
         let attempt = || async {
             let settings = &self.inner.settings;
@@ -184,12 +184,12 @@ impl Upload {
             let create = create.set_storage_class(self.class.clone());
             let create = create.set_checksum_algorithm(settings.checksums.then_some(ChecksumAlgorithm::Crc32));
             let create = create.set_metadata(Some(self.marked()));
-            Ok(answered(&request, ANSWER_WITHIN, create.send()).await?)
+            Ok(await_response(&request, RESPONSE_TIMEOUT, create.send()).await?)
         };
-        let created = S3Store::RETRY.run_within(GIVE_UP_AFTER, attempt).await?;
+        let created = S3Store::RETRY.run_within(RETRY_DEADLINE, attempt).await?;
         let id = created.upload_id().map(str::to_owned);
         let id = id.ok_or_else(|| Error::unavailable(format!("{}: the answer has no upload id", request.doing)))?;
-        Ok(Begun { inner: Arc::clone(&self.inner), key: self.key.clone(), id, ended: false })
+        Ok(MultipartUpload { inner: Arc::clone(&self.inner), key: self.key.clone(), id, ended: false })
     }
 
     /// Uploads all parts. Returns them in order, with their total size.
@@ -197,7 +197,8 @@ impl Upload {
         &self,
         id: &str,
         first: Bytes,
-        (cut, room): (&mut Cut, &mut Room),
+        cut: &mut PartSplitter,
+        room: &mut PartMemory,
     ) -> Result<(Vec<CompletedPart>, u64)> {
         let mut under_way: Parts = JoinSet::new();
         let mut stored = Vec::new();
@@ -205,25 +206,25 @@ impl Upload {
         let mut part = first;
         loop {
             bytes += part.len() as u64;
-            if bytes > LARGEST_OBJECT || number as u64 > MOST_PARTS {
+            if bytes > MAX_OBJECT_BYTES || number as u64 > MAX_PARTS {
                 let each = room.bytes();
                 return Err(self.too_large(&format!(
                     "is larger than S3 takes: 5 TiB in 10,000 parts, for which there was memory up to {each} bytes each"
                 )));
             }
-            while under_way.len() >= PARTS_UNDER_WAY {
+            while under_way.len() >= MAX_CONCURRENT_PARTS {
                 collect(&mut under_way, &mut stored).await?;
             }
-            match self.spare(part.len(), &mut under_way, &mut stored).await? {
+            match self.reserve_extra_part(part.len(), &mut under_way, &mut stored).await? {
                 Some(permit) => drop(under_way.spawn(self.part(id, number, part, Some(permit)))),
                 None => stored.push(self.part(id, number, part, None).await?),
             }
-            if meanwhile(cut.ended(), &mut under_way, &mut stored).await? {
+            if unless_a_part_fails(cut.ended(), &mut under_way, &mut stored).await? {
                 break;
             }
             number += 1;
-            let size = self.grown(number as u32, room, (&mut under_way, &mut stored)).await?;
-            part = meanwhile(cut.part(size, size), &mut under_way, &mut stored).await?;
+            let size = self.next_part_size(number as u32, room, &mut under_way, &mut stored).await?;
+            part = unless_a_part_fails(cut.part(size, size), &mut under_way, &mut stored).await?;
         }
         while collect(&mut under_way, &mut stored).await? {}
         stored.sort_by_key(CompletedPart::part_number);
@@ -231,11 +232,12 @@ impl Upload {
     }
 
     /// The size of the next part: the planned size if memory allows, otherwise the size already reserved.
-    async fn grown(
+    async fn next_part_size(
         &self,
         number: u32,
-        room: &mut Room,
-        (under_way, stored): (&mut Parts, &mut Vec<CompletedPart>),
+        room: &mut PartMemory,
+        under_way: &mut Parts,
+        stored: &mut Vec<CompletedPart>,
     ) -> Result<usize> {
         let wanted = self.sizes.of(number);
         while !room.grow(&self.inner.parts, wanted) {
@@ -248,7 +250,7 @@ impl Upload {
 
     /// Reserves memory for one more part in flight, waiting only for our own parts. `None` if no memory is free and
     /// none of ours is in flight.
-    async fn spare(
+    async fn reserve_extra_part(
         &self,
         bytes: usize,
         under_way: &mut Parts,
@@ -274,9 +276,9 @@ impl Upload {
             let _held = permit;
             let attempt = || async {
                 let sent = inner.dialect.send(Write::Part, |headers| inner.put_part(&key, &id, number, &body, headers));
-                sent.await.map_err(sent_again)
+                sent.await.map_err(corruption_as_transient)
             };
-            let answer = S3Store::PATIENT.run(attempt).await.map_err(parts_gone)?;
+            let answer = S3Store::UPLOAD_RETRY.run(attempt).await.map_err(parts_gone)?;
             let completed = CompletedPart::builder().part_number(number).set_e_tag(answer.e_tag);
             // AWS requires the completion to repeat each part's checksum.
             Ok(completed.set_checksum_crc32(answer.checksum_crc32).build())
@@ -292,27 +294,31 @@ impl Upload {
             let complete = client.complete_multipart_upload().bucket(&self.inner.settings.bucket);
             let complete = complete.key(&self.key).upload_id(id).multipart_upload(parts.clone());
             let send = |headers: Headers| {
-                answered(&request, WORK_WITHIN, complete.clone().set_if_none_match(headers.if_none_match()).send())
+                await_response(
+                    &request,
+                    SLOW_REQUEST_TIMEOUT,
+                    complete.clone().set_if_none_match(headers.if_none_match()).send(),
+                )
             };
             let answer = self.inner.dialect.send(Write::Completion { create_new: self.options.create_new }, send).await;
             let again = tried.swap(true, Ordering::Relaxed);
             match answer {
                 // After a lost response, the retried completion finds the upload gone and the object present.
-                Err(failure) if failure.code == "NoSuchUpload" => self.is_there(failure).await,
+                Err(failure) if failure.code == "NoSuchUpload" => self.check_already_stored(failure).await,
                 Err(failure) if again && failure.error.kind() == ErrorKind::AlreadyExists => {
-                    self.is_there(failure).await
+                    self.check_already_stored(failure).await
                 }
                 other => Ok(other.map(drop)?),
             }
         };
-        S3Store::PATIENT.run(attempt).await.map_err(parts_gone)
+        S3Store::UPLOAD_RETRY.run(attempt).await.map_err(parts_gone)
     }
 
     /// Succeeds if an earlier attempt, whose response was lost, stored the object. Otherwise returns `failure`.
-    async fn is_there(&self, failure: Failure) -> Result<()> {
-        let look = || async { Ok(self.inner.look(&self.key).await?) };
-        match S3Store::RETRY.run_within(GIVE_UP_AFTER, look).await {
-            Ok(found) if found.metadata().and_then(|known| known.get(MARK)) == Some(&self.mark) => Ok(()),
+    async fn check_already_stored(&self, failure: Failure) -> Result<()> {
+        let look = || async { Ok(self.inner.head(&self.key).await?) };
+        match S3Store::RETRY.run_within(RETRY_DEADLINE, look).await {
+            Ok(found) if found.metadata().and_then(|known| known.get(PUT_ID_KEY)) == Some(&self.mark) => Ok(()),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Ok(_) | Err(_) => Err(failure.into()),
         }
@@ -320,10 +326,10 @@ impl Upload {
 }
 
 /// The retry policy and deadline for a request with a body of `bytes`.
-fn patience(bytes: usize) -> (Policy, Duration) {
-    match bytes <= FEW_BYTES {
-        true => (S3Store::RETRY, GIVE_UP_AFTER),
-        false => (S3Store::PATIENT, Duration::MAX),
+fn retry_policy(bytes: usize) -> (Policy, Duration) {
+    match bytes <= SMALL_PUT_BYTES {
+        true => (S3Store::RETRY, RETRY_DEADLINE),
+        false => (S3Store::UPLOAD_RETRY, Duration::MAX),
     }
 }
 
@@ -343,7 +349,7 @@ async fn collect(under_way: &mut Parts, stored: &mut Vec<CompletedPart>) -> Resu
 }
 
 /// Waits for more of the body, but fails as soon as a part upload does, since the body may be slow.
-async fn meanwhile<T>(
+async fn unless_a_part_fails<T>(
     more: impl Future<Output = Result<T>>,
     under_way: &mut Parts,
     stored: &mut Vec<CompletedPart>,
@@ -363,21 +369,21 @@ fn ended(done: Result<Result<CompletedPart>, JoinError>) -> Result<CompletedPart
 }
 
 /// A started multipart upload, which must be completed or aborted.
-struct Begun {
+struct MultipartUpload {
     inner: Arc<Inner>,
     key: String,
     id: String,
     ended: bool,
 }
 
-impl Begun {
+impl MultipartUpload {
     async fn abort(&mut self) {
         self.ended = true;
         abort(Arc::clone(&self.inner), self.key.clone(), self.id.clone()).await;
     }
 }
 
-impl Drop for Begun {
+impl Drop for MultipartUpload {
     fn drop(&mut self) {
         if self.ended {
             return;
@@ -408,9 +414,9 @@ impl Inner {
         let part = part.part_number(number).set_content_md5(headers.content_md5(body));
         let part = part.body(Payload::from(body.clone())).customize();
         let part = if headers.signs_payload() { part } else { part.disable_payload_signing() };
-        let moving = Moving::new(body);
+        let moving = UploadProgress::new(body);
         let sent = part.interceptor(moving.clone()).send();
-        moving.answered(&request, self.scale.stall, sent).await
+        moving.await_response(&request, self.scale.stall, sent).await
     }
 
     /// Aborts a multipart upload. Succeeds if it no longer exists.
@@ -419,9 +425,9 @@ impl Inner {
         let attempt = || async {
             let abort =
                 self.client().await.abort_multipart_upload().bucket(&self.settings.bucket).key(key).upload_id(id);
-            Ok(answered(&request, ANSWER_WITHIN, abort.send()).await?)
+            Ok(await_response(&request, RESPONSE_TIMEOUT, abort.send()).await?)
         };
-        match S3Store::RETRY.run_within(GIVE_UP_AFTER, attempt).await {
+        match S3Store::RETRY.run_within(RETRY_DEADLINE, attempt).await {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -429,7 +435,7 @@ impl Inner {
 }
 
 /// Makes a checksum mismatch transient: the service stored nothing, so the bytes can be resent.
-fn sent_again(failure: Failure) -> Error {
+fn corruption_as_transient(failure: Failure) -> Error {
     match failure.error.kind() {
         ErrorKind::Corrupt => Error::unavailable(failure.error.message()),
         _ => failure.error,
@@ -438,15 +444,15 @@ fn sent_again(failure: Failure) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::super::STALL;
-    use super::super::moving::standstill;
+    use super::super::STALL_TIMEOUT;
+    use super::super::progress::stall_timeout;
     use super::*;
 
     #[test]
     fn objects_of_every_size_are_retried_after_a_stall() {
-        for bytes in [0, 1, FEW_BYTES, FEW_BYTES + 1, 16 << 10, 300 << 10, 1 << 20, 8 << 20] {
-            let (policy, limit) = patience(bytes);
-            let two = standstill(bytes, STALL) * 2 + policy.ceiling(2);
+        for bytes in [0, 1, SMALL_PUT_BYTES, SMALL_PUT_BYTES + 1, 16 << 10, 300 << 10, 1 << 20, 8 << 20] {
+            let (policy, limit) = retry_policy(bytes);
+            let two = stall_timeout(bytes, STALL_TIMEOUT) * 2 + policy.ceiling(2);
             // Allow half a second for work other than waiting.
             assert!(
                 policy.attempts > 1 && two + Duration::from_millis(500) < limit,

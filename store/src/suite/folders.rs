@@ -1,6 +1,6 @@
 //! Contract cases for unusual names, listings, renames, deletes and missing objects.
 
-use super::place::{ANY, Place, ensure, expect_kind, same};
+use super::place::{ANY, Fixture, ensure, ensure_same_bytes, expect_kind};
 use crate::{Child, body};
 use coffer_stdx::error::Context;
 use coffer_stdx::{ErrorKind, Result};
@@ -31,20 +31,20 @@ const ODD: [&str; 22] = [
     "CASE",
 ];
 
-pub(super) async fn odd_names(place: Place) -> Result<()> {
+pub(super) async fn odd_names(place: Fixture) -> Result<()> {
     let long = "x".repeat(crate::path::MAX_SEGMENT_BYTES);
     let names: Vec<&str> = ODD.into_iter().chain([long.as_str(), "case"]).collect();
     for name in &names {
         place.put(name, (*name).to_owned()).await.context(|| format!("put {name}"))?;
     }
     for name in &names {
-        same(&place.get(name).await?, name.as_bytes(), name)?;
+        ensure_same_bytes(&place.get(name).await?, name.as_bytes(), name)?;
         place.store.stat(&place.path(name)).await?;
     }
     place.expect_names("", &names).await?;
     place.expect_names("a-c", &["a-c/d"]).await?;
     place.store.rename(&place.path("%2F"), &place.path("to %2F+数")).await?;
-    same(&place.get("to %2F+数").await?, b"%2F", "an odd name after renaming")?;
+    ensure_same_bytes(&place.get("to %2F+数").await?, b"%2F", "an odd name after renaming")?;
     place.store.rename(&place.path("to %2F+数"), &place.path("%2F")).await?;
     for name in &names {
         place.store.delete(&place.path(name), false).await.context(|| format!("delete {name}"))?;
@@ -52,7 +52,7 @@ pub(super) async fn odd_names(place: Place) -> Result<()> {
     place.expect_names("", &[]).await
 }
 
-pub(super) async fn children(place: Place) -> Result<()> {
+pub(super) async fn children(place: Fixture) -> Result<()> {
     for name in ["a/b/c/1", "a/b/c/2", "a-b/x", "a/z", "top", "%2F/.h", "a b/x"] {
         place.put(name, name.to_owned()).await?;
     }
@@ -71,7 +71,7 @@ pub(super) async fn children(place: Place) -> Result<()> {
 }
 
 /// Lists a folder's entries, marking subfolders with a trailing slash.
-pub(super) async fn entries(place: &Place, below: &str) -> Result<Vec<String>> {
+pub(super) async fn entries(place: &Fixture, below: &str) -> Result<Vec<String>> {
     let entries: Vec<Child> = place.store.children(&place.path(below)).await?.try_collect().await?;
     let inside = format!("{}/", place.folder);
     let shown = entries.iter().map(|child| {
@@ -86,19 +86,19 @@ pub(super) async fn entries(place: &Place, below: &str) -> Result<Vec<String>> {
     Ok(shown.collect())
 }
 
-pub(super) async fn rename(place: Place) -> Result<()> {
+pub(super) async fn rename(place: Fixture) -> Result<()> {
     place.put("a", "a").await?;
     place.put("b", "b").await?;
     place.store.rename(&place.path("a"), &place.path("deep/er/c")).await?;
-    same(&place.get("deep/er/c").await?, b"a", "get after renaming")?;
+    ensure_same_bytes(&place.get("deep/er/c").await?, b"a", "get after renaming")?;
     place.store.rename(&place.path("b"), &place.path("deep/er/c")).await?;
-    same(&place.get("deep/er/c").await?, b"b", "get after renaming onto an object")?;
+    ensure_same_bytes(&place.get("deep/er/c").await?, b"b", "get after renaming onto an object")?;
     place.expect_names("", &["deep/er/c"]).await?;
     let missing = place.store.rename(&place.path("a"), &place.path("d")).await;
     expect_kind(missing, ErrorKind::NotFound, "renaming what is missing")
 }
 
-pub(super) async fn delete(place: Place) -> Result<()> {
+pub(super) async fn delete(place: Fixture) -> Result<()> {
     for name in ["d/1", "d/e/2", "dd", "d.x", "other"] {
         place.put(name, name.to_owned()).await?;
     }
@@ -113,7 +113,7 @@ pub(super) async fn delete(place: Place) -> Result<()> {
     place.expect_names("", &["d.x"]).await
 }
 
-pub(super) async fn missing_and_bad(place: Place) -> Result<()> {
+pub(super) async fn missing_and_bad(place: Fixture) -> Result<()> {
     let missing = place.path("missing");
     expect_kind(place.store.stat(&missing).await, ErrorKind::NotFound, "stat of what is missing")?;
     expect_kind(drained(&place, &missing).await, ErrorKind::NotFound, "get of what is missing")?;
@@ -132,6 +132,6 @@ pub(super) async fn missing_and_bad(place: Place) -> Result<()> {
     Ok(())
 }
 
-async fn drained(place: &Place, path: &str) -> Result<()> {
+async fn drained(place: &Fixture, path: &str) -> Result<()> {
     place.store.get(path, None).await?.try_for_each(|_| async { Ok(()) }).await
 }

@@ -1,7 +1,7 @@
 //! Contract cases under load: many objects, one big object, many concurrent streams.
 
 use super::folders::entries;
-use super::place::{ANY, NEW, Place, ensure, pattern, same, uneven};
+use super::place::{ANY, Fixture, NEW, ensure, ensure_same_bytes, pattern, uneven};
 use crate::{ObjectInfo, PutOptions, body};
 use bytes::{Bytes, BytesMut};
 use coffer_stdx::error::Context;
@@ -13,19 +13,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Concurrent puts while creating many objects.
-const AT_ONCE: usize = 64;
+const CONCURRENT_PUTS: usize = 64;
 /// Number of writers that race to create the same object.
-const RIVALS: usize = 16;
+const RACING_WRITERS: usize = 16;
 const FOLDERS: usize = 7;
 /// Block size of the big object. Each block starts with its own number.
 const BLOCK: u64 = 1 << 20;
 const STREAM_BYTES: usize = 300_000;
 
-pub(super) async fn long_listing(place: Place) -> Result<()> {
+pub(super) async fn long_listing(place: Fixture) -> Result<()> {
     let many = place.sizes.names;
     let names: BTreeSet<String> = (0..many).map(|at| format!("l/{}/{at:05}", at % FOLDERS)).collect();
     let puts: Vec<BoxFuture<'_, Result<ObjectInfo>>> = names.iter().map(|name| place.put(name, "x").boxed()).collect();
-    stream::iter(puts).buffer_unordered(AT_ONCE).try_for_each(|_| async { Ok(()) }).await?;
+    stream::iter(puts).buffer_unordered(CONCURRENT_PUTS).try_for_each(|_| async { Ok(()) }).await?;
     let found = place.names("l").await?;
     ensure(found == names, || format!("{} of {many} objects are listed", found.len()))?;
     let part = place.names("l/3").await?;
@@ -72,7 +72,7 @@ impl Big {
 }
 
 /// Writes and verifies a multipart object without holding it in memory.
-pub(super) async fn big(place: Place) -> Result<()> {
+pub(super) async fn big(place: Fixture) -> Result<()> {
     let length = place.sizes.big;
     let big = Arc::new(Big::new(length));
     let blocks = Arc::clone(&big);
@@ -86,7 +86,7 @@ pub(super) async fn big(place: Place) -> Result<()> {
     while let Some(chunk) = read.try_next().await? {
         let end = at + chunk.len() as u64;
         ensure(end <= length, || format!("more than the {length} bytes stored came back"))?;
-        same(&chunk, &big.range(at..end), &format!("bytes {at}..{end} of the big object"))?;
+        ensure_same_bytes(&chunk, &big.range(at..end), &format!("bytes {at}..{end} of the big object"))?;
         at = end;
     }
     ensure(at == length, || format!("{at} of {length} bytes came back"))?;
@@ -94,13 +94,17 @@ pub(super) async fn big(place: Place) -> Result<()> {
         let edge = edge.min(length);
         for range in [edge.saturating_sub(1)..edge + 1, edge.saturating_sub(70_000)..edge + 70_000] {
             let inside = range.start..range.end.min(length);
-            same(&place.range("big", range.clone()).await?, &big.range(inside), &format!("range {range:?}"))?;
+            ensure_same_bytes(
+                &place.range("big", range.clone()).await?,
+                &big.range(inside),
+                &format!("range {range:?}"),
+            )?;
         }
     }
     place.store.delete(&place.path("big"), false).await
 }
 
-pub(super) async fn at_once(place: Place) -> Result<()> {
+pub(super) async fn at_once(place: Fixture) -> Result<()> {
     let bytes = Bytes::from(pattern(STREAM_BYTES + place.sizes.streams));
     let one = |at: usize| {
         let (bytes, place) = (bytes.slice(at..at + STREAM_BYTES), place.clone());
@@ -110,7 +114,7 @@ pub(super) async fn at_once(place: Place) -> Result<()> {
                 PutOptions { create_new: false, length_hint: at.is_multiple_of(2).then_some(STREAM_BYTES as u64) };
             let put = place.store.put(&place.path(&name), uneven(bytes.clone()), options).await;
             put.context(|| format!("stream {at}"))?;
-            same(&place.get(&name).await?, &bytes, &name)
+            ensure_same_bytes(&place.get(&name).await?, &bytes, &name)
         })
     };
     for stream in join_all((0..place.sizes.streams).map(one)).await {
@@ -120,13 +124,17 @@ pub(super) async fn at_once(place: Place) -> Result<()> {
 }
 
 /// Exactly one of many concurrent `create_new` puts of an object succeeds.
-async fn contest(place: &Place) -> Result<()> {
+async fn contest(place: &Fixture) -> Result<()> {
     let contested = |at: usize| {
         let (store, path) = (Arc::clone(&place.store), place.path("contested"));
         async move { store.put(&path, body::from_bytes(format!("winner {at}")), NEW).await.map(|_| at) }
     };
-    let outcomes = join_all((0..RIVALS).map(contested)).await;
+    let outcomes = join_all((0..RACING_WRITERS).map(contested)).await;
     let winners: Vec<usize> = outcomes.into_iter().flatten().collect();
-    ensure(winners.len() == 1, || format!("{} of {RIVALS} puts created the same new object", winners.len()))?;
-    same(&place.get("contested").await?, format!("winner {}", winners[0]).as_bytes(), "the contested object")
+    ensure(winners.len() == 1, || format!("{} of {RACING_WRITERS} puts created the same new object", winners.len()))?;
+    ensure_same_bytes(
+        &place.get("contested").await?,
+        format!("winner {}", winners[0]).as_bytes(),
+        "the contested object",
+    )
 }

@@ -3,7 +3,7 @@
 //!
 //! A store may recover on its own or return an error, but must never produce a wrong or partial object.
 
-use super::place::{ANY, LARGE, NEW, Place, broken, ensure, pattern, same, uneven};
+use super::place::{ANY, Fixture, LARGE, NEW, contract_violation, ensure, ensure_same_bytes, pattern, uneven};
 use super::wire::{Harm, Way, Wire};
 use crate::ByteStream;
 use bytes::Bytes;
@@ -14,36 +14,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Fault offsets: in the middle of a large object, and inside its second part if it has parts.
-const MIDDLE: [u64; 2] = [3 << 20, (8 << 20) + 100_000];
+const FAULT_OFFSETS: [u64; 2] = [3 << 20, (8 << 20) + 100_000];
 
 /// Offsets at which a put's final responses are cut: some inside the first response, some in later ones.
-const ANSWERS: [u64; 8] = [0, 40, 90, 180, 300, 500, 800, 1_200];
+const RESPONSE_CUT_OFFSETS: [u64; 8] = [0, 40, 90, 180, 300, 500, 800, 1_200];
 /// A store that waits longer than this on a stalled connection counts as hung.
-const SILENCE: Duration = Duration::from_secs(180);
+const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 
-type Case = fn(Place, Arc<Wire>) -> BoxFuture<'static, Result<()>>;
+type Case = fn(Fixture, Arc<Wire>) -> BoxFuture<'static, Result<()>>;
 
 pub(super) const CASES: [(&str, Case); 6] = [
-    ("cut_write", |place, wire| Box::pin(hurt_write(place, wire, Harm::Cut))),
-    ("garbled_write", |place, wire| Box::pin(hurt_write(place, wire, Harm::Garble))),
-    ("dead_write", |place, wire| Box::pin(hurt_write(place, wire, Harm::Down))),
+    ("cut_write", |place, wire| Box::pin(write_with_fault(place, wire, Harm::Cut))),
+    ("garbled_write", |place, wire| Box::pin(write_with_fault(place, wire, Harm::Garble))),
+    ("dead_write", |place, wire| Box::pin(write_with_fault(place, wire, Harm::Down))),
     ("cut_read", |place, wire| Box::pin(cut_read(place, wire))),
     ("dead_read", |place, wire| Box::pin(dead_read(place, wire))),
     ("lost_answer", |place, wire| Box::pin(lost_answer(place, wire))),
 ];
 
 /// Cases with stalled connections. Each takes as long as the store's stall timeout.
-pub(super) const SILENT: [(&str, Case); 2] = [
-    ("silent_write", |place, wire| Box::pin(silent(hurt_write(place, wire, Harm::Silence)))),
+pub(super) const STALL_CASES: [(&str, Case); 2] = [
+    ("silent_write", |place, wire| Box::pin(silent(write_with_fault(place, wire, Harm::Silence)))),
     ("silent_read", |place, wire| Box::pin(silent(silent_read(place, wire)))),
 ];
 
 async fn silent(case: impl Future<Output = Result<()>>) -> Result<()> {
-    let hangs = |_| Err(broken(format!("a connection that fell silent held the store up for {} s", SILENCE.as_secs())));
-    tokio::time::timeout(SILENCE, case).await.unwrap_or_else(hangs)
+    let hangs = |_| {
+        Err(contract_violation(format!(
+            "a connection that fell silent held the store up for {} s",
+            HANG_TIMEOUT.as_secs()
+        )))
+    };
+    tokio::time::timeout(HANG_TIMEOUT, case).await.unwrap_or_else(hangs)
 }
 
-async fn hurt_write(place: Place, wire: Arc<Wire>, harm: Harm) -> Result<()> {
+async fn write_with_fault(place: Fixture, wire: Arc<Wire>, harm: Harm) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     // Use fewer rounds for faults that the store detects only by timeout.
     let times = match harm {
@@ -51,7 +56,8 @@ async fn hurt_write(place: Place, wire: Arc<Wire>, harm: Harm) -> Result<()> {
         Harm::Down => 2,
         Harm::Silence => 1,
     };
-    let rounds = [("old", MIDDLE[0]), ("new", MIDDLE[1]), ("old", MIDDLE[1]), ("new", MIDDLE[0])];
+    let rounds =
+        [("old", FAULT_OFFSETS[0]), ("new", FAULT_OFFSETS[1]), ("old", FAULT_OFFSETS[1]), ("new", FAULT_OFFSETS[0])];
     for (name, after) in rounds.into_iter().take(times) {
         place.put("old", "old").await?;
         wire.arm(Way::Up, after, harm);
@@ -59,14 +65,16 @@ async fn hurt_write(place: Place, wire: Arc<Wire>, harm: Harm) -> Result<()> {
         ensure(wire.has_harmed(), || "the put took another way than the wire".to_owned())?;
         wire.heal();
         match outcome {
-            Ok(_) if harm == Harm::Down => return Err(broken("a put over a dead wire succeeded".to_owned())),
-            Ok(_) => same(&place.get(name).await?, &bytes, "an object put over a bad wire")?,
+            Ok(_) if harm == Harm::Down => {
+                return Err(contract_violation("a put over a dead wire succeeded".to_owned()));
+            }
+            Ok(_) => ensure_same_bytes(&place.get(name).await?, &bytes, "an object put over a bad wire")?,
             Err(error) if !error.kind().is_transient() && error.kind() != ErrorKind::Corrupt => {
-                return Err(broken(format!("a bad wire is no reason for {}: {error}", error.kind())));
+                return Err(contract_violation(format!("a bad wire is no reason for {}: {error}", error.kind())));
             }
             Err(_) => {
                 place.expect_names_soon(&["old"]).await?;
-                same(&place.get("old").await?, b"old", "the object there before")?;
+                ensure_same_bytes(&place.get("old").await?, b"old", "the object there before")?;
             }
         }
         place.store.delete(&place.path("new"), false).await?;
@@ -74,38 +82,38 @@ async fn hurt_write(place: Place, wire: Arc<Wire>, harm: Harm) -> Result<()> {
     Ok(())
 }
 
-async fn cut_read(place: Place, wire: Arc<Wire>) -> Result<()> {
+async fn cut_read(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("a", bytes.clone()).await?;
-    for after in MIDDLE {
+    for after in FAULT_OFFSETS {
         wire.arm(Way::Down, after, Harm::Cut);
-        same(&place.get("a").await?, &bytes, "an object read over a wire that broke")?;
+        ensure_same_bytes(&place.get("a").await?, &bytes, "an object read over a wire that broke")?;
         ensure(wire.has_harmed(), || "the get took another way than the wire".to_owned())?;
     }
     Ok(())
 }
 
 /// A stalled read must resume on another connection or fail.
-async fn silent_read(place: Place, wire: Arc<Wire>) -> Result<()> {
+async fn silent_read(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("a", bytes.clone()).await?;
-    wire.arm(Way::Down, MIDDLE[0], Harm::Silence);
+    wire.arm(Way::Down, FAULT_OFFSETS[0], Harm::Silence);
     let outcome = place.get("a").await;
     ensure(wire.has_harmed(), || "the get took another way than the wire".to_owned())?;
     match outcome {
-        Ok(read) => same(&read, &bytes, "an object read over a wire that fell silent"),
+        Ok(read) => ensure_same_bytes(&read, &bytes, "an object read over a wire that fell silent"),
         Err(error) if error.kind().is_transient() => Ok(()),
-        Err(error) => Err(broken(format!("silence is no reason for {}: {error}", error.kind()))),
+        Err(error) => Err(contract_violation(format!("silence is no reason for {}: {error}", error.kind()))),
     }
 }
 
 /// After a lost response, a put may retry or fail transiently, but must not mistake its own object for another's.
-async fn lost_answer(place: Place, wire: Arc<Wire>) -> Result<()> {
+async fn lost_answer(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     for (length, options) in [(1_000, NEW), (1_000, ANY), (LARGE, NEW), (LARGE, ANY)] {
         let bytes = Bytes::from(pattern(length));
         let mut lost = 0;
         let every = if length == LARGE { 3 } else { 1 };
-        for after in ANSWERS.into_iter().step_by(every) {
+        for after in RESPONSE_CUT_OFFSETS.into_iter().step_by(every) {
             let armed = Arc::clone(&wire);
             // Runs once the store has read the whole body.
             let end = async move {
@@ -117,13 +125,16 @@ async fn lost_answer(place: Place, wire: Arc<Wire>) -> Result<()> {
             lost += u32::from(wire.has_harmed());
             wire.heal();
             match outcome {
-                Ok(_) => same(&place.get("a").await?, &bytes, "an object whose answer got lost")?,
+                Ok(_) => ensure_same_bytes(&place.get("a").await?, &bytes, "an object whose answer got lost")?,
                 Err(error) if !error.kind().is_transient() => {
-                    return Err(broken(format!("a lost answer is no reason for {}: {error}", error.kind())));
+                    return Err(contract_violation(format!(
+                        "a lost answer is no reason for {}: {error}",
+                        error.kind()
+                    )));
                 }
                 Err(_) => match place.get("a").await {
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    there => same(&there?, &bytes, "an object whose answer got lost")?,
+                    there => ensure_same_bytes(&there?, &bytes, "an object whose answer got lost")?,
                 },
             }
             place.store.delete(&place.path("a"), false).await?;
@@ -133,10 +144,10 @@ async fn lost_answer(place: Place, wire: Arc<Wire>) -> Result<()> {
     Ok(())
 }
 
-async fn dead_read(place: Place, wire: Arc<Wire>) -> Result<()> {
+async fn dead_read(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("a", bytes.clone()).await?;
-    wire.arm(Way::Down, MIDDLE[0], Harm::Down);
+    wire.arm(Way::Down, FAULT_OFFSETS[0], Harm::Down);
     let mut read = Vec::new();
     let outcome = async {
         let mut body = place.store.get(&place.path("a"), None).await?;
@@ -148,26 +159,28 @@ async fn dead_read(place: Place, wire: Arc<Wire>) -> Result<()> {
     let outcome: Result<()> = outcome.await;
     ensure(wire.has_harmed(), || "the get took another way than the wire".to_owned())?;
     match outcome {
-        Ok(()) => Err(broken("a get over a dead wire ended well".to_owned())),
+        Ok(()) => Err(contract_violation("a get over a dead wire ended well".to_owned())),
         Err(error) if !error.kind().is_transient() => {
-            Err(broken(format!("a dead wire is no reason for {}: {error}", error.kind())))
+            Err(contract_violation(format!("a dead wire is no reason for {}: {error}", error.kind())))
         }
-        Err(_) => same(&read, &bytes[..read.len().min(bytes.len())], "what came before the wire died"),
+        Err(_) => ensure_same_bytes(&read, &bytes[..read.len().min(bytes.len())], "what came before the wire died"),
     }
 }
 
 /// A store that verifies reads must fail or recover on a corrupted byte, and never return it.
-pub(super) async fn garbled_read(place: Place, wire: Arc<Wire>) -> Result<()> {
+pub(super) async fn garbled_read(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("a", bytes.clone()).await?;
-    for after in MIDDLE {
+    for after in FAULT_OFFSETS {
         wire.arm(Way::Down, after, Harm::Garble);
         let outcome = place.get("a").await;
         ensure(wire.has_harmed(), || "the get took another way than the wire".to_owned())?;
         match outcome {
-            Ok(read) => same(&read, &bytes, "an object read over a wire that changed a byte")?,
+            Ok(read) => ensure_same_bytes(&read, &bytes, "an object read over a wire that changed a byte")?,
             Err(error) if error.kind() == ErrorKind::Corrupt || error.kind().is_transient() => {}
-            Err(error) => return Err(broken(format!("a changed byte is no reason for {}: {error}", error.kind()))),
+            Err(error) => {
+                return Err(contract_violation(format!("a changed byte is no reason for {}: {error}", error.kind())));
+            }
         }
     }
     Ok(())

@@ -15,17 +15,17 @@ pub(super) const NEW: PutOptions = PutOptions { create_new: true, length_hint: N
 pub(super) const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 
 /// Timeout for a cancelled put's data to be cleaned up.
-const GONE_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct Fixture {
     pub(super) store: Arc<dyn Store>,
     pub(super) folder: String,
     pub(super) sizes: Sizes,
 }
 
-impl Place {
+impl Fixture {
     pub(super) fn path(&self, name: &str) -> String {
         if name.is_empty() { self.folder.clone() } else { format!("{}/{name}", self.folder) }
     }
@@ -63,10 +63,10 @@ impl Place {
 
     /// Like `expect_names`, but polls while background cleanup finishes.
     pub(super) async fn expect_names_soon(&self, names: &[&str]) -> Result<()> {
-        let deadline = Instant::now() + GONE_WITHIN;
+        let deadline = Instant::now() + CLEANUP_TIMEOUT;
         loop {
             match self.expect_names("", names).await {
-                Err(_) if Instant::now() < deadline => tokio::time::sleep(LOOK_EVERY).await,
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 outcome => return outcome,
             }
         }
@@ -75,21 +75,23 @@ impl Place {
 
 pub(super) fn expect_kind<T>(outcome: Result<T>, kind: ErrorKind, doing: &str) -> Result<()> {
     match outcome {
-        Ok(_) => Err(broken(format!("{doing} succeeded; it must fail with {kind}"))),
+        Ok(_) => Err(contract_violation(format!("{doing} succeeded; it must fail with {kind}"))),
         Err(error) if error.kind() == kind => Ok(()),
-        Err(error) => Err(broken(format!("{doing} failed with {} instead of {kind}: {error}", error.kind()))),
+        Err(error) => {
+            Err(contract_violation(format!("{doing} failed with {} instead of {kind}: {error}", error.kind())))
+        }
     }
 }
 
-pub(super) fn broken(promise: String) -> Error {
+pub(super) fn contract_violation(promise: String) -> Error {
     Error::bug(promise)
 }
 
 pub(super) fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<()> {
-    if holds { Ok(()) } else { Err(broken(otherwise())) }
+    if holds { Ok(()) } else { Err(contract_violation(otherwise())) }
 }
 
-pub(super) fn same(found: &[u8], wanted: &[u8], what: &str) -> Result<()> {
+pub(super) fn ensure_same_bytes(found: &[u8], wanted: &[u8], what: &str) -> Result<()> {
     ensure(found == wanted, || format!("{what}: {} bytes that differ from the {} stored", found.len(), wanted.len()))
 }
 

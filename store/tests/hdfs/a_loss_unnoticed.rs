@@ -28,7 +28,7 @@ async fn statements_read_and_files_of_many_blocks_are_written() -> Result<()> {
     let (bytes, begun) = (pattern(24 << 20), Instant::now());
     let options = PutOptions { length_hint: Some(bytes.len() as u64), ..ANY };
     while let Err(error) = job.put("pack", coffer_store::rechunk(from_bytes(bytes.clone()), 256 << 10), options).await {
-        assert!(error.kind().is_transient() && begun.elapsed() < BOUND, "{error}");
+        assert!(error.kind().is_transient() && begun.elapsed() < TIMEOUT, "{error}");
         assert!(!error.message().contains("running NameNode"), "{error}");
     }
     assert!(read_all(&*job, "pack", 24 << 20).await? == bytes);

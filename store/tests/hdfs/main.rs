@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 /// Timeout for any call, generous enough for slow machines.
-const BOUND: Duration = Duration::from_secs(150);
+const TIMEOUT: Duration = Duration::from_secs(150);
 const THREE_DATANODES: &str = "simple --datanodes 3";
 
 fn store_at(address: &str, folder: &str, properties: &[(&str, &str)]) -> Result<Arc<dyn Store>> {
@@ -43,11 +43,11 @@ fn pattern(length: usize) -> Bytes {
 }
 
 /// Puts an object and retries transient failures, as real callers do.
-async fn put_patiently(store: &dyn Store, path: &str, body: impl Fn() -> ByteStream) -> Result<ObjectInfo> {
+async fn put_with_retries(store: &dyn Store, path: &str, body: impl Fn() -> ByteStream) -> Result<ObjectInfo> {
     let begun = Instant::now();
     loop {
         match store.put(path, body(), ANY).await {
-            Err(error) if error.kind().is_transient() && begun.elapsed() < BOUND => {
+            Err(error) if error.kind().is_transient() && begun.elapsed() < TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
             outcome => return outcome,
@@ -114,7 +114,7 @@ async fn a_datanode_death_during_a_write_loses_no_data() -> Result<()> {
         let put = async {
             match replication {
                 "3" => store.put("object", body(), ANY).await,
-                _ => put_patiently(&*store, "object", body).await,
+                _ => put_with_retries(&*store, "object", body).await,
             }
         };
         let kill = async {
@@ -132,7 +132,7 @@ async fn a_datanode_death_during_a_write_loses_no_data() -> Result<()> {
         assert_eq!(put?.bytes, bytes.len() as u64);
         // Write more files while the NameNode still lists the dead DataNodes.
         for name in 0..4 {
-            put_patiently(&*store, &format!("more/{name}"), || from_bytes(pattern(100_000))).await?;
+            put_with_retries(&*store, &format!("more/{name}"), || from_bytes(pattern(100_000))).await?;
         }
         assert_eq!(read_all(&*store, "object", u64::MAX).await?, bytes);
         hdfs.tell("start dn1")?;
@@ -151,7 +151,7 @@ async fn a_read_fails_over_to_another_replica() -> Result<()> {
     let Some(hdfs) = &Hdfs::start("a_read_fails_over_to_another_replica", THREE_DATANODES)? else { return Ok(()) };
     let store = store(hdfs, "/reading", &[("username", "root"), ("dfs.replication", "2")])?;
     let bytes = pattern(24 << 20);
-    put_patiently(&*store, "object", || from_bytes(bytes.clone())).await?;
+    put_with_retries(&*store, "object", || from_bytes(bytes.clone())).await?;
     let mut body = store.get("object", None).await?;
     let mut read = body.try_next().await?.unwrap().to_vec();
     hdfs.tell("kill dn2")?;
@@ -206,14 +206,14 @@ async fn rejections_name_the_user_the_cause_and_the_remedy() -> Result<()> {
     assert_eq!(names(&*root).await?, ["object"]);
     // A common mistake: the web UI port instead of the RPC port.
     let web = store_at(hdfs.fact("nn1_http"), "/x", &[])?;
-    let error = within(web.stat("a")).await;
+    let error = expect_error(web.stat("a")).await;
     assert!(error.message().contains(hdfs.fact("nn1_http")) && error.message().contains("fs.defaultFS"), "{error}");
     Ok(())
 }
 
 /// Returns the error of a call that must fail without hanging.
-async fn within<T: std::fmt::Debug>(call: impl Future<Output = Result<T>>) -> Error {
-    tokio::time::timeout(BOUND, call).await.expect("the call hangs").unwrap_err()
+async fn expect_error<T: std::fmt::Debug>(call: impl Future<Output = Result<T>>) -> Error {
+    tokio::time::timeout(TIMEOUT, call).await.expect("the call hangs").unwrap_err()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,11 +222,11 @@ async fn a_namenode_that_is_dead_or_silent_is_named_in_time() -> Result<()> {
         return Ok(());
     };
     let dead = store_at("127.0.0.1:1", "/x", &[])?;
-    let error = within(names(&*dead)).await;
+    let error = expect_error(names(&*dead)).await;
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(error.message().contains("127.0.0.1:1") && error.message().contains("nothing listens"), "{error}");
     let unknown = store_at("no-such-host.invalid", "/x", &[])?;
-    let error = within(unknown.put("a", from_bytes("x"), ANY)).await;
+    let error = expect_error(unknown.put("a", from_bytes("x"), ANY)).await;
     assert!(
         error.message().contains("no-such-host.invalid:8020") && error.message().contains("dfs.nameservices"),
         "{error}"
@@ -235,7 +235,7 @@ async fn a_namenode_that_is_dead_or_silent_is_named_in_time() -> Result<()> {
     let store = store(hdfs, "/silent", &[("username", "root")])?;
     store.put("a", from_bytes("x"), ANY).await?;
     hdfs.tell("pause nn1")?;
-    let error = within(store.stat("a")).await;
+    let error = expect_error(store.stat("a")).await;
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     assert!(error.message().contains(hdfs.fact("nn1")) && error.message().contains("no answer within"), "{error}");
     hdfs.tell("resume nn1")?;
@@ -254,7 +254,7 @@ async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result
     for name in ["dn1", "dn2", "dn3"] {
         hdfs.tell(&format!("kill {name}"))?;
     }
-    let error = within(store.put("a", from_bytes(pattern(100_000)), ANY)).await;
+    let error = expect_error(store.put("a", from_bytes(pattern(100_000)), ANY)).await;
     for name in ["dn1", "dn2", "dn3"] {
         hdfs.tell(&format!("start {name}"))?;
     }
@@ -263,7 +263,7 @@ async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result
     assert!(error.message().contains("cannot be reached") || error.message().contains("minReplication"), "{error}");
     // The failed put leaves nothing behind, not even the location folder that it created.
     assert!(!hdfs.tell("web GET / op=LISTSTATUS")?.contains("unreachable"));
-    put_patiently(&*store, "a", || from_bytes("x")).await?;
+    put_with_retries(&*store, "a", || from_bytes("x")).await?;
     store.delete("a", false).await
 }
 
@@ -288,7 +288,7 @@ async fn abandoned_temporary_files_are_removed_after_a_week() -> Result<()> {
         if !left.contains(".coffer-tmp-old") {
             break;
         }
-        assert!(begun.elapsed() < BOUND, "the temporary file stays");
+        assert!(begun.elapsed() < TIMEOUT, "the temporary file stays");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(names(&*store).await?, ["a"]);
@@ -343,7 +343,7 @@ async fn a_cancelled_put_leaves_no_temporary_file() -> Result<()> {
     put.abort();
     let begun = Instant::now();
     while hdfs.tell("web GET /given-up op=LISTSTATUS")?.contains("deep") {
-        assert!(begun.elapsed() < BOUND, "the temporary file stays");
+        assert!(begun.elapsed() < TIMEOUT, "the temporary file stays");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     store.delete("kept", false).await

@@ -132,7 +132,7 @@ impl Schema {
     }
 
     /// The first column whose stored form differs in `other`, which must have the same columns.
-    pub fn stored_otherwise(&self, other: &Schema) -> Option<&str> {
+    pub fn first_storage_mismatch(&self, other: &Schema) -> Option<&str> {
         let differs = |name: &str| {
             let added = self.added(name).zip(other.added(name));
             !self.stored_name(name).eq_ignore_ascii_case(other.stored_name(name))
@@ -209,16 +209,16 @@ mod tests {
         add(&mut there, "v", "7");
         there.past.changes = 4;
         // All of this table's files have the column; the incoming files may lack it.
-        assert_eq!((here.stored_otherwise(&there), there.stored_otherwise(&here)), (None, None));
+        assert_eq!((here.first_storage_mismatch(&there), there.first_storage_mismatch(&here)), (None, None));
         here.take_files_of(&there);
         assert_eq!((here.added("v").unwrap().value.as_deref(), here.past.changes), (Some("7"), 5));
         let mut other = schema(&["k"]);
         add(&mut other, "v", "8");
-        assert_eq!(here.stored_otherwise(&other), Some("v"));
+        assert_eq!(here.first_storage_mismatch(&other), Some("v"));
         let mut again = schema(&["k", "v"]);
         again.drop_column(1);
         add(&mut again, "v", "7");
-        assert_eq!(here.stored_otherwise(&again), Some("v"));
+        assert_eq!(here.first_storage_mismatch(&again), Some("v"));
         // A column dropped in the other table must not be mistaken for a new column here.
         let (mut plain, mut dropped) = (schema(&["k"]), schema(&["k", "x"]));
         dropped.drop_column(1);

@@ -4,7 +4,7 @@ use coffer_tests::{Cluster, Outcome, Sql};
 use std::path::{Path, PathBuf};
 
 /// Create databases `d` and `e`, each with tables `a` (partitions `p1` and `p2`) and `b`, and local repository `r`.
-async fn place(cluster: &Cluster) -> anyhow::Result<Sql> {
+async fn create_fixture(cluster: &Cluster) -> anyhow::Result<Sql> {
     let mut sql = cluster.sql();
     for db in ["d", "e"] {
         sql.run(&format!("CREATE DATABASE {db}")).await?;
@@ -46,7 +46,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tablet_limit_of_a_job_changes_at_run_time() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
-    let mut sql = place(&cluster).await?;
+    let mut sql = create_fixture(&cluster).await?;
     let limit = |tablets: u64| format!("ADMIN SET FRONTEND CONFIG ('max_backup_tablets_per_job' = '{tablets}')");
     sql.run(&limit(3)).await?;
     for (objects, tablets) in [("", 5), ("EXCLUDE (b)", 4)] {
@@ -69,7 +69,7 @@ async fn the_tablet_limit_of_a_job_changes_at_run_time() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_contains_the_named_objects() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
-    let mut sql = place(&cluster).await?;
+    let mut sql = create_fixture(&cluster).await?;
     for (label, statement, wanted) in [
         ("whole", "BACKUP SNAPSHOT d.whole TO r", "[d.a], [d.b]"),
         ("one", "BACKUP SNAPSHOT d.one TO r ON (b) PROPERTIES (\"type\" = \"full\")", "[d.b]"),
@@ -119,7 +119,7 @@ async fn a_backup_contains_the_named_objects() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_backups_fail_with_compatible_codes_and_messages() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
-    let mut sql = place(&cluster).await?;
+    let mut sql = create_fixture(&cluster).await?;
     sql.run("BACKUP SNAPSHOT d.taken TO r ON (b)").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let location = cluster.location("r");
@@ -178,7 +178,7 @@ async fn invalid_backups_fail_with_compatible_codes_and_messages() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn show_filters_and_the_history_survives_a_restart() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).config("fe", "show_default_cluster = true").start().await?;
-    let mut sql = place(&cluster).await?;
+    let mut sql = create_fixture(&cluster).await?;
     assert!(sql.query("SHOW BACKUP FROM d").await?.is_empty());
     for n in 1..=12 {
         sql.run(&format!("BACKUP SNAPSHOT d.daily_{n} TO r ON (b)")).await?;
@@ -218,7 +218,7 @@ async fn show_filters_and_the_history_survives_a_restart() -> Outcome {
 async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     let cluster =
         Cluster::builder().backends(1).brokers(0).config("fe", "heartbeat_timeout_ms = 60000").start().await?;
-    let mut sql = place(&cluster).await?;
+    let mut sql = create_fixture(&cluster).await?;
     for label in ["s1", "s2"] {
         sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r")).await?;
         sql.job_finished("SHOW BACKUP FROM d").await?;
@@ -271,7 +271,7 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn metadata_only_brings_back_empty_tables() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
-    let mut sql = place(&cluster).await?;
+    let mut sql = create_fixture(&cluster).await?;
     sql.run("BACKUP SNAPSHOT d.bare TO r PROPERTIES (\"content\" = \"metadata_only\")").await?;
     let row = sql.job_finished("SHOW BACKUP FROM d").await?;
     assert_eq!((row.get("BytesTotal"), row.get("FilesTotal")), ("0", "0"));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// CREATE REPOSITORY must return within this time, even if a broker or the storage does not respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Enough rows for files several times as large as the largest RPC message.
 const ROWS: u64 = 60_000;
 
@@ -147,7 +147,7 @@ async fn a_statement_fails_over_from_a_frozen_broker() -> Outcome {
         let begun = Instant::now();
         sql.run(&create).await?;
         println!("{} stands still: {:.1} s", frozen.name, begun.elapsed().as_secs_f32());
-        assert!(begun.elapsed() < ANSWER_LIMIT, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < RESPONSE_TIMEOUT, "{:?}", begun.elapsed());
         sql.run("DROP REPOSITORY r").await?;
         frozen.resume()?;
         cluster.until_alive().await?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
-const PATIENT: &str = "heartbeat_timeout_ms = 60000";
+const LONG_HEARTBEAT_TIMEOUT: &str = "heartbeat_timeout_ms = 60000";
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Database `d` with table `t` of 600 rows, and repository `r`, through the broker when there is one.
@@ -74,7 +74,7 @@ async fn nothing_left(cluster: &Cluster, objects: usize) -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_a_point_in_time_despite_table_changes() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     sql.run(&create("d.u", 1, 1)).await?;
     StreamLoad::new(cluster.frontend(), "d", "u").header("label", "u").must_succeed(csv(2, 0, 100)).await?;
@@ -102,7 +102,7 @@ async fn a_backup_is_a_point_in_time_despite_table_changes() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_wait_for_an_unavailable_repository_and_report_it() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(1).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(1).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
     let hold = |statement: String, show: &'static str, state: &'static str| {
@@ -136,7 +136,7 @@ async fn jobs_wait_for_an_unavailable_repository_and_report_it() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_wait_for_a_repository_that_is_not_mounted_and_blame_no_replica() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     let (mounted, away) = (cluster.repos().join("r"), cluster.repos().join("away"));
     let without_it = async |statement: &str, show: &'static str| {
@@ -157,7 +157,7 @@ async fn jobs_wait_for_a_repository_that_is_not_mounted_and_blame_no_replica() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancel_works_in_every_state_and_leaves_nothing() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(1).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(1).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
     let be = cluster.node("be-1");
@@ -275,7 +275,7 @@ async fn id_of(sql: &mut Sql, node: &Node) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_and_restore_survive_a_backend_lost_before_its_tasks() -> Outcome {
-    let cluster = Cluster::builder().backends(3).brokers(0).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(3).brokers(0).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = loaded(&cluster, 2).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
     let lost = cluster.node("be-1");
@@ -300,7 +300,7 @@ async fn backup_and_restore_survive_a_backend_lost_before_its_tasks() -> Outcome
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repository_damage_never_restores_wrong_rows_and_names_the_object() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;

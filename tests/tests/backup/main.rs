@@ -10,7 +10,7 @@ mod incremental;
 mod incremental_cluster;
 mod incremental_storage;
 mod incremental_support;
-mod job_company;
+mod job_concurrency;
 mod job_faults;
 mod job_states;
 mod main_path;

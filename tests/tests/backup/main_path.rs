@@ -152,11 +152,11 @@ async fn show_has_the_columns_operators_know() -> Outcome {
         sql.query(&format!("SHOW SNAPSHOT ON r WHERE SNAPSHOT = \"s\" AND TIMESTAMP = \"{timestamp}\"")).await?;
     let json: serde_json::Value = serde_json::from_str(details[0].get("Details"))?;
     assert_eq!(json["olap_table_list"][0]["name"], "t");
-    a_session_of_the_manual(&cluster).await
+    run_doris_manual_example(&cluster).await
 }
 
 /// Run the first backup example from the Doris manual and check the documented results.
-async fn a_session_of_the_manual(cluster: &Cluster) -> Outcome {
+async fn run_doris_manual_example(cluster: &Cluster) -> Outcome {
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE example_db").await?;
     for table in ["example_tbl", "example_tbl2"] {

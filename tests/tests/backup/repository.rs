@@ -13,15 +13,15 @@ use tokio::net::{TcpListener, TcpStream};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// CREATE REPOSITORY must return within this time if the storage does not respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time limit for other statements that run meanwhile, allowing for a busy machine.
-const BESIDE_LIMIT: Duration = Duration::from_secs(5);
+const CONCURRENT_DDL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of labels in a repository that many databases have used for years.
 const LABELS: usize = 10_000;
 /// Timeout for SHOW SNAPSHOT. It exceeds the frontend's own listing timeout, so it only catches a hang.
-const SHOW_LIMIT: Duration = Duration::from_secs(300);
+const SHOW_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum memory growth of a process during SHOW SNAPSHOT, in KiB.
 const SHOW_KIB: u64 = 64 << 10;
 
@@ -181,7 +181,7 @@ fn hdfs(access: &str, namenode: &str) -> String {
 }
 
 /// Change the catalog repeatedly while `call` runs. Returns its result and the duration of the slowest change.
-async fn beside<T>(other: &mut Sql, call: impl Future<Output = T>) -> anyhow::Result<(T, Duration)> {
+async fn with_concurrent_ddl<T>(other: &mut Sql, call: impl Future<Output = T>) -> anyhow::Result<(T, Duration)> {
     let over = Cell::new(false);
     let call = async {
         let answer = call.await;
@@ -227,11 +227,11 @@ async fn an_endpoint_that_is_wrong_or_silent_fails_in_time_with_the_cause() -> O
         (hdfs(through, &quiet), &quiet, vec![broker.as_str(), "firewall"]),
     ] {
         let begun = Instant::now();
-        let (error, slowest) = beside(&mut other, sql.error(&statement)).await?;
+        let (error, slowest) = with_concurrent_ddl(&mut other, sql.error(&statement)).await?;
         let error = error?;
-        assert!(slowest < BESIDE_LIMIT, "another statement waited for {slowest:?}");
+        assert!(slowest < CONCURRENT_DDL_TIMEOUT, "another statement waited for {slowest:?}");
         println!("{:.1} s: {}", begun.elapsed().as_secs_f32(), error.message);
-        assert!(begun.elapsed() < ANSWER_LIMIT, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < RESPONSE_TIMEOUT, "{:?}", begun.elapsed());
         for part in says.into_iter().chain(["Failed to create repository", endpoint.as_str()]) {
             assert!(error.message.contains(part), "{part}: {}", error.message);
         }
@@ -254,7 +254,7 @@ async fn a_frozen_broker_is_reported_and_recovers() -> Outcome {
     let begun = Instant::now();
     let error = sql.error(&statement).await?;
     println!("frozen broker: {:.1} s: {}", begun.elapsed().as_secs_f32(), error.message);
-    assert!(begun.elapsed() < ANSWER_LIMIT, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < RESPONSE_TIMEOUT, "{:?}", begun.elapsed());
     assert!(error.message.contains(&node.grpc) && error.message.contains("SHOW BROKER"), "{}", error.message);
     eventually("SHOW BROKER says that it is dead", LIMIT, || async {
         let rows = cluster.sql().query("SHOW BROKER").await?;
@@ -356,7 +356,7 @@ async fn s3_errors_are_reported_in_one_sentence_with_advice() -> Outcome {
         for access in ["S3", "BROKER local_broker"] {
             let begun = Instant::now();
             let error = sql.error(&s3(access, &format!("http://{endpoint}"))).await?;
-            assert!(begun.elapsed() < ANSWER_LIMIT, "{access}: {code}: {:?}", begun.elapsed());
+            assert!(begun.elapsed() < RESPONSE_TIMEOUT, "{access}: {code}: {:?}", begun.elapsed());
             for part in ["Failed to create repository", &endpoint, code, says] {
                 assert!(error.message.contains(part), "{access}: {part}: {}", error.message);
             }
@@ -368,7 +368,7 @@ async fn s3_errors_are_reported_in_one_sentence_with_advice() -> Outcome {
 }
 
 /// Clone the repository's only snapshot, which has no data, into `labels` more, following `repo/FORMAT.md`.
-fn multiply(repos: &Path, labels: usize) -> anyhow::Result<()> {
+fn clone_snapshot(repos: &Path, labels: usize) -> anyhow::Result<()> {
     let info = info_file(repos)?;
     let folder = info.parent().context("the folder of the label")?;
     let mut content: serde_json::Value = serde_json::from_slice(&std::fs::read(&info)?)?;
@@ -401,12 +401,12 @@ async fn ten_thousand_labels_are_listed_and_do_not_slow_a_backup() -> Outcome {
         anyhow::Ok(begun.elapsed())
     };
     let alone = backup(&mut sql, "first").await?;
-    multiply(&cluster.repos(), LABELS)?;
+    clone_snapshot(&cluster.repos(), LABELS)?;
 
     let nodes = ["fe-1", "broker-1"].map(|name| cluster.node(name));
     let before = nodes.map(|node| node.memory_kib("VmHWM"));
     let begun = Instant::now();
-    let rows = sql.query_within(SHOW_LIMIT, "SHOW SNAPSHOT ON r").await?;
+    let rows = sql.query_within(SHOW_TIMEOUT, "SHOW SNAPSHOT ON r").await?;
     let took = begun.elapsed();
     let good = rows.iter().filter(|row| row.get("Status") == "OK").count();
     assert_eq!((rows.len(), good), (LABELS + 1, LABELS + 1), "{:?}", rows.iter().find(|row| row.get("Status") != "OK"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Barrier;
 
 /// General timeout, allowing for a busy machine.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const PARTITIONS: &str = "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (\"10\"), \
                           PARTITION p2 VALUES LESS THAN (\"20\"))";
@@ -15,7 +15,7 @@ const PARTITIONS: &str = "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (
 const THREE_PARTITIONS: &str = "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (\"10\"), \
                                 PARTITION p2 VALUES LESS THAN (\"20\"), PARTITION p3 VALUES LESS THAN (\"30\"))";
 /// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
-const PATIENT: &str = "heartbeat_timeout_ms = 60000";
+const LONG_HEARTBEAT_TIMEOUT: &str = "heartbeat_timeout_ms = 60000";
 
 fn table(name: &str, columns: &str, partitions: &str, properties: &str) -> String {
     format!(
@@ -198,7 +198,7 @@ async fn old_partitions_stay_in_a_table_whose_dynamic_partitions_would_drop_them
         anyhow::Ok(shown.contains("p20240101"))
     };
     let until = async |there: bool| {
-        eventually(&format!("the old partition is there: {there}"), LIMIT, || async {
+        eventually(&format!("the old partition is there: {there}"), TIMEOUT, || async {
             anyhow::ensure!(partitions().await? == there, "not yet");
             Ok(())
         })
@@ -210,7 +210,7 @@ async fn old_partitions_stay_in_a_table_whose_dynamic_partitions_would_drop_them
     let told = warnings(&mut sql).await?;
     assert!(told.contains("reserved_history_periods gets [2024-01-01,2024-01-01]"), "{told}");
     let finished = sql.job_finished("SHOW RESTORE FROM d").await?.get("FinishedTime").to_owned();
-    eventually("the table was looked at since", LIMIT, || async {
+    eventually("the table was looked at since", TIMEOUT, || async {
         let looked = column(&mut cluster.sql(), "SHOW DYNAMIC PARTITION TABLES FROM d", "LastSchedulerTime").await?;
         anyhow::ensure!(looked > finished, "{looked}");
         Ok(())
@@ -274,7 +274,7 @@ async fn cleaning_drops_what_is_not_restored_but_never_what_was_just_restored() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn loads_during_a_restore_depend_on_what_it_overwrites() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     let frozen = cluster.node("be-1");
     // Without allow_load, a table that is being restored rejects loads.
@@ -339,7 +339,7 @@ async fn replicas_dynamic_partitions_and_colocation_follow_their_properties() ->
     restore(&mut sql, "d.days FROM r ON (days PARTITION (p20240101) AS on_)", &timestamp, &keep).await?;
     let create = column(&mut sql, "SHOW CREATE TABLE d.on_", "Create Table").await?;
     assert!(create.contains(&enabled("true")) && create.contains("colocate_with"), "{create}");
-    eventually("it gets the partitions of today and tomorrow", LIMIT, || async {
+    eventually("it gets the partitions of today and tomorrow", TIMEOUT, || async {
         let names = column(&mut cluster.sql(), "SHOW PARTITIONS FROM d.on_", "PartitionName").await?;
         anyhow::ensure!(names.split(' ').count() >= 3, "{names}");
         Ok(())

@@ -148,22 +148,22 @@ async fn a_repository_is_recreated_at_the_same_location() -> Outcome {
             s3.endpoint, s3.key, s3.secret
         )
     };
-    let anew = ", \"delete_if_exists\" = \"true\"";
+    let recreate = ", \"delete_if_exists\" = \"true\"";
     for name in ["r", "r2"] {
-        sql.run(&make(name, anew)).await?;
+        sql.run(&make(name, recreate)).await?;
         sql.run(&format!("BACKUP SNAPSHOT d.s_{name} TO {name}")).await?;
         sql.job_finished("SHOW BACKUP FROM d").await?;
     }
     // A registered repository cannot be recreated under another local name either.
-    let error = sql.error(&make("other", &format!("{anew}, \"remote_name\" = \"r\""))).await?;
+    let error = sql.error(&make("other", &format!("{recreate}, \"remote_name\" = \"r\""))).await?;
     assert!(error.message.contains("DROP REPOSITORY r first"), "{}", error.message);
     sql.run("DROP REPOSITORY r").await?;
     sql.run(&make("r", ", \"delete_if_exists\" = \"false\"")).await?;
     assert_eq!(sql.query("SHOW SNAPSHOT ON r").await?.len(), 1);
     sql.run("DROP REPOSITORY r").await?;
-    let error = sql.error(&make("r", anew).replace("CREATE", "CREATE READ ONLY")).await?;
+    let error = sql.error(&make("r", recreate).replace("CREATE", "CREATE READ ONLY")).await?;
     assert!(error.message.contains("READ ONLY"), "{}", error.message);
-    sql.run(&make("r", anew)).await?;
+    sql.run(&make("r", recreate)).await?;
     assert!(sql.query("SHOW SNAPSHOT ON r").await?.is_empty());
     assert_eq!(sql.query("SHOW SNAPSHOT ON r2").await?.len(), 1);
     let shown = format!("{:?}", sql.query("SHOW CREATE REPOSITORY FOR r").await?);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::RwLock;
 
 /// Timeout for a load to be acknowledged, and for a round's rows to become visible.
-const LIMIT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const LOADERS: u64 = 3;
 const ROWS: u64 = 40;
 
@@ -40,7 +40,7 @@ async fn load(cluster: &Cluster, loader: u64, load: u64, acknowledged: &Acknowle
     let (text, sum) = rows(loader, load);
     let label = format!("l_{loader}_{load}");
     let request = StreamLoad::new(cluster.frontend(), "d", "t").header("label", &label).header("timeout", "8");
-    eventually(&format!("{label} is acknowledged"), LIMIT, || async {
+    eventually(&format!("{label} is acknowledged"), TIMEOUT, || async {
         let answer = request.send(text.clone()).await?;
         let known = answer["Status"] == "Label Already Exists" && answer["ExistingJobStatus"] == "FINISHED";
         ensure!(known || answer["Status"] == "Success" || answer["Status"] == "Publish Timeout", "{answer}");
@@ -56,7 +56,7 @@ async fn load(cluster: &Cluster, loader: u64, load: u64, acknowledged: &Acknowle
 async fn compare(cluster: &Cluster, acknowledged: &Acknowledged) -> Outcome {
     let count = acknowledged.loads.load(Ordering::Relaxed) * ROWS;
     let wanted = vec![count.to_string(), count.to_string(), acknowledged.sum.load(Ordering::Relaxed).to_string()];
-    eventually("the table holds what was acknowledged", LIMIT, || async {
+    eventually("the table holds what was acknowledged", TIMEOUT, || async {
         let found = cluster.sql().table("SELECT count(*), count(DISTINCT k), sum(v) FROM d.t").await?;
         ensure!(found.first() == Some(&wanted), "{found:?}, not {wanted:?}");
         Ok(())
@@ -112,7 +112,7 @@ async fn acknowledged_rows_survive_kill_9_of_backends_and_frontend() -> Outcome 
             cluster.node(name).start()?;
         }
         cluster.until_alive().await.with_context(|| format!("round {round}: {victims:?}"))?;
-        eventually("loads go on", LIMIT, || async {
+        eventually("loads go on", TIMEOUT, || async {
             ensure!(acknowledged.loads.load(Ordering::Relaxed) > before, "round {round}: {victims:?}");
             Ok(())
         })

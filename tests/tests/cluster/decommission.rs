@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Timeout for a drain, allowing for a busy machine.
-const DRAIN_LIMIT: Duration = Duration::from_secs(180);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A node's row of SHOW BACKENDS, if it is still listed.
 async fn shown(cluster: &Cluster, name: &str) -> anyhow::Result<Option<Row>> {
@@ -25,7 +25,7 @@ async fn shown(cluster: &Cluster, name: &str) -> anyhow::Result<Option<Row>> {
 }
 
 async fn until_gone(cluster: &Cluster, name: &str) -> Outcome {
-    eventually(&format!("{name} left"), DRAIN_LIMIT, || async {
+    eventually(&format!("{name} left"), DRAIN_TIMEOUT, || async {
         let row = shown(cluster, name).await?;
         ensure!(row.is_none(), "{row:?}");
         Ok(())
@@ -35,7 +35,7 @@ async fn until_gone(cluster: &Cluster, name: &str) -> Outcome {
 
 /// Wait until a decommissioning backend holds only the tablets of `table`, which is kept busy.
 async fn until_left(cluster: &Cluster, name: &str, table: &str) -> Outcome {
-    eventually(&format!("only {table} is left on {name}"), DRAIN_LIMIT, || async {
+    eventually(&format!("only {table} is left on {name}"), DRAIN_TIMEOUT, || async {
         let row = shown(cluster, name).await?.context("it left")?;
         let wanted = tablets_on(&mut cluster.sql(), table, row.get("BackendId")).await?;
         ensure!(row.get("SystemDecommissioned") == "true" && wanted > 0, "{row:?}");
@@ -71,11 +71,11 @@ async fn change(cluster: &Cluster, statement: &str, name: &str) -> Outcome {
 }
 
 /// A load that a client has started and keeps open.
-struct Open(TcpStream);
+struct OpenLoad(TcpStream);
 
-impl Open {
+impl OpenLoad {
     /// Send the first row of `rows`, and return once the load has started.
-    async fn begin(cluster: &Cluster, backend: &Node, table: &str, rows: &str) -> anyhow::Result<Open> {
+    async fn begin(cluster: &Cluster, backend: &Node, table: &str, rows: &str) -> anyhow::Result<OpenLoad> {
         let number = AtomicU64::new(0);
         eventually("the load is open", Duration::from_secs(60), || async {
             let label = format!("open_{}", number.fetch_add(1, Ordering::Relaxed));
@@ -92,7 +92,7 @@ impl Open {
             // Probe with a second load. If it gets the label, the first had not started; retry with the next label.
             let other = StreamLoad::new(cluster.frontend(), "d", table).header("label", &label).send("").await?;
             ensure!(other["ExistingJobStatus"] == "RUNNING", "{other}");
-            Ok(Open(stream))
+            Ok(OpenLoad(stream))
         })
         .await
     }
@@ -217,7 +217,7 @@ async fn a_drain_waits_for_an_open_load_and_can_be_cancelled() -> Outcome {
     let binned = unclaimed(&cluster, "be-1", before.get("BackendId")).await?;
 
     let rows = csv(2, ROWS, ROWS);
-    let open = Open::begin(&cluster, cluster.node("be-2"), "one", &rows).await?;
+    let open = OpenLoad::begin(&cluster, cluster.node("be-2"), "one", &rows).await?;
     sql.run(&decommission("be-1")).await?;
     until_left(&cluster, "be-1", "d.one").await?;
     change(&cluster, "CANCEL DECOMMISSION", "be-1").await?;
@@ -225,10 +225,10 @@ async fn a_drain_waits_for_an_open_load_and_can_be_cancelled() -> Outcome {
     ensure!(row.get("SystemDecommissioned") == "false" && row.get("TabletNum") != "0", "{row:?}");
     let answer = open.end(&rows).await?;
     ensure!(answer.contains("\"Success\"") || answer.contains("\"Publish Timeout\""), "{answer}");
-    eventually("the load is visible", DRAIN_LIMIT, || compare(&cluster, "d.one", 2)).await?;
+    eventually("the load is visible", DRAIN_TIMEOUT, || compare(&cluster, "d.one", 2)).await?;
     compare(&cluster, "d.two", 1).await?;
     let backend = row.get("BackendId");
-    eventually("what had moved is removed where it was", DRAIN_LIMIT, || async {
+    eventually("what had moved is removed where it was", DRAIN_TIMEOUT, || async {
         let left = unclaimed(&cluster, "be-1", backend).await?;
         ensure!(left.is_subset(&binned), "{left:?}, beside those in the recycle bin: {binned:?}");
         Ok(())
@@ -251,7 +251,7 @@ async fn a_restarted_leader_finishes_an_interrupted_drain() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).start().await?;
     tables(&cluster).await?;
     let rows = csv(2, ROWS, ROWS);
-    let open = Open::begin(&cluster, cluster.node("be-3"), "one", &rows).await?;
+    let open = OpenLoad::begin(&cluster, cluster.node("be-3"), "one", &rows).await?;
     change(&cluster, "ALTER SYSTEM DECOMMISSION", "be-1").await?;
     until_left(&cluster, "be-1", "d.one").await?;
     cluster.crash("fe-1").await?;

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// General timeout. Disks are checked every few seconds, and replicas every ten.
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Two small disks for one backend, and its configuration.
 fn two_disks(dir: &Path, test: &str) -> Option<([SmallDisk; 2], String)> {
@@ -39,8 +39,8 @@ async fn states(cluster: &Cluster, id: &str) -> anyhow::Result<Vec<String>> {
 }
 
 /// Wait until all replicas of `d.t` are healthy and those of `backend` are in `dir`.
-async fn until_well(cluster: &Cluster, backend: &str, dir: Option<&Path>) -> Outcome {
-    eventually("all replicas are well", LIMIT, || async {
+async fn until_healthy(cluster: &Cluster, backend: &str, dir: Option<&Path>) -> Outcome {
+    eventually("all replicas are well", TIMEOUT, || async {
         let rows = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
         for row in &rows {
             ensure!(row.get("State") == "NORMAL" && row.get("Version") != "1", "{row:?}");
@@ -68,7 +68,7 @@ async fn a_disk_that_turns_read_only_loses_only_its_own_replicas() -> Outcome {
     assert_eq!(states(&cluster, &id).await?, ["ONLINE", "ONLINE"]);
 
     one.set_read_only(true)?;
-    eventually("the disk is set aside, by name", LIMIT, || async {
+    eventually("the disk is set aside, by name", TIMEOUT, || async {
         let row = backend(&cluster, "be-1").await?;
         let told = row.get("ErrMsg").contains(&one.0.display().to_string()) && row.get("ErrMsg").contains("Read-only");
         ensure!(row.get("Alive") == "true" && told, "{row:?}");
@@ -78,26 +78,26 @@ async fn a_disk_that_turns_read_only_loses_only_its_own_replicas() -> Outcome {
     .await?;
     compare(&cluster, "d.t", 1).await?;
     load(&cluster, "t", 1).await?;
-    until_well(&cluster, &id, Some(&two.0)).await?;
+    until_healthy(&cluster, &id, Some(&two.0)).await?;
     ensure!(cluster.node("be-1").log_tail().contains("its replicas are offline"), "the log says so");
     // The repaired replicas alone hold all rows.
     cluster.node("be-2").kill();
-    eventually("the other backend answers alone", LIMIT, || compare(&cluster, "d.t", 2)).await?;
+    eventually("the other backend answers alone", TIMEOUT, || compare(&cluster, "d.t", 2)).await?;
     cluster.node("be-2").start()?;
 
     // The disk stays offline across a restart; then it recovers and accepts new tablets.
     cluster.crash("be-1").await?;
     assert_eq!(states(&cluster, &id).await?, ["OFFLINE", "ONLINE"]);
-    until_well(&cluster, &id, Some(&two.0)).await?;
+    until_healthy(&cluster, &id, Some(&two.0)).await?;
     one.set_read_only(false)?;
-    eventually("the disk is back", LIMIT, || async {
+    eventually("the disk is back", TIMEOUT, || async {
         ensure!(states(&cluster, &id).await? == ["ONLINE", "ONLINE"], "{:?}", backend(&cluster, "be-1").await?);
         Ok(())
     })
     .await?;
     load(&cluster, "t", 2).await?;
-    until_well(&cluster, &id, None).await?;
-    eventually("all rows are visible", LIMIT, || compare(&cluster, "d.t", 3)).await?;
+    until_healthy(&cluster, &id, None).await?;
+    eventually("all rows are visible", TIMEOUT, || compare(&cluster, "d.t", 3)).await?;
     drop(cluster);
     drop((one, two));
     Ok(())
@@ -115,13 +115,13 @@ async fn a_backend_without_a_working_disk_is_replaced() -> Outcome {
     load(&cluster, "t", 0).await?;
     let id = backend(&cluster, "be-1").await?.get("BackendId").to_owned();
     [&one, &two].into_iter().try_for_each(|disk| disk.set_read_only(true))?;
-    eventually("its replicas are on the others", LIMIT, || async {
+    eventually("its replicas are on the others", TIMEOUT, || async {
         let row = backend(&cluster, "be-1").await?;
         ensure!(row.get("TabletNum") == "0" && row.get("ErrMsg").contains("Read-only"), "{row:?}");
         Ok(())
     })
     .await?;
-    until_well(&cluster, &id, None).await?;
+    until_healthy(&cluster, &id, None).await?;
     compare(&cluster, "d.t", 1).await?;
     drop(cluster);
     drop((one, two));
@@ -158,7 +158,7 @@ async fn a_restore_downloads_again_when_its_disk_fails_after_the_download() -> O
     let (cluster, restore, before) = saved(parent.path(), &config, "COMMIT").await?;
     let mut sql = cluster.sql();
     sql.run(&restore).await?;
-    eventually("all is downloaded", LIMIT, || async {
+    eventually("all is downloaded", TIMEOUT, || async {
         let rows = cluster.sql().query("SHOW RESTORE FROM e").await?;
         ensure!(rows[0].get("State") == "COMMIT", "{rows:?}");
         Ok(())
@@ -169,7 +169,7 @@ async fn a_restore_downloads_again_when_its_disk_fails_after_the_download() -> O
     ensure!(held(&one) > 0 && held(&two) > 0, "both disks have tablets: {} and {}", held(&one), held(&two));
     one.set_read_only(true)?;
     let id = backend(&cluster, "be-1").await?.get("BackendId").to_owned();
-    eventually("the disk is set aside", LIMIT, || async {
+    eventually("the disk is set aside", TIMEOUT, || async {
         ensure!(states(&cluster, &id).await? == ["OFFLINE", "ONLINE"], "both are in use");
         Ok(())
     })
@@ -201,7 +201,7 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     ensure!(message.contains("free or add space") && message.contains(&one.0.display().to_string()), "{row:?}");
     // Each disk has 1 MB free, enough for the restore. But that space is reserved, so the restore is rejected once the
     // frontend has the report.
-    eventually("the frontend knows", LIMIT, || async {
+    eventually("the frontend knows", TIMEOUT, || async {
         let row = backend(&cluster, "be-1").await?;
         let left = row.get("AvailCapacity").strip_suffix(" MB").and_then(|left| left.parse::<f64>().ok());
         ensure!(left.is_some_and(|left| left < 3.0), "{row:?}");
@@ -212,7 +212,7 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     ensure!(refused.contains("has room for 0 bytes") && refused.contains("free or add space"), "{refused}");
     assert_eq!(sql.query("SHOW RESTORE FROM e").await?.len(), 1, "no other job was accepted");
     let left = |disk: &SmallDisk| std::fs::read_dir(disk.0.join("restore")).map_or(0, Iterator::count);
-    eventually("nothing of it is left", LIMIT, || async {
+    eventually("nothing of it is left", TIMEOUT, || async {
         ensure!(left(&one) + left(&two) == 0, "{} and {}", left(&one), left(&two));
         Ok(())
     })
@@ -220,7 +220,7 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     // With space freed, the same statement succeeds.
     [&one, &two].into_iter().try_for_each(|disk| std::fs::remove_file(disk.0.join("filler")))?;
-    eventually("there is room again", LIMIT, || async { cluster.sql().run(&restore).await }).await?;
+    eventually("there is room again", TIMEOUT, || async { cluster.sql().run(&restore).await }).await?;
     sql.job_finished("SHOW RESTORE FROM e").await?;
     assert_eq!(fingerprint(&mut sql, "e.t").await?, before);
     drop(cluster);
@@ -251,7 +251,7 @@ async fn a_damaged_tablet_meta_is_rewritten_even_on_a_full_disk() -> Outcome {
         good.push((path.clone(), std::fs::read(&path)?));
         std::fs::File::options().write(true).open(&path)?.write_all(b"damage")?;
     }
-    eventually("all descriptions are whole", LIMIT, || async {
+    eventually("all descriptions are whole", TIMEOUT, || async {
         for (path, bytes) in &good {
             ensure!(std::fs::read(path)? == *bytes, "{} is damaged", path.display());
         }
@@ -262,7 +262,7 @@ async fn a_damaged_tablet_meta_is_rewritten_even_on_a_full_disk() -> Outcome {
     assert_eq!(fingerprint(&mut cluster.sql(), "d.t").await?, before);
     disk.empty()?;
     load(&cluster, "t", 1).await?;
-    eventually("loads go on", LIMIT, || compare(&cluster, "d.t", 2)).await?;
+    eventually("loads go on", TIMEOUT, || compare(&cluster, "d.t", 2)).await?;
     drop(cluster);
     drop(disk);
     Ok(())
@@ -310,7 +310,7 @@ async fn data_comes_back_from_the_recycle_bin_while_a_backend_is_full_and_dies()
     cluster.node("be-2").kill();
     for wanted in ["1 2 3", "1 2"] {
         sql.run("RECOVER PARTITION k FROM d.k").await?;
-        eventually("the full backend answers alone", LIMIT, || async {
+        eventually("the full backend answers alone", TIMEOUT, || async {
             let found = keys(&cluster).await?;
             ensure!(found == wanted, "{found}");
             Ok(())

@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// General timeout, allowing for a busy machine.
-const LIMIT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Wait until all loaded rows are visible.
 async fn until_equal(cluster: &Cluster, table: &str, loads: u64) -> Outcome {
-    eventually(&format!("all rows of {table} are visible"), LIMIT, || compare(cluster, table, loads)).await
+    eventually(&format!("all rows of {table} are visible"), TIMEOUT, || compare(cluster, table, loads)).await
 }
 
 async fn create_and_load(cluster: &Cluster, tables: &[(&str, u32)]) -> Outcome {
@@ -29,16 +29,16 @@ async fn create_and_load(cluster: &Cluster, tables: &[(&str, u32)]) -> Outcome {
 }
 
 /// The numbers of under-replicated tablets and of tablets without any replica.
-async fn ill(sql: &mut Sql) -> anyhow::Result<(u64, u64)> {
+async fn unhealthy_tablets(sql: &mut Sql) -> anyhow::Result<(u64, u64)> {
     let rows = sql.query("SHOW PROC '/cluster_health/tablet_health'").await?;
     let total = rows.iter().find(|row| row.get("DbId") == "Total").context("a total")?;
     ensure!(total.get("TabletNum") != "0", "{total:?}");
     Ok((total.get("ReplicaMissingNum").parse()?, total.get("UnrecoverableNum").parse()?))
 }
 
-async fn until_ill(cluster: &Cluster, what: &str, wanted: impl Fn((u64, u64)) -> bool) -> Outcome {
-    eventually(what, LIMIT, || async {
-        let found = ill(&mut cluster.sql()).await?;
+async fn until_health_matches(cluster: &Cluster, what: &str, wanted: impl Fn((u64, u64)) -> bool) -> Outcome {
+    eventually(what, TIMEOUT, || async {
+        let found = unhealthy_tablets(&mut cluster.sql()).await?;
         ensure!(wanted(found), "{found:?}");
         Ok(())
     })
@@ -86,15 +86,15 @@ async fn replicas_of_a_dropped_backend_are_rebuilt_across_a_failover() -> Outcom
         .await?;
         sql.run(&format!("INSERT INTO d.g_{table} VALUES (1), (2), (3), (4), (5), (6)")).await?;
     }
-    until_ill(&cluster, "all is well", |found| found == (0, 0)).await?;
+    until_health_matches(&cluster, "all is well", |found| found == (0, 0)).await?;
     let lost = id_of(&cluster, "be-2").await?;
     let held = claimed(&mut sql, "d.a", &lost).await?.len();
     cluster.node("be-2").kill();
-    until_ill(&cluster, "the loss is seen", |(missing, none)| missing > 0 && none == 0).await?;
+    until_health_matches(&cluster, "the loss is seen", |(missing, none)| missing > 0 && none == 0).await?;
     let dead = sql.query("ADMIN SHOW REPLICA STATUS FROM d.a WHERE Status = \"DEAD\"").await?;
     ensure!(dead.len() == held && held > 0, "{held}: {dead:?}");
     sql.run(&format!("ALTER SYSTEM DROPP BACKEND \"{}\"", cluster.node("be-2").grpc)).await?;
-    eventually("a replica has a new place", LIMIT, || async {
+    eventually("a replica has a new place", TIMEOUT, || async {
         let mut sql = cluster.sql();
         let mut left = 0;
         for table in ["d.a", "d.b", "d.c", "d.g_left", "d.g_right"] {
@@ -106,7 +106,7 @@ async fn replicas_of_a_dropped_backend_are_rebuilt_across_a_failover() -> Outcom
     .await?;
     let leader = cluster.leader().await?;
     leader.kill();
-    until_ill(&cluster, "all is well again", |found| found == (0, 0)).await?;
+    until_health_matches(&cluster, "all is well again", |found| found == (0, 0)).await?;
     leader.start()?;
     let mut sql = cluster.sql();
     for table in ["d.a", "d.b", "d.c", "d.g_left", "d.g_right"] {
@@ -150,8 +150,8 @@ async fn a_long_dead_backend_is_replaced_under_load_and_emptied_on_return() -> O
     ensure!(!held.is_empty(), "it holds something");
     // Loads written to both replicas before one dies are committed, and wait to be published.
     cluster.node("be-3").kill();
-    until_ill(&cluster, "the loss is seen", |(missing, _)| missing > 0).await?;
-    until_ill(&cluster, "it is replaced", |found| found == (0, 0)).await?;
+    until_health_matches(&cluster, "the loss is seen", |(missing, _)| missing > 0).await?;
+    until_health_matches(&cluster, "it is replaced", |found| found == (0, 0)).await?;
     stop.store(true, Ordering::Relaxed);
     let mut sql = cluster.sql();
     for loader in loaders {
@@ -163,7 +163,7 @@ async fn a_long_dead_backend_is_replaced_under_load_and_emptied_on_return() -> O
     ensure!(on_disk(cluster.node("be-3"))? == held, "nobody touched it");
     cluster.node("be-3").start()?;
     cluster.until_alive().await?;
-    eventually("what it has too many is removed", LIMIT, || async {
+    eventually("what it has too many is removed", TIMEOUT, || async {
         let mut wanted = claimed(&mut cluster.sql(), "d.reference", &dead).await?;
         wanted.extend(claimed(&mut cluster.sql(), "d.a", &dead).await?);
         let here = on_disk(cluster.node("be-3"))?;
@@ -171,7 +171,7 @@ async fn a_long_dead_backend_is_replaced_under_load_and_emptied_on_return() -> O
         Ok(())
     })
     .await?;
-    until_ill(&cluster, "nothing is missed", |found| found == (0, 0)).await
+    until_health_matches(&cluster, "nothing is missed", |found| found == (0, 0)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,9 +182,9 @@ async fn the_only_replicas_are_found_again_when_their_backend_is_added_again() -
     let old = id_of(&cluster, "be-1").await?;
     let mut sql = cluster.sql();
     sql.run(&format!("ALTER SYSTEM DROPP BACKEND \"{address}\"")).await?;
-    until_ill(&cluster, "what was there cannot be read", |(_, none)| none > 0).await?;
+    until_health_matches(&cluster, "what was there cannot be read", |(_, none)| none > 0).await?;
     sql.run(&format!("ALTER SYSTEM ADD BACKEND \"{address}\"")).await?;
-    until_ill(&cluster, "all is there again", |found| found == (0, 0)).await?;
+    until_health_matches(&cluster, "all is there again", |found| found == (0, 0)).await?;
     ensure!(claimed(&mut sql, "d.one", &old).await?.is_empty());
     load(&cluster, "one", 1).await?;
     until_equal(&cluster, "d.one", 2).await

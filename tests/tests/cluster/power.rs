@@ -96,7 +96,7 @@ async fn restore(sql: &mut Sql, label: &str, table: &str) -> Outcome {
 }
 
 /// Wait until no replica of `d.t` is reported bad and all have the same version.
-async fn replicas_are_well(cluster: &Cluster) -> Outcome {
+async fn until_replicas_are_healthy(cluster: &Cluster) -> Outcome {
     eventually("all replicas are at one version", LIMIT, || async {
         let rows = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
         let version = |row: &Row| row.get("Version").to_owned();
@@ -148,7 +148,7 @@ async fn the_last_acknowledged_change_survives_a_cluster_wide_power_loss() -> Ou
     cluster.cut_power(&ALL, Loss::All).await?;
     assert_eq!(fingerprint(&mut cluster.sql(), "d.u").await?, before);
     compare(&cluster, "d.t", 1).await?;
-    replicas_are_well(&cluster).await
+    until_replicas_are_healthy(&cluster).await
 }
 
 fn number(name: &str, default: u64) -> anyhow::Result<u64> {
@@ -222,7 +222,7 @@ async fn round(cluster: &Arc<Cluster>, holds: &Path, seed: &mut u64, round: u64,
     } else {
         compare(cluster, &format!("d.{table}"), 1).await?;
     }
-    replicas_are_well(cluster).await
+    until_replicas_are_healthy(cluster).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// Timeout for a repair. Replicas are checked every ten seconds, and a repair takes two checks.
-const REPAIR_LIMIT: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Wait until SHOW TABLETS shows every replica healthy and at the same version as its peers, with the rows it should have.
 async fn until_equal(cluster: &Cluster, rows: u64) -> Outcome {
-    eventually("all replicas are equal", REPAIR_LIMIT, || async {
+    eventually("all replicas are equal", REPAIR_TIMEOUT, || async {
         let shown = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
         let visible = cluster.sql().query("SHOW PARTITIONS FROM d.t").await?;
         let wanted: Vec<String> = visible.iter().map(|row| row.get("VisibleVersion").to_owned()).collect();
@@ -108,7 +108,7 @@ async fn damage_is_detected_never_read_and_repaired() -> Outcome {
     assert_eq!(fingerprint(&mut cluster.sql(), "d.t").await?, before, "the other replicas answer");
     cluster.crash("be-1").await?;
     let trash = || Ok::<usize, anyhow::Error>(std::fs::read_dir(victim.join("trash"))?.count());
-    eventually("what was damaged is set aside", REPAIR_LIMIT, || async {
+    eventually("what was damaged is set aside", REPAIR_TIMEOUT, || async {
         ensure!(trash()? == damaged.len(), "{} of {}", trash()?, damaged.len());
         Ok(())
     })
@@ -126,8 +126,8 @@ async fn damage_is_detected_never_read_and_repaired() -> Outcome {
 }
 
 /// Damage these tablet meta files, and kill the backend when it has rewritten some but not all of them.
-fn kill_while_it_mends(backend: &Node, metas: &[(PathBuf, Vec<u8>)]) -> Outcome {
-    let until = Instant::now() + REPAIR_LIMIT;
+fn kill_during_meta_rewrite(backend: &Node, metas: &[(PathBuf, Vec<u8>)]) -> Outcome {
+    let until = Instant::now() + REPAIR_TIMEOUT;
     while Instant::now() < until {
         for (path, good) in metas {
             let mut bytes = good.clone();
@@ -166,7 +166,7 @@ async fn a_backend_may_die_while_it_rewrites_damaged_meta_files() -> Outcome {
             metas.push((path.clone(), std::fs::read(&path)?));
         }
         ensure!(metas.len() > 50, "round {round}: {} tablets have rows", metas.len());
-        kill_while_it_mends(victim, &metas)?;
+        kill_during_meta_rewrite(victim, &metas)?;
         victim.start()?;
         cluster.until_alive().await?;
         assert_eq!(fingerprint(&mut cluster.sql(), "d.t").await?, before, "round {round}");
@@ -176,7 +176,7 @@ async fn a_backend_may_die_while_it_rewrites_damaged_meta_files() -> Outcome {
     for name in ["be-1", "be-3"] {
         cluster.node(name).kill();
     }
-    eventually("it answers alone", REPAIR_LIMIT, || async {
+    eventually("it answers alone", REPAIR_TIMEOUT, || async {
         let found = fingerprint(&mut cluster.sql(), "d.t").await?;
         ensure!(found == before, "{found:?}");
         Ok(())
@@ -204,7 +204,7 @@ async fn loads_that_were_committed_while_backends_died_in_turn_become_visible_to
     }
     cluster.node("be-1").start()?;
     // Publishing the loads one at a time, with a retry every twenty seconds, would take minutes.
-    eventually("all rows are visible", REPAIR_LIMIT, || async {
+    eventually("all rows are visible", REPAIR_TIMEOUT, || async {
         let found = cluster.sql().scalar("SELECT count(*) FROM d.t").await?;
         ensure!(found == "20", "{found}");
         Ok(())
@@ -230,7 +230,7 @@ async fn damage_found_by_a_backup_is_repaired() -> Outcome {
     let ended = sql.job_finished("SHOW BACKUP FROM d").await?;
     let warned = ended.get("Warnings");
     assert!(warned.contains("was skipped: ") && ended.get("Status") == "[OK]", "{ended:?}");
-    eventually("what the backup met is set aside", REPAIR_LIMIT, || async {
+    eventually("what the backup met is set aside", REPAIR_TIMEOUT, || async {
         let trash = std::fs::read_dir(victim.join("trash"))?.count();
         let shown = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
         ensure!(trash > 0 && shown.iter().all(|row| row.get("State") == "NORMAL"), "{trash} {shown:?}");

@@ -19,7 +19,7 @@ fn docs() -> PathBuf {
 }
 
 /// Create the fixture of every example: `shop.sales` with rows, its backup `sunday` in `safe`, a user and a role.
-async fn world(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
+async fn create_fixture(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
     root.run("CREATE DATABASE IF NOT EXISTS shop").await?;
     // A schedule from the previous page must not keep the database busy.
     for schedule in root.query("SHOW BACKUP SCHEDULES").await? {
@@ -90,7 +90,7 @@ fn fenced(text: &str) -> Vec<(String, String)> {
     blocks.map(|(fence, body)| (fence.trim().to_owned(), body.to_owned())).collect()
 }
 
-async fn run(cluster: &Cluster, root: &mut Sql, (fence, statement): (&str, &str), timestamp: &str) -> Outcome {
+async fn run(cluster: &Cluster, root: &mut Sql, fence: &str, statement: &str, timestamp: &str) -> Outcome {
     let mut other = cluster.sql();
     let connection = other.scalar("SELECT connection_id()").await?;
     let statement = statement
@@ -138,7 +138,8 @@ async fn every_example_of_the_reference_works() -> Outcome {
     let (mut faults, mut count) = (Vec::new(), 0);
     for file in files {
         let mut root = cluster.sql();
-        let timestamp = world(&cluster, &mut root).await.with_context(|| format!("before {}", file.display()))?;
+        let timestamp =
+            create_fixture(&cluster, &mut root).await.with_context(|| format!("before {}", file.display()))?;
         let text = std::fs::read_to_string(&file)?;
         let name = text.lines().next().unwrap_or_default().trim_start_matches("# ");
         let help = root.query(&format!("HELP '{name}'")).await?;
@@ -153,7 +154,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
                 _ => {
                     let mut outcome = Ok(());
                     for statement in body.split(";\n").map(str::trim).filter(|statement| !statement.is_empty()) {
-                        outcome = run(&cluster, &mut root, (&fence, statement), &timestamp).await;
+                        outcome = run(&cluster, &mut root, &fence, statement, &timestamp).await;
                         count += 1;
                         if outcome.is_err() {
                             break;
@@ -177,7 +178,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
 async fn the_examples_of_the_task_pages_work() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
-    let timestamp = world(&cluster, &mut root).await?;
+    let timestamp = create_fixture(&cluster, &mut root).await?;
     let mut count = 0;
     for page in ["backup-and-restore.md", "incremental-backups.md", "verification.md"] {
         // The schedule must not fire during the test, and the AS OF time must be after the backups.
@@ -206,7 +207,7 @@ async fn run_script(cluster: &Cluster, script: &[(String, String)], timestamp: &
     anyhow::ensure!(!script.is_empty(), "no examples");
     let mut root = cluster.sql();
     for (fence, statement) in script {
-        run(cluster, &mut root, (fence, statement), timestamp).await?;
+        run(cluster, &mut root, fence, statement, timestamp).await?;
         wait_for_other_jobs(cluster).await.with_context(|| statement.clone())?;
     }
     Ok(script.len())
@@ -258,7 +259,7 @@ async fn the_pages_on_repositories_and_disaster_recovery_work() -> Outcome {
     let Some(s3) = S3::of("docs::the_pages_on_repositories_and_disaster_recovery_work") else { return Ok(()) };
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
-    world(&cluster, &mut root).await?;
+    create_fixture(&cluster, &mut root).await?;
     for (page, repository) in [("repositories.md", "cloud"), ("encryption.md", "vault"), ("object-lock.md", "worm")] {
         // The test's snapshot must not stay locked for a month.
         let text = std::fs::read_to_string(docs().join(page))?.replace(r#""30d""#, r#""10s""#);
@@ -378,7 +379,7 @@ async fn documented_metrics_match_the_exported_ones() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
     // Metrics with labels appear only after some activity.
-    world(&cluster, &mut root).await?;
+    create_fixture(&cluster, &mut root).await?;
     root.run("SELECT * FROM shop.sales").await?;
     root.run("CREATE BACKUP SCHEDULE weekly FOR DATABASE shop TO safe EVERY 1 WEEK").await?;
     root.run("VERIFY REPOSITORY safe").await?;

@@ -17,27 +17,27 @@ use std::time::Duration;
 use tokio::process::Command;
 
 /// Timeout for one step, allowing for a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The directory of hold files. A file named after a state holds both clusters' jobs in that state.
 const HOLDS: &str = "holds";
 
 /// Two clusters and the migration's state directory.
-struct Move {
+struct Migration {
     source: Cluster,
     target: Cluster,
     dir: tempfile::TempDir,
 }
 
-impl Move {
+impl Migration {
     /// Set up a migration through a directory that the brokers of both clusters can access.
-    async fn through(place: &Path) -> anyhow::Result<Move> {
+    async fn through(place: &Path) -> anyhow::Result<Migration> {
         let location = format!("file://{}", place.join("r").display());
         let create = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"");
-        Move::new(&create, Some(place)).await
+        Migration::new(&create, Some(place)).await
     }
 
     /// Start both clusters with the repository, and create two tables and a view on the source.
-    async fn new(create_repository: &str, local_root: Option<&Path>) -> anyhow::Result<Move> {
+    async fn new(create_repository: &str, local_root: Option<&Path>) -> anyhow::Result<Migration> {
         let dir = tempfile::tempdir()?;
         let holds = dir.path().join(HOLDS);
         std::fs::create_dir(&holds)?;
@@ -66,7 +66,7 @@ impl Move {
             root.run("CREATE USER reader IDENTIFIED BY 'sesam'").await?;
             root.run("GRANT SELECT_PRIV ON *.* TO reader").await?;
         }
-        Ok(Move { source, target, dir })
+        Ok(Migration { source, target, dir })
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -120,9 +120,9 @@ impl Loader {
     }
 
     /// Wait until `more` further loads have succeeded.
-    async fn went_on(&self, more: u64) -> Outcome {
+    async fn wait_for_loads(&self, more: u64) -> Outcome {
         let wanted = self.loads.load(Ordering::Relaxed) + more;
-        eventually("loads go on", LIMIT, || async {
+        eventually("loads go on", TIMEOUT, || async {
             let loads = self.loads.load(Ordering::Relaxed);
             anyhow::ensure!(loads >= wanted, "{loads} of {wanted}");
             Ok(())
@@ -141,13 +141,13 @@ fn said(output: &Output) -> String {
 }
 
 /// Migrate while the source is being loaded, then compare again during the loads and after they have stopped.
-async fn migrate(moving: &Move) -> Outcome {
+async fn migrate(moving: &Migration) -> Outcome {
     let loader = Loader::start(&moving.source);
-    loader.went_on(1).await?;
+    loader.wait_for_loads(1).await?;
     let output = moving.run(&[]).await?;
     // A load may or may not land between the snapshot and the comparison, but nothing may differ.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{:?} {}", output.status, said(&output));
-    loader.went_on(1).await?;
+    loader.wait_for_loads(1).await?;
     let output = moving.run(&[]).await?;
     loader.end().await?;
     let shown = said(&output);
@@ -183,7 +183,7 @@ async fn migrate(moving: &Move) -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_migration_resumes() -> Outcome {
     let place = tempfile::tempdir()?;
-    let moving = Move::through(place.path()).await?;
+    let moving = Migration::through(place.path()).await?;
 
     let dry = moving.run(&["--dry-run"]).await?;
     assert!(dry.status.success() && said(&dry).contains("2 tables, 6 partitions, 1 views"), "{}", said(&dry));
@@ -196,7 +196,7 @@ async fn an_interrupted_migration_resumes() -> Outcome {
 
     // Kill the tool as soon as it has written its state file.
     let mut killed = moving.command(&[])?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    eventually("a migration begins", LIMIT, || async {
+    eventually("a migration begins", TIMEOUT, || async {
         anyhow::ensure!(moving.path("state.json").exists(), "no state yet");
         Ok(())
     })
@@ -251,7 +251,7 @@ async fn an_interrupted_migration_resumes() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_killed_during_its_jobs_resumes_them() -> Outcome {
     let place = tempfile::tempdir()?;
-    let moving = Move::through(place.path()).await?;
+    let moving = Migration::through(place.path()).await?;
     let told = moving.dir.path().join("told");
     // Properties may change until the restore is accepted.
     let first = ["--restore-property", "replication_num=1"];
@@ -259,7 +259,7 @@ async fn a_migration_killed_during_its_jobs_resumes_them() -> Outcome {
         let hold = moving.dir.path().join(HOLDS).join(state);
         std::fs::write(&hold, "")?;
         let mut killed = moving.command(more)?.stdout(Stdio::null()).stderr(std::fs::File::create(&told)?).spawn()?;
-        eventually("the migration tells how far its job is", LIMIT, || async {
+        eventually("the migration tells how far its job is", TIMEOUT, || async {
             let text = std::fs::read_to_string(&told)?;
             let line = text.lines().find(|line| line.starts_with(&format!("{job}: {state}, ")));
             // The progress line shows bytes done and total bytes.
@@ -285,12 +285,12 @@ async fn a_migration_killed_during_its_jobs_resumes_them() -> Outcome {
     }
     // Simulate a crash before the end of the restore was recorded.
     std::fs::write(moving.path("state.json"), interrupted)?;
-    changes_are_laid_to_the_side_that_made_them(&moving).await?;
+    changes_are_attributed_to_the_right_side(&moving).await?;
     assert_eq!(moving.report()?["restore"], report["restore"]);
     Ok(())
 }
 
-async fn changes_are_laid_to_the_side_that_made_them(moving: &Move) -> Outcome {
+async fn changes_are_attributed_to_the_right_side(moving: &Migration) -> Outcome {
     let (mut source, mut target) = (moving.source.sql(), moving.target.sql());
     let insert = |month: u8| format!("INSERT INTO shop.sales (id, day) VALUES (1, '2024-0{month}-05')");
     source.run("ALTER TABLE shop.stock ADD COLUMN z INT").await?;
@@ -321,7 +321,7 @@ async fn a_database_moves_through_s3() -> Outcome {
     let test = "migrate::a_database_moves_through_s3";
     let Some(s3) = S3::of(test) else { return Ok(()) };
     let create = s3.create_repository("S3", &s3.place(&s3.bucket, "-move"));
-    migrate(&Move::new(&create, None).await?).await
+    migrate(&Migration::new(&create, None).await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -333,5 +333,5 @@ async fn a_database_moves_through_hdfs() -> Outcome {
          (\"username\" = \"alice\", \"dfs.replication\" = \"1\")",
         hdfs.fact("nn1")
     );
-    migrate(&Move::new(&create, None).await?).await
+    migrate(&Migration::new(&create, None).await?).await
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 /// Timeout for a frontend to report a dead process.
-const NOTICE_LIMIT: Duration = Duration::from_secs(60);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn cofferctl(args: &[&str]) -> anyhow::Result<Output> {
     Ok(Command::new(program("cofferctl")?).args(args).output().await?)
@@ -43,7 +43,7 @@ async fn the_doctor_reports_real_problems_only() -> Outcome {
     let mysql = cluster.frontend().mysql.clone();
 
     // Retry, because a probe may time out on a busy machine.
-    eventually("the doctor finds everything well", NOTICE_LIMIT, || async {
+    eventually("the doctor finds everything well", DETECTION_TIMEOUT, || async {
         let (code, findings) = doctor(&mysql, &[]).await?;
         let problems: Vec<&Value> = findings.iter().filter(|finding| finding["level"] == "problem").collect();
         let full_disk = problems.iter().all(|finding| finding["check"] == "disks");
@@ -62,7 +62,7 @@ async fn the_doctor_reports_real_problems_only() -> Outcome {
 
     let dead = cluster.node("be-2");
     dead.kill();
-    eventually("the doctor finds the dead backend", NOTICE_LIMIT, || async {
+    eventually("the doctor finds the dead backend", DETECTION_TIMEOUT, || async {
         let (code, findings) = doctor(&mysql, &[]).await?;
         let named = |check: &str| {
             with(&findings, check, "problem").iter().any(|finding| {
@@ -210,7 +210,7 @@ async fn changed_options_take_effect_at_once() -> Outcome {
     sql.run(&set("1")).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     let state = |rows: Vec<coffer_tests::mysql::Row>| rows.last().map(|row| row.get("State").to_owned());
-    eventually("the backup uploads", NOTICE_LIMIT, || async {
+    eventually("the backup uploads", DETECTION_TIMEOUT, || async {
         let state = state(cluster.sql().query("SHOW BACKUP FROM d").await?);
         ensure!(state.as_deref() == Some("UPLOADING"), "{state:?}");
         Ok(())
@@ -226,7 +226,7 @@ async fn changed_options_take_effect_at_once() -> Outcome {
         let log = &cluster.node(node).log;
         assert!(!std::fs::read_to_string(log)?.contains("DEBUG"), "{node} begins with details");
         sql.run(&format!("ADMIN SET {kind} CONFIG (\"log.level\" = \"debug\")")).await?;
-        eventually("the log has details", NOTICE_LIMIT, || async {
+        eventually("the log has details", DETECTION_TIMEOUT, || async {
             ensure!(std::fs::read_to_string(log)?.contains("DEBUG"), "{node} notes none");
             Ok(())
         })

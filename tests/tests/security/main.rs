@@ -4,5 +4,5 @@ mod accounts;
 mod encryption;
 mod object_lock;
 mod secrets;
-mod strangers;
 mod tls;
+mod unauthenticated;

@@ -35,7 +35,7 @@ async fn certificates(dir: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Timeout for a process to start or respond.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn config(certificates: &Path, https: bool) -> String {
     let file = |name: &str| certificates.join(name).display().to_string();
@@ -68,7 +68,7 @@ async fn processes_and_clients_use_tls_and_untrusted_peers_are_rejected() -> Out
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     pages(&cluster, &ours, &theirs).await?;
     mysql(&cluster, &ours, &theirs).await?;
-    strangers(&cluster, &theirs).await?;
+    untrusted_clients_are_rejected(&cluster, &theirs).await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     import_uses_tls(&cluster, &ours, dir.path()).await?;
     assert_eq!(fingerprint(&mut sql, "imported.t").await?, before);
@@ -99,7 +99,7 @@ async fn frontends_replicate_and_elect_over_tls_and_log_json() -> Outcome {
     sql.run("INSERT INTO d.t VALUES (1), (2)").await?;
     let leader = cluster.leader().await?;
     leader.kill();
-    eventually("another frontend leads", LIMIT, || async {
+    eventually("another frontend leads", TIMEOUT, || async {
         let rows = cluster.sql().scalar("SELECT count(*) FROM d.t").await?;
         anyhow::ensure!(rows == "2", "{rows}");
         cluster.sql().run("CREATE DATABASE IF NOT EXISTS after").await
@@ -151,7 +151,7 @@ async fn doctor_with(
 
 async fn doctor_looks_at_certificates(cluster: &Cluster, ours: &Path, theirs: &Path) -> Outcome {
     // Retry, because a probe may time out on a busy machine.
-    eventually("the doctor is content with the certificates", LIMIT, || async {
+    eventually("the doctor is content with the certificates", TIMEOUT, || async {
         let (well, ill) = doctor(cluster, Some(ours)).await?;
         // Seven TLS ports: HTTP and gRPC of the frontend and of two backends, and gRPC of the broker.
         let about_ports = ill.iter().find(|said| said.contains("tls") || said.contains("clocks"));
@@ -159,7 +159,7 @@ async fn doctor_looks_at_certificates(cluster: &Cluster, ours: &Path, theirs: &P
         Ok(())
     })
     .await?;
-    eventually("the processes take a certificate of their authority", LIMIT, || async {
+    eventually("the processes take a certificate of their authority", TIMEOUT, || async {
         let (well, ill) = doctor_with(cluster, Some(ours), &config(ours, true)).await?;
         anyhow::ensure!(well == 8 && !ill.iter().any(|said| said.contains("tls")), "{well} {ill:?}");
         Ok(())
@@ -185,13 +185,13 @@ async fn mysql_without_tls_is_refused_where_it_is_required(cluster: &Cluster, ou
     let (_, port) = frontend.mysql.rsplit_once(':').context("no port")?;
     let ca = format!("--ssl-ca={}", ours.join("ca.pem").display());
     let client = ["--no-defaults", "-h", "127.0.0.1", "-P", port, "-u", "root", "-e", "SELECT count(*) FROM d.t"];
-    eventually("a client without TLS is refused", LIMIT, || async {
+    eventually("a client without TLS is refused", TIMEOUT, || async {
         let Some((good, said)) = run("mariadb", &[&client[..], &["--skip-ssl"]].concat()).await? else { return Ok(()) };
         anyhow::ensure!(!good && said.contains("ERROR 3159 (HY000)") && said.contains("insecure transport"), "{said}");
         Ok(())
     })
     .await?;
-    eventually("one with TLS is served", LIMIT, || async {
+    eventually("one with TLS is served", TIMEOUT, || async {
         let with = [&client[..], &["--ssl-verify-server-cert", &ca]].concat();
         let Some((good, said)) = run("mariadb", &with).await? else { return Ok(()) };
         anyhow::ensure!(good && said.contains("2000"), "{said}");
@@ -273,7 +273,7 @@ async fn mysql(cluster: &Cluster, ours: &Path, theirs: &Path) -> Outcome {
 }
 
 /// Check that the gRPC ports reject plain text, a client without a certificate, and one from another CA.
-async fn strangers(cluster: &Cluster, theirs: &Path) -> Outcome {
+async fn untrusted_clients_are_rejected(cluster: &Cluster, theirs: &Path) -> Outcome {
     let secret = std::fs::read_to_string(cluster.dir().join("cluster.secret"))?;
     let agent = format!("coffer/{}", secret.trim());
     let [cert, key] = ["node.pem", "node.key"].map(|name| theirs.join(name).display().to_string());

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Timeout for a repair. Replicas are checked every ten seconds, and a repair takes two checks.
-const REPAIR_LIMIT: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 const COUNTERS: &str = "CREATE TABLE d.counters (
         day DATE NOT NULL, page VARCHAR(20) NOT NULL,
@@ -184,7 +184,7 @@ async fn deletes_remove_only_older_rows_on_every_replica_and_in_backups() -> Out
 
 /// Wait until `replicas` replicas of every tablet have its visible version.
 async fn until_equal(cluster: &Cluster, replicas: usize) -> Outcome {
-    eventually("all replicas have the version", REPAIR_LIMIT, || async {
+    eventually("all replicas have the version", REPAIR_TIMEOUT, || async {
         for table in ["d.log", "d.counters"] {
             let visible = cluster.sql().query(&format!("SHOW PARTITIONS FROM {table}")).await?;
             let wanted: Vec<String> = visible.iter().map(|row| row.get("VisibleVersion").to_owned()).collect();

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A query with one function call that runs for hours at execution time and uses little memory.
 const ENDLESS: &str = "SELECT levenshtein(repeat('a', 1000000 + k), repeat('b', 1000000)) FROM n WHERE k = 1";
 
@@ -65,7 +65,7 @@ impl Worker {
     async fn busy(cluster: &Cluster) -> Result<Worker> {
         let computed = |pid: &i32| stat(*pid).get(11).and_then(|ticks| ticks.parse::<u64>().ok()) > Some(100);
         let find = || async { children(cluster)?.into_iter().find(computed).ok_or_else(|| anyhow::anyhow!("none")) };
-        let pid = eventually("a busy worker", PATIENCE, find).await?;
+        let pid = eventually("a busy worker", WAIT_TIMEOUT, find).await?;
         let environment = String::from_utf8_lossy(&std::fs::read(format!("/proc/{pid}/environ"))?).into_owned();
         let spill_dir: PathBuf = environment.split('\0').filter_map(|entry| entry.strip_prefix("TMPDIR=")).collect();
         ensure!(spill_dir.is_dir(), "no spill directory");
@@ -73,7 +73,7 @@ impl Worker {
     }
 
     async fn gone(&self) -> Outcome {
-        eventually("the end of the worker", PATIENCE, || async {
+        eventually("the end of the worker", WAIT_TIMEOUT, || async {
             ensure!(stat(self.pid).first().is_none_or(|state| has_exited(state)), "it runs");
             ensure!(!self.spill_dir.exists(), "its spill directory is left");
             Ok(())
@@ -162,7 +162,7 @@ async fn work_stops_with_its_statement_its_client_or_its_frontend() -> Outcome {
         worker.gone().await?;
     }
     let reuse = || async { session(&cluster).run("INSERT INTO n WITH LABEL again VALUES (0)").await };
-    eventually("the abort of the abandoned INSERT", PATIENCE, reuse).await?;
+    eventually("the abort of the abandoned INSERT", WAIT_TIMEOUT, reuse).await?;
 
     let id = sql.scalar("SELECT connection_id()").await?;
     let killed = tokio::spawn(async move { sql.error(ENDLESS).await });

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// General timeout, allowing for a busy machine.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn precommit(cluster: &Cluster, label: &str, first: u64) -> anyhow::Result<Value> {
     let load = StreamLoad::new(cluster.frontend(), "d", "t").header("label", label);
@@ -67,7 +67,7 @@ async fn a_precommitted_load_survives_all_crashes_and_is_in_no_backup_until_comm
     let answer = end(&cluster, "d/_stream_load_2pc", &commit).await?;
     let said = format!("transaction [{id}] commit successfully.");
     ensure!(answer["status"] == "Success" && answer["msg"] == said.as_str(), "{answer}");
-    eventually("the load is visible", LIMIT, || async {
+    eventually("the load is visible", TIMEOUT, || async {
         let found = count(&cluster, "d.t").await?;
         ensure!(found == "100" && shown(&cluster, "first").await?.get("TransactionStatus") == "VISIBLE", "{found}");
         Ok(())
@@ -82,7 +82,7 @@ async fn a_precommitted_load_survives_all_crashes_and_is_in_no_backup_until_comm
     ensure!(answer["status"] == "Success" && answer["msg"] == said.as_str(), "{answer}");
     precommit(&cluster, "second", 100).await?;
     end(&cluster, "d/_stream_load_2pc", &[("label", "second"), ("txn_operation", "commit")]).await?;
-    eventually("both loads are visible", LIMIT, || async {
+    eventually("both loads are visible", TIMEOUT, || async {
         let found = count(&cluster, "d.t").await?;
         ensure!(found == "200", "{found}");
         Ok(())
@@ -115,7 +115,7 @@ async fn an_abandoned_load_expires_and_one_that_is_restored_over_is_aborted() ->
 
     sql.run("ADMIN SET FRONTEND CONFIG (\"stream_load_default_precommit_timeout_second\" = \"1\")").await?;
     precommit(&cluster, "late", 2_000).await?;
-    eventually("the load is aborted, and its rows are discarded", LIMIT, || async {
+    eventually("the load is aborted, and its rows are discarded", TIMEOUT, || async {
         let row = shown(&cluster, "late").await?;
         ensure!(row.get("TransactionStatus") == "ABORTED" && row.get("Reason").contains("timeout"), "{row:?}");
         for node in cluster.of("be-") {
@@ -171,7 +171,7 @@ async fn a_restore_replaces_data_with_an_unpublished_load_and_both_are_recoverab
     // Precommit on both backends, then kill one. The load cannot be published, because a majority of two is two.
     precommit(&cluster, "stuck", 100).await?;
     cluster.node("be-2").kill();
-    eventually("the backend is away", LIMIT, || async {
+    eventually("the backend is away", TIMEOUT, || async {
         let rows = cluster.sql().query("SHOW BACKENDS").await?;
         ensure!(rows.iter().filter(|row| row.get("Alive") == "true").count() == 1, "{rows:?}");
         Ok(())
@@ -198,7 +198,7 @@ async fn a_restore_replaces_data_with_an_unpublished_load_and_both_are_recoverab
         sql.run(&format!("ALTER TABLE d.t DROP PARTITION {partition} FORCE")).await?;
         sql.run(&format!("RECOVER PARTITION {partition} FROM d.t")).await?;
     }
-    eventually("the load that was stuck is visible", LIMIT, || async {
+    eventually("the load that was stuck is visible", TIMEOUT, || async {
         let rows = count(&cluster, "d.t").await?;
         ensure!(rows == "200", "{rows}");
         Ok(())

@@ -6,7 +6,7 @@
 mod options;
 mod reader;
 
-use crate::limits::PROGRESS_EVERY;
+use crate::limits::PROGRESS_INTERVAL;
 use crate::load::stream::StreamDeps;
 use crate::sync;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
@@ -59,7 +59,7 @@ async fn report(deps: StreamDeps, request: v1::LoadFilesRequest, updates: mpsc::
     let progress = Mutex::new(v1::LoadFilesProgress::default());
     let ticking = async {
         loop {
-            tokio::time::sleep(PROGRESS_EVERY).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
             // When the leader is slow, the next update replaces this one.
             let _ = updates.try_send(Ok(sync::lock(&progress).clone()));
         }

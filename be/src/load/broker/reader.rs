@@ -79,7 +79,7 @@ impl Reader<'_> {
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
         let spec =
             v1::StorageSpec { location: location.to_owned(), ..self.request.storage.clone().unwrap_or_default() };
-        let store = coffer_store::open_aside(&spec, &access).await?;
+        let store = coffer_store::open_nonblocking(&spec, &access).await?;
         self.store = Some((location.to_owned(), store.clone()));
         Ok(store)
     }
@@ -101,7 +101,7 @@ impl Reader<'_> {
     }
 
     fn keep_error_log(&self) {
-        let name = self.deps.error_logs.keep((&self.request.database, &self.request.table), self.rejects.concat());
+        let name = self.deps.error_logs.store(&self.request.database, &self.request.table, self.rejects.concat());
         sync::lock(self.progress).error_log = name;
     }
 }

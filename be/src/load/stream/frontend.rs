@@ -2,7 +2,7 @@
 //! leader.
 
 use crate::cluster::Cluster;
-use crate::limits::FRONTEND_CALL;
+use crate::limits::FRONTEND_CALL_TIMEOUT;
 use coffer_proto::status;
 use coffer_proto::v1;
 use coffer_proto::v1::frontend_client::FrontendClient;
@@ -24,7 +24,7 @@ pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<
     Policy::CALL
         .run(|| async {
             let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL, client.begin_load(request.clone())).await
+            answer(&peer, FRONTEND_CALL_TIMEOUT, client.begin_load(request.clone())).await
         })
         .await
 }
@@ -34,7 +34,7 @@ pub async fn finish(cluster: &Cluster, request: &v1::FinishLoadRequest) -> Resul
     COMMIT
         .run(|| async {
             let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL * 2, client.finish_load(request.clone())).await
+            answer(&peer, FRONTEND_CALL_TIMEOUT * 2, client.finish_load(request.clone())).await
         })
         .await
 }
@@ -46,7 +46,7 @@ pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64>
         let again = tries.fetch_add(1, Ordering::Relaxed) > 0;
         let (mut client, peer) = client(cluster)?;
         let request = v1::EndLoadRequest { again, ..request.clone() };
-        answer(&peer, FRONTEND_CALL * 2, client.end_load(request)).await
+        answer(&peer, FRONTEND_CALL_TIMEOUT * 2, client.end_load(request)).await
     });
     ended.await.map(|reply| reply.transaction_id)
 }
@@ -57,7 +57,7 @@ pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
     let aborted = ABORT
         .run(|| async {
             let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL, client.abort_load(request.clone())).await
+            answer(&peer, FRONTEND_CALL_TIMEOUT, client.abort_load(request.clone())).await
         })
         .await;
     if let Err(error) = aborted {
@@ -70,7 +70,7 @@ pub async fn login(cluster: &Cluster, request: &v1::CheckLoginRequest) -> Result
     Policy::CALL
         .run(|| async {
             let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL, client.check_login(request.clone())).await.map(|_| ())
+            answer(&peer, FRONTEND_CALL_TIMEOUT, client.check_login(request.clone())).await.map(|_| ())
         })
         .await
 }

@@ -122,7 +122,7 @@ async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut
         Err(Error::timeout(format!("the load did not end within {} s ({source})", limit.as_secs())))
     };
     match loaded.unwrap_or_else(late) {
-        Ok(written) => commit(deps, (transaction, request.options.two_phase), written, reply).await,
+        Ok(written) => commit(deps, transaction, request.options.two_phase, written, reply).await,
         Err(error) => {
             frontend::abort(&deps.load.cluster, transaction, error.message()).await;
             reply.clone().fail(&error)
@@ -130,7 +130,7 @@ async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut
     }
 }
 
-async fn commit(deps: &StreamDeps, (transaction_id, two_phase): (u64, bool), written: Written, reply: &Reply) -> Reply {
+async fn commit(deps: &StreamDeps, transaction_id: u64, two_phase: bool, written: Written, reply: &Reply) -> Reply {
     let since = Instant::now();
     let Written { tablets, rows, bytes } = written;
     let request = v1::FinishLoadRequest { transaction_id, tablets, rows, bytes, two_phase };
@@ -175,7 +175,7 @@ async fn load(
     (reply.number_total_rows, reply.number_filtered_rows) = (counts.total, filtered);
     reply.number_unselected_rows = counts.unselected;
     if filtered > 0 {
-        let name = deps.error_logs.keep((&request.database, &request.table), counts.rejects.text());
+        let name = deps.error_logs.store(&request.database, &request.table, counts.rejects.text());
         reply.error_url = Some(format!("{}/api/_load_error_log?file={name}", request.base_url));
     }
     let meant = counts.total - counts.unselected;

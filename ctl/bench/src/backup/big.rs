@@ -23,7 +23,7 @@ struct Times {
 }
 
 /// Selects the upload or the download times.
-type Of = fn(&Times) -> &Vec<Duration>;
+type TimesSelector = fn(&Times) -> &Vec<Duration>;
 
 pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     let tree = load(stage).await?;
@@ -36,7 +36,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
             let folder = format!("{}-{round}", peer.name);
             times.up.push(stage.peer_up(peer, &tree, &folder, stage.args.streams).await?);
         }
-        ours.down.push(stage.restore(&label, (Table::LineItem.name(), "big_back"), &tree).await?);
+        ours.down.push(stage.restore(&label, Table::LineItem.name(), "big_back", &tree).await?);
         for (peer, times) in stage.peers.iter().zip(&mut theirs) {
             let folder = format!("{}-{round}", peer.name);
             times.down.push(stage.peer_down(peer, &tree, &folder, stage.args.streams).await?);
@@ -55,7 +55,7 @@ async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
     let table = Table::LineItem;
     let scale = stage.args.big.0 as f64 / BYTES_AT_ONE;
     progress::chapter(&format!("load TPC-H {} scale factor {scale:.3}", table.name()));
-    stage.session.query(&table.create_whole(DATABASE, stage.args.buckets, 1)).await?;
+    stage.session.query(&table.create_unpartitioned(DATABASE, stage.args.buckets, 1)).await?;
     let text = table.text_bytes(scale);
     let parts = u32::try_from(text.div_ceil(LOAD_BYTES)).unwrap_or(u32::MAX).max(1);
     let bar = progress::of_bytes(table.name(), text);
@@ -80,7 +80,8 @@ async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
 fn report(stage: &mut Stage<'_>, ours: &Times, theirs: &[Times], tree: &Tree) {
     let size = (tree.bytes, tree.files);
     let names: Vec<String> = stage.peers.iter().map(|peer| peer.name.clone()).collect();
-    let ways: [(&str, Of, &str); 2] = [("up", |times| &times.up, "BACKUP"), ("down", |times| &times.down, "RESTORE")];
+    let ways: [(&str, TimesSelector, &str); 2] =
+        [("up", |times| &times.up, "BACKUP"), ("down", |times| &times.down, "RESTORE")];
     for (way, of, statement) in ways {
         stage.report.time(&format!("{statement}, big tablets"), of(ours), size);
         for (name, times) in names.iter().zip(theirs) {
@@ -89,7 +90,7 @@ fn report(stage: &mut Stage<'_>, ours: &Times, theirs: &[Times], tree: &Tree) {
         let best = names.iter().zip(theirs).min_by_key(|(_, times)| median(of(times)));
         if let Some((name, times)) = best {
             let what = format!("{name} {way} (the fastest) / {statement} of big tablets");
-            stage.report.ratio(&what, (of(times), of(ours)), Wanted::AtLeast(1.0));
+            stage.report.ratio(&what, of(times), of(ours), Wanted::AtLeast(1.0));
         }
     }
 }

@@ -67,9 +67,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     }
     let mut times = Times::default();
     for round in 1..=stage.args.rounds {
-        one_round(stage, round, (&tree, &few), &mut times).await?;
+        one_round(stage, round, &tree, &few, &mut times).await?;
     }
-    report(stage, &times, (&tree, &few), shape);
+    report(stage, &times, &tree, &few, shape);
     fsx::remove(&tree.dir)?;
     fsx::remove(&few.dir)?;
     stage.drop_table("few").await?;
@@ -80,7 +80,7 @@ async fn fill(stage: &Stage<'_>, table: &str, rows: Rows) -> Result<u64> {
     let bytes = u64::from(rows.partitions) * rows.per_partition * (rows.payload as u64 + 24);
     let bar = progress::of_bytes(table, bytes);
     let label = format!("{table}_{}", rows.seed);
-    let loaded = stage.loader.load_rows((table, &label), &bar, move |give| Ok(rows.write(give))).await;
+    let loaded = stage.loader.load_rows(table, &label, &bar, move |give| Ok(rows.write(give))).await;
     bar.finish_and_clear();
     loaded
 }
@@ -105,7 +105,7 @@ async fn fill_few(stage: &mut Stage<'_>, many: &Tree, payload: usize) -> Result<
     link(stage, "few").await
 }
 
-async fn one_round(stage: &mut Stage<'_>, round: u32, (tree, few): (&Tree, &Tree), times: &mut Times) -> Result<()> {
+async fn one_round(stage: &mut Stage<'_>, round: u32, tree: &Tree, few: &Tree, times: &mut Times) -> Result<()> {
     let (few_label, label) = (format!("few_{round}"), format!("many_{round}"));
     times.few.push(stage.backup(&few_label, "few", few).await?);
     times.many.push(stage.backup(&label, "many", tree).await?);
@@ -113,7 +113,7 @@ async fn one_round(stage: &mut Stage<'_>, round: u32, (tree, few): (&Tree, &Tree
     if let Some(rclone) = stage.peers.iter().find(|peer| peer.name == "rclone") {
         times.peer.push(stage.peer_up(rclone, tree, &folder, TRANSFERS).await?);
     }
-    times.many_back.push(stage.restore(&label, ("many", "many_back"), tree).await?);
+    times.many_back.push(stage.restore(&label, "many", "many_back", tree).await?);
     if let Some(rclone) = stage.peers.iter().find(|peer| peer.name == "rclone") {
         times.peer_back.push(stage.peer_down(rclone, tree, &folder, TRANSFERS).await?);
     }
@@ -123,25 +123,21 @@ async fn one_round(stage: &mut Stage<'_>, round: u32, (tree, few): (&Tree, &Tree
     stage.drop_snapshot(&label).await
 }
 
-fn report(stage: &mut Stage<'_>, times: &Times, (tree, few): (&Tree, &Tree), shape: Shape) {
+fn report(stage: &mut Stage<'_>, times: &Times, tree: &Tree, few: &Tree, shape: Shape) {
     let (size, few_size) = ((tree.bytes, tree.files), (few.bytes, few.files));
     let report = &mut stage.report;
     let many = format!("{} tablets", shape.tablets());
     report.time(&format!("BACKUP, {FEW} tablets"), &times.few, few_size);
     report.time(&format!("BACKUP, {many}"), &times.many, size);
     report.time(&format!("RESTORE, {many}"), &times.many_back, size);
-    report.ratio(&format!("BACKUP of {many} / of {FEW}"), (&times.many, &times.few), Wanted::AtMost(1.5));
+    report.ratio(&format!("BACKUP of {many} / of {FEW}"), &times.many, &times.few, Wanted::AtMost(1.5));
     if times.peer.is_empty() {
         return;
     }
     report.time(&format!("rclone copy --transfers {TRANSFERS}, up"), &times.peer, size);
     report.time(&format!("rclone copy --transfers {TRANSFERS}, down"), &times.peer_back, size);
-    report.ratio(&format!("rclone up / BACKUP of {many}"), (&times.peer, &times.many), Wanted::AtLeast(10.0));
-    report.ratio(
-        &format!("rclone down / RESTORE of {many}"),
-        (&times.peer_back, &times.many_back),
-        Wanted::AtLeast(5.0),
-    );
+    report.ratio(&format!("rclone up / BACKUP of {many}"), &times.peer, &times.many, Wanted::AtLeast(10.0));
+    report.ratio(&format!("rclone down / RESTORE of {many}"), &times.peer_back, &times.many_back, Wanted::AtLeast(5.0));
 }
 
 /// Times snapshots of the table, after loading until it has the requested number of files.
@@ -157,7 +153,7 @@ async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     let tree = link(stage, "many").await?;
     for round in 1..=stage.args.rounds {
         ours.push(stage.snapshot(&format!("links_{round}"), "many").await?);
-        gone(stage).await?;
+        wait_for_snapshot_cleanup(stage).await?;
         let target = stage.dir("copied");
         settle().await?;
         let begun = Instant::now();
@@ -172,13 +168,13 @@ async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     stage.report.time("cp -al", &theirs, size);
     stage.report.time("cp -al and sync", &synced, size);
     let what = format!("linking {} files / cp -al ({:.2} s)", tree.files, median(&theirs).as_secs_f64());
-    stage.report.ratio(&what, (&ours, &theirs), Wanted::AtMost(1.3));
+    stage.report.ratio(&what, &ours, &theirs, Wanted::AtMost(1.3));
     fsx::remove(&tree.dir)?;
     stage.drop_table("many").await
 }
 
 /// Waits until the backends have removed the cancelled job's snapshots.
-async fn gone(stage: &Stage<'_>) -> Result<()> {
+async fn wait_for_snapshot_cleanup(stage: &Stage<'_>) -> Result<()> {
     let folders: Vec<_> = stage.data().iter().filter_map(|data| Some(data.parent()?.join("snapshot"))).collect();
     let deadline = Instant::now() + Duration::from_secs(stage.args.limit);
     loop {

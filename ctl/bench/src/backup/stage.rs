@@ -3,9 +3,9 @@
 use super::report::Report;
 use super::tree::Tree;
 use crate::cli::BackupBenchArgs;
-use crate::common::{self, forget_peaks, settle};
+use crate::common::{self, reset_peak_memory, settle};
 use crate::cpu::Cpu;
-use crate::store::peers::{Peer, Way};
+use crate::store::peers::{Direction, Peer};
 use coffer_ctl::client;
 use coffer_ctl::cluster::state::{Home, Role, State};
 use coffer_ctl::screen;
@@ -84,7 +84,7 @@ impl Stage<'_> {
     }
 
     /// Restore a table under another name.
-    pub(super) async fn restore(&mut self, label: &str, (table, alias): (&str, &str), tree: &Tree) -> Result<Duration> {
+    pub(super) async fn restore(&mut self, label: &str, table: &str, alias: &str, tree: &Tree) -> Result<Duration> {
         let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
         let rows = self.session.query(&show).await?;
         let timestamp = rows.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
@@ -122,7 +122,7 @@ impl Stage<'_> {
     async fn job(&mut self, statement: &str, show: &str, ends: &[&str]) -> Result<Duration> {
         let limit = Duration::from_secs(self.args.limit);
         let begun = Instant::now();
-        tour::say_and_run(&mut self.session, statement).await?;
+        tour::print_and_run(&mut self.session, statement).await?;
         common::wait_for_job(&mut self.session, show, ends, limit).await?;
         Ok(begun.elapsed())
     }
@@ -130,7 +130,7 @@ impl Stage<'_> {
     /// Runs a job that transfers `tree`, prints its row and records peak memory.
     async fn transfer(&mut self, what: &str, statement: &str, show: &str, tree: &Tree) -> Result<Duration> {
         settle().await?;
-        forget_peaks(self.state)?;
+        reset_peak_memory(self.state)?;
         let cpu = Cpu::now(self.state);
         let took = self.job(statement, show, &["FINISHED"]).await?;
         self.print_row(what, took, &cpu, tree);
@@ -152,7 +152,7 @@ impl Stage<'_> {
         // Create the parent folder, because not every tool does.
         self.root.put(&format!("{}/peers/begun", self.run), from_bytes("x"), PutOptions::default()).await?;
         peer.prepare(&folder).await?;
-        self.timed(peer, Way::Up, tree, peer.call(Way::Up, &tree.dir, &folder, streams)).await
+        self.timed(peer, Direction::Up, tree, peer.call(Direction::Up, &tree.dir, &folder, streams)).await
     }
 
     /// Downloads a tree with another tool, checks it and removes both copies. A tool that exceeds the peer limit is
@@ -161,7 +161,8 @@ impl Stage<'_> {
         let folder = self.folder(folder);
         let target = self.dir("down");
         std::fs::create_dir_all(&target).context(|| format!("create {}", target.display()))?;
-        let took = self.timed(peer, Way::Down, tree, peer.call(Way::Down, &target, &folder, streams)).await?;
+        let took =
+            self.timed(peer, Direction::Down, tree, peer.call(Direction::Down, &target, &folder, streams)).await?;
         if took < self.peer_limit() && !tree.is_in(&target)? {
             return Err(Error::corrupt(format!("{}: what came back is not what went up", peer.name)));
         }
@@ -178,12 +179,12 @@ impl Stage<'_> {
     async fn timed(
         &self,
         peer: &Peer,
-        way: Way,
+        way: Direction,
         tree: &Tree,
         call: impl Future<Output = Result<()>>,
     ) -> Result<Duration> {
         settle().await?;
-        let said = if way == Way::Up { "up" } else { "down" };
+        let said = if way == Direction::Up { "up" } else { "down" };
         let limit = self.peer_limit();
         let (cpu, begun) = (Cpu::now(self.state), Instant::now());
         match tokio::time::timeout(limit, call).await {
@@ -192,8 +193,8 @@ impl Stage<'_> {
                 self.print_row(&format!("{}, {said}", peer.name), took, &cpu, tree);
                 Ok(took)
             }
-            Err(_) if way == Way::Down => {
-                screen::complain(&format!("{}, {said}: stopped after {} s", peer.name, limit.as_secs()));
+            Err(_) if way == Direction::Down => {
+                screen::stderr_line(&format!("{}, {said}: stopped after {} s", peer.name, limit.as_secs()));
                 Ok(limit)
             }
             // An incomplete upload is an error, because it cannot be downloaded afterwards.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 pub(super) const TABLE: &str = "measured";
 /// Rows per load; gives about 1 MiB per second.
 const ROWS_PER_LOAD: u64 = 250;
-const LOAD_EVERY: Duration = Duration::from_millis(100);
+const LOAD_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 /// The benchmark fails if neither cluster accepts a load for this long.
 const MAX_PAUSE: Duration = Duration::from_secs(120);
@@ -46,7 +46,7 @@ impl Writer {
     }
 
     /// Loads rows until `work` has finished and the target has accepted a load.
-    pub(super) async fn beside<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<(T, Written)> {
+    pub(super) async fn write_during<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<(T, Written)> {
         let ended = Cell::new(false);
         let writing = async {
             let (mut side, mut written) = (SOURCE, Written::default());
@@ -64,7 +64,7 @@ impl Writer {
                 if side != before {
                     written.pause = begun.elapsed();
                 }
-                tokio::time::sleep(LOAD_EVERY.saturating_sub(begun.elapsed())).await;
+                tokio::time::sleep(LOAD_INTERVAL.saturating_sub(begun.elapsed())).await;
             }
             Ok(written)
         };
@@ -74,6 +74,6 @@ impl Writer {
     async fn load(&self, side: usize, count: u64) -> Result<u64> {
         let rows = Rows { partitions: 1, per_partition: count, payload: rows::WIDE_PAYLOAD_CHARS, seed: self.loads };
         let label = format!("load_{}", self.loads);
-        self.loaders[side].load_rows((TABLE, &label), &ProgressBar::hidden(), move |give| Ok(rows.write(give))).await
+        self.loaders[side].load_rows(TABLE, &label, &ProgressBar::hidden(), move |give| Ok(rows.write(give))).await
     }
 }

@@ -42,7 +42,7 @@ async fn load(stage: &mut Stage<'_>, partitions: u32, per_partition: u64, ids: V
     stage.loads += 1;
     let rows = Rows { partitions, per_partition, payload: rows::WIDE_PAYLOAD_CHARS, seed: stage.loads };
     let (label, bar) = (format!("load_{}", stage.loads), ProgressBar::hidden());
-    stage.loader.load_rows((TABLE, &label), &bar, move |give| Ok(rows.write_with_ids(ids.into_iter(), give))).await?;
+    stage.loader.load_rows(TABLE, &label, &bar, move |give| Ok(rows.write_with_ids(ids.into_iter(), give))).await?;
     Ok(())
 }
 

@@ -5,7 +5,7 @@
 use super::data;
 use super::observe::requests;
 use super::stage::{CHAIN, Stage};
-use crate::common::{Wanted, forget_peaks, median};
+use crate::common::{Wanted, median, reset_peak_memory};
 use crate::report;
 use crate::rows::ROWS_PER_TABLET;
 use coffer_ctl::client::progress;
@@ -79,7 +79,7 @@ async fn backups(stage: &mut Stage<'_>, from: u32, to: u32) -> Result<Vec<Durati
 
 async fn statement(stage: &mut Stage<'_>, statement: &str) -> Result<Cost> {
     let before = requests(stage).await?;
-    forget_peaks(stage.state)?;
+    reset_peak_memory(stage.state)?;
     let mut times = Vec::new();
     for _ in 0..stage.args.rounds {
         let begun = Instant::now();

@@ -3,7 +3,7 @@
 use super::data;
 use super::observe::{self, usage};
 use super::stage::{BASELINE, CHAIN, DATABASE, Stage, TABLE};
-use crate::common::{Wanted, forget_peaks};
+use crate::common::{Wanted, reset_peak_memory};
 use crate::report;
 use crate::restic::{RESTIC, Restic};
 use coffer_ctl::client::progress;
@@ -71,7 +71,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
 async fn run_schedule(stage: &mut Stage<'_>, run: u64) -> Result<String> {
     let show = "SHOW BACKUP SCHEDULES";
     let previous = stage.last_row(show).await?;
-    forget_peaks(stage.state)?;
+    reset_peak_memory(stage.state)?;
     let begun = Instant::now();
     stage.session.query(&format!("RUN BACKUP SCHEDULE {SCHEDULE}")).await?;
     loop {

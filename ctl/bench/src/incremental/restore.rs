@@ -17,7 +17,7 @@ const LABEL: &str = "saved";
 /// The table is filled in this many steps with a backup after each. The last snapshot then has rowsets that the replicas
 /// have merged.
 const STEPS: u64 = 9;
-const POLL_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 struct Saved {
     /// The size of its data files.
@@ -89,7 +89,7 @@ async fn roll_back(stage: &mut Stage<'_>, saved: &Saved, rows: u64, what: &str) 
         if replicas.iter().all(|replica| replica.number("VersionCount").is_ok_and(|rowsets| rowsets < STEPS)) {
             return restore(stage, saved, what, false).await;
         }
-        tokio::time::sleep(POLL_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(Error::timeout("the table was not compacted within --limit; raise it, or lower --restore-size"))
 }

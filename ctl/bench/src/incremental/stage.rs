@@ -1,7 +1,7 @@
 //! A scenario's cluster and its two repositories. Runs and times jobs, and records their memory.
 
 use crate::cli::IncrementalArgs;
-use crate::common::{self, forget_peaks};
+use crate::common::{self, reset_peak_memory};
 use crate::report::Peaks;
 use coffer_ctl::client;
 use coffer_ctl::cluster::state::{Home, Role, State};
@@ -113,7 +113,7 @@ impl<'a> Stage<'a> {
     }
 
     pub(super) async fn job(&mut self, statement: &str, show: &str, name: &str) -> Result<Duration> {
-        forget_peaks(self.state)?;
+        reset_peak_memory(self.state)?;
         let (limit, begun) = (self.limit(), Instant::now());
         self.session.query_now(statement).await?;
         let row = common::wait_for_job(&mut self.session, show, &["FINISHED"], limit).await?;

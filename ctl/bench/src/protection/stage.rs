@@ -1,7 +1,7 @@
 //! The benchmark's cluster and table. Runs and times jobs.
 
 use crate::cli::ProtectionArgs;
-use crate::common::{self, forget_peaks};
+use crate::common::{self, reset_peak_memory};
 use crate::files::Files;
 use crate::report::{self, Peaks};
 use crate::rows::{self, Rows};
@@ -47,7 +47,7 @@ impl<'a> Stage<'a> {
             let rows =
                 Rows { partitions: 1, per_partition: ids.end - ids.start, payload: rows::WIDE_PAYLOAD_CHARS, seed };
             let (label, bar) = (format!("load_{seed}"), ProgressBar::hidden());
-            loader.load_rows(("measured", &label), &bar, move |give| Ok(rows.write_with_ids(ids, give))).await?;
+            loader.load_rows("measured", &label, &bar, move |give| Ok(rows.write_with_ids(ids, give))).await?;
         }
         common::wait_for_stable_memory(state).await;
         let (data, files) = (common::data_dir(home, state)?, home.repos().join("files"));
@@ -102,7 +102,7 @@ impl<'a> Stage<'a> {
     }
 
     pub(super) async fn verify(&mut self, repository: &str) -> Result<Duration> {
-        forget_peaks(self.state)?;
+        reset_peak_memory(self.state)?;
         let statement = format!("VERIFY REPOSITORY {repository} PROPERTIES (\"mode\" = \"full\")");
         let (took, row) = self.job(&statement, "SHOW VERIFY").await?;
         if row.get("Status") != "[OK]" {

@@ -51,7 +51,7 @@ impl Files {
     }
 
     /// File count and size, for display.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let (count, size) = (self.count, self.size);
         if size.is_multiple_of(1 << 20) {
             format!("{count} x {} MiB", size >> 20)
@@ -74,7 +74,7 @@ impl Files {
 
 /// The files to transfer, and the transfer settings.
 #[derive(Debug)]
-pub(crate) struct Load {
+pub(crate) struct Workload {
     pub(crate) files: Files,
     /// Number of concurrent streams.
     pub(crate) streams: usize,

@@ -1,6 +1,6 @@
 //! One contender in the benchmark: Coffer's store (direct or through a broker), or an external tool.
 
-use super::data::Load;
+use super::data::Workload;
 use super::ours;
 use super::peers::Peer;
 use coffer_stdx::Result;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// A client whose transfers are timed.
 #[derive(Debug)]
-pub(crate) enum Leg {
+pub(crate) enum Contender {
     Ours {
         /// Name in the results table.
         name: &'static str,
@@ -22,48 +22,48 @@ pub(crate) enum Leg {
     Peer(Peer),
 }
 
-impl Leg {
-    pub(crate) fn ours(name: &'static str, store: Arc<dyn Store>) -> Leg {
-        Leg::Ours { name, store }
+impl Contender {
+    pub(crate) fn ours(name: &'static str, store: Arc<dyn Store>) -> Contender {
+        Contender::Ours { name, store }
     }
 
-    pub(crate) fn peer(peer: Peer) -> Leg {
-        Leg::Peer(peer)
+    pub(crate) fn peer(peer: Peer) -> Contender {
+        Contender::Peer(peer)
     }
 
     /// Name in the results table.
     pub(crate) fn name(&self) -> &str {
         match self {
-            Leg::Ours { name, .. } => name,
-            Leg::Peer(peer) => &peer.name,
+            Contender::Ours { name, .. } => name,
+            Contender::Peer(peer) => &peer.name,
         }
     }
 
     /// Whether this is an external tool, and thus a baseline for the others.
     pub(crate) fn is_peer(&self) -> bool {
-        matches!(self, Leg::Peer(_))
+        matches!(self, Contender::Peer(_))
     }
 
     /// Upload the files to `folder` in the location and return the elapsed time.
-    pub(crate) async fn upload(&self, load: &Load, folder: &str) -> Result<Duration> {
-        if let Leg::Peer(peer) = self {
+    pub(crate) async fn upload(&self, load: &Workload, folder: &str) -> Result<Duration> {
+        if let Contender::Peer(peer) = self {
             peer.prepare(folder).await?;
         }
         let begun = Instant::now();
         match self {
-            Leg::Ours { store, .. } => ours::upload(store, load, folder).await?,
-            Leg::Peer(peer) => peer.upload(load, folder).await?,
+            Contender::Ours { store, .. } => ours::upload(store, load, folder).await?,
+            Contender::Peer(peer) => peer.upload(load, folder).await?,
         }
         Ok(begun.elapsed())
     }
 
     /// Download the files into the new directory `target` and return the elapsed time.
-    pub(crate) async fn download(&self, load: &Load, folder: &str, target: &Path) -> Result<Duration> {
+    pub(crate) async fn download(&self, load: &Workload, folder: &str, target: &Path) -> Result<Duration> {
         std::fs::create_dir_all(target).context(|| format!("create {}", target.display()))?;
         let begun = Instant::now();
         match self {
-            Leg::Ours { store, .. } => ours::download(store, load, folder, target).await?,
-            Leg::Peer(peer) => peer.download(load, folder, target).await?,
+            Contender::Ours { store, .. } => ours::download(store, load, folder, target).await?,
+            Contender::Peer(peer) => peer.download(load, folder, target).await?,
         }
         Ok(begun.elapsed())
     }

@@ -1,6 +1,6 @@
 //! Uses Coffer's store as a backend does: file I/O on blocking threads, with several concurrent streams.
 
-use super::data::Load;
+use super::data::Workload;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -17,13 +17,13 @@ const CHUNK: u64 = 1 << 20;
 /// Chunks buffered between disk and network.
 const CHUNKS_AHEAD: usize = 8;
 
-pub(super) async fn upload(store: &Arc<dyn Store>, load: &Load, folder: &str) -> Result<()> {
+pub(super) async fn upload(store: &Arc<dyn Store>, load: &Workload, folder: &str) -> Result<()> {
     let size = load.files.size;
     let puts = load.files.names().map(|name| {
         let (store, path, file) = (Arc::clone(store), format!("{folder}/{name}"), load.files.dir.join(name));
         async move {
             let task = tokio::spawn(async move {
-                let body = if size <= CHUNK { from_bytes(read_whole(file).await?) } else { read_along(file) };
+                let body = if size <= CHUNK { from_bytes(read_whole(file).await?) } else { read_streaming(file) };
                 store.put(&path, body, PutOptions { create_new: false, length_hint: Some(size) }).await
             });
             joined(task.await).map(|_| ())
@@ -32,7 +32,7 @@ pub(super) async fn upload(store: &Arc<dyn Store>, load: &Load, folder: &str) ->
     stream::iter(puts).buffer_unordered(load.streams.max(1)).try_collect().await
 }
 
-pub(super) async fn download(store: &Arc<dyn Store>, load: &Load, folder: &str, target: &Path) -> Result<()> {
+pub(super) async fn download(store: &Arc<dyn Store>, load: &Workload, folder: &str, target: &Path) -> Result<()> {
     let size = load.files.size;
     let gets = load.files.names().map(|name| {
         let (store, path, file) = (Arc::clone(store), format!("{folder}/{name}"), target.join(name));
@@ -40,7 +40,7 @@ pub(super) async fn download(store: &Arc<dyn Store>, load: &Load, folder: &str, 
             let task = tokio::spawn(async move {
                 // Pass the range, because a restore also knows the length in advance.
                 let body = store.get(&path, Some(0..size)).await?;
-                if size <= CHUNK { write_whole(body, file).await } else { write_along(body, file).await }
+                if size <= CHUNK { write_whole(body, file).await } else { write_streaming(body, file).await }
             });
             joined(task.await)
         }
@@ -56,7 +56,7 @@ async fn read_whole(file: PathBuf) -> Result<Vec<u8>> {
     joined(tokio::task::spawn_blocking(move || std::fs::read(&file).context(|| file.display().to_string())).await)
 }
 
-fn read_along(path: PathBuf) -> ByteStream {
+fn read_streaming(path: PathBuf) -> ByteStream {
     let (sender, receiver) = mpsc::channel::<Result<Bytes>>(CHUNKS_AHEAD);
     tokio::task::spawn_blocking(move || {
         let chunks = || -> Result<()> {
@@ -86,7 +86,7 @@ async fn write_whole(mut body: ByteStream, file: PathBuf) -> Result<()> {
     joined(tokio::task::spawn_blocking(write).await)
 }
 
-async fn write_along(mut body: ByteStream, path: PathBuf) -> Result<()> {
+async fn write_streaming(mut body: ByteStream, path: PathBuf) -> Result<()> {
     let (sender, mut receiver) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
     let writer = tokio::task::spawn_blocking(move || -> Result<()> {
         let mut file = File::create(&path).context(|| path.display().to_string())?;

@@ -4,7 +4,7 @@ mod hdfs;
 mod local;
 mod s3;
 
-use super::data::Load;
+use super::data::Workload;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     Up,
     Down,
 }
@@ -22,7 +22,7 @@ type Arguments = fn(call: &Call<'_>) -> Vec<String>;
 
 /// The storage location, and the search path for the tools.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct PeerOptions<'a> {
     /// The storage URL.
     pub(crate) location: &'a str,
     pub(crate) properties: &'a [(String, String)],
@@ -48,7 +48,7 @@ pub(crate) struct Peer {
 /// The inputs from which a tool's arguments are built.
 #[derive(Debug)]
 struct Call<'a> {
-    way: Way,
+    way: Direction,
     local: &'a Path,
     /// The remote folder, including the location.
     remote: String,
@@ -56,7 +56,7 @@ struct Call<'a> {
 }
 
 /// Set up the named tools for the location's storage type.
-pub(crate) fn find(names: &[String], args: &Place<'_>) -> Result<Vec<Peer>> {
+pub(crate) fn find(names: &[String], args: &PeerOptions<'_>) -> Result<Vec<Peer>> {
     let scheme = args.location.split("://").next().unwrap_or_default();
     names
         .iter()
@@ -71,7 +71,7 @@ pub(crate) fn find(names: &[String], args: &Place<'_>) -> Result<Vec<Peer>> {
 }
 
 /// Find a program in `--peers-dir`, or else on PATH.
-fn program(name: &str, args: &Place<'_>) -> Result<PathBuf> {
+fn program(name: &str, args: &PeerOptions<'_>) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = args.peers_dir.iter().cloned().chain(std::env::split_paths(&path));
     let found = dirs.map(|dir| dir.join(name)).find(|file| file.is_file()).ok_or_else(|| {
@@ -88,8 +88,8 @@ fn program(name: &str, args: &Place<'_>) -> Result<PathBuf> {
 fn rclone(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let paths = match call.way {
-        Way::Up => [local, call.remote.clone()],
-        Way::Down => [call.remote.clone(), local],
+        Direction::Up => [local, call.remote.clone()],
+        Direction::Down => [call.remote.clone(), local],
     };
     let transfers = call.streams.to_string();
     let options = ["copy", "--transfers", &transfers, "--checkers", &transfers];
@@ -97,28 +97,35 @@ fn rclone(call: &Call<'_>) -> Vec<String> {
 }
 
 impl Peer {
-    pub(crate) async fn upload(&self, load: &Load, folder: &str) -> Result<()> {
-        self.call(Way::Up, &load.files.dir, folder, load.streams).await
+    pub(crate) async fn upload(&self, load: &Workload, folder: &str) -> Result<()> {
+        self.call(Direction::Up, &load.files.dir, folder, load.streams).await
     }
 
-    pub(crate) async fn download(&self, load: &Load, folder: &str, target: &Path) -> Result<()> {
-        self.call(Way::Down, target, folder, load.streams).await
+    pub(crate) async fn download(&self, load: &Workload, folder: &str, target: &Path) -> Result<()> {
+        self.call(Direction::Down, target, folder, load.streams).await
     }
 
     /// Run the setup that the first upload to a folder needs. It is not timed.
     pub(crate) async fn prepare(&self, folder: &str) -> Result<()> {
         match self.prepare {
-            Some(arguments) => self.run(arguments, Way::Up, Path::new("."), (folder, 1)).await,
+            Some(arguments) => self.run(arguments, Direction::Up, Path::new("."), folder, 1).await,
             None => Ok(()),
         }
     }
 
     /// Upload the directory `local` to `folder`, or download it from there.
-    pub(crate) async fn call(&self, way: Way, local: &Path, folder: &str, streams: usize) -> Result<()> {
-        self.run(self.arguments, way, local, (folder, streams)).await
+    pub(crate) async fn call(&self, way: Direction, local: &Path, folder: &str, streams: usize) -> Result<()> {
+        self.run(self.arguments, way, local, folder, streams).await
     }
 
-    async fn run(&self, arguments: Arguments, way: Way, local: &Path, (folder, streams): (&str, usize)) -> Result<()> {
+    async fn run(
+        &self,
+        arguments: Arguments,
+        way: Direction,
+        local: &Path,
+        folder: &str,
+        streams: usize,
+    ) -> Result<()> {
         let local = std::path::absolute(local).context(|| local.display().to_string())?;
         let call = Call { way, local: &local, remote: self.remote(folder), streams };
         self.execute(arguments(&call), &local).await

@@ -15,7 +15,7 @@ use std::time::Instant;
 const STREAM_BYTES: u64 = 20 << 20;
 const CHUNK: usize = 1 << 20;
 /// Memory that a broker may use beyond its budget.
-const BESIDE_MIB: u64 = 64;
+const OVERHEAD_MIB: u64 = 64;
 
 /// Upload `count` objects concurrently, then download them concurrently.
 pub(super) async fn measure(
@@ -25,7 +25,7 @@ pub(super) async fn measure(
     broker: Option<(Identity, u64)>,
 ) -> Result<()> {
     if let Some((broker, _)) = broker {
-        broker.forget_peak()?;
+        broker.reset_peak_memory()?;
     }
     let mut rows = Vec::new();
     for what in ["put", "get"] {
@@ -43,7 +43,7 @@ pub(super) async fn measure(
         let mut row = vec![what.to_owned(), format!("{rate:.0} MB/s")];
         if let Some((broker, budget)) = broker {
             let peak = mebibytes(broker.memory("VmHWM"));
-            row.extend([peak, format!("{} MiB", budget + BESIDE_MIB)]);
+            row.extend([peak, format!("{} MiB", budget + OVERHEAD_MIB)]);
         }
         rows.push(row);
     }

@@ -12,7 +12,7 @@ impl Link {
     /// because the next cleanup retries.
     pub(super) async fn clean_up(&mut self, prune: bool) {
         if let Err(error) = self.remove_obsolete(prune).await {
-            screen::complain(&format!("warning: old snapshots stay in the repository for now: {error}"));
+            screen::stderr_line(&format!("warning: old snapshots stay in the repository for now: {error}"));
         }
     }
 

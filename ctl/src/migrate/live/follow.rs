@@ -17,9 +17,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// Interval between PRUNE runs. PRUNE lists the whole repository, so it does not run after every pass.
-const PRUNE_EVERY: Duration = Duration::from_secs(3_600);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Time between the status lines of a long pass.
-const STATUS_EVERY: Duration = Duration::from_secs(30);
+const STATUS_INTERVAL: Duration = Duration::from_secs(30);
 /// A pass that did not run or failed is tried again after this time, or after `--interval` if that is shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
@@ -29,14 +29,14 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
         link.prepare().await?;
         fsx::create_dir(dir)?;
         let mut display = Display { output: args.output, path: dir.join("status.json"), standby, passes: 0 };
-        match interrupt::unless(follow(&mut link, &mut display, args.interval)).await {
+        match interrupt::run_until_signal(follow(&mut link, &mut display, args.interval)).await {
             Err(error) if error.kind() == ErrorKind::Cancelled => {
-                screen::complain("stopped; the target stays a standby");
+                screen::stderr_line("stopped; the target stays a standby");
                 return Ok(ExitCode::SUCCESS);
             }
             Err(error) => return Err(error),
             Ok(Ended::Superseded) => {
-                screen::complain(
+                screen::stderr_line(
                     "cofferctl: another cofferctl migrate --follow has taken over the standby; run only one",
                 );
                 return Ok(args.superseded_exit_code.map_or(ExitCode::FAILURE, ExitCode::from));
@@ -44,7 +44,7 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
             Ok(Ended::Opened) => {}
         }
     }
-    screen::complain("the target has been opened for writes; there is nothing left to follow");
+    screen::stderr_line("the target has been opened for writes; there is nothing left to follow");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -72,7 +72,7 @@ async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> R
                 false
             }
             Ok(None) => {
-                let prune = pruned.is_none_or(|last| last.elapsed() >= PRUNE_EVERY);
+                let prune = pruned.is_none_or(|last| last.elapsed() >= PRUNE_INTERVAL);
                 if prune {
                     pruned = Some(begun);
                 }
@@ -89,7 +89,7 @@ async fn attempt(link: &mut Link, display: &mut Display, prune: bool) -> bool {
     let passed = {
         let mut work = std::pin::pin!(pass_with_accounts(link));
         loop {
-            match tokio::time::timeout(STATUS_EVERY, &mut work).await {
+            match tokio::time::timeout(STATUS_INTERVAL, &mut work).await {
                 Ok(passed) => break passed,
                 Err(_) => display.show(&Event::Copying),
             }
@@ -103,7 +103,7 @@ async fn attempt(link: &mut Link, display: &mut Display, prune: bool) -> bool {
     display
         .show(&passed.map_or_else(|error| Event::Failed { error: error.to_string() }, |pass| Event::Passed { pass }));
     if succeeded && display.passes == 1 {
-        left_behind::lines(&link.left_behind().await).iter().for_each(|line| screen::complain(line));
+        left_behind::lines(&link.left_behind().await).iter().for_each(|line| screen::stderr_line(line));
     }
     if link.claim.held {
         link.clean_up(prune).await;
@@ -156,7 +156,7 @@ impl Display {
         let status = Status { time: format!("{now:.0}"), passes: self.passes, recovery_point, event };
         let json = serde_json::json!(status).to_string();
         if let Err(error) = fsx::write_durably(&self.path, json.as_bytes()) {
-            screen::complain(&format!("warning: {error}"));
+            screen::stderr_line(&format!("warning: {error}"));
         }
         screen::line(&if self.output == Output::Json { json } else { status.text() });
     }

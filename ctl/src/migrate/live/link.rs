@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Maximum label prefix. Leaves room for two ids within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 160;
 /// A cluster that takes longer than this to return a database's properties counts as unreachable.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// MySQL error numbers from a frontend that lacks conditional changes, or whose peers are not yet upgraded.
 const TOO_OLD: [u16; 2] = [1064, 1235];
 
@@ -53,7 +53,7 @@ impl Link {
         let Link { source, target, request, .. } = self;
         let name = &request.database;
         let (from, to) =
-            (source.look(name, &request.repository).await?, target.look(name, &request.to_repository).await?);
+            (source.inspect(name, &request.repository).await?, target.inspect(name, &request.to_repository).await?);
         let (here, there) = (source.properties(name).await?, target.properties(name).await?);
         let identity = source.identity(name).await?;
         let mut plan = plan::for_standby(request, &from, &to, is_on(&there, STANDBY));
@@ -63,8 +63,8 @@ impl Link {
                  To have it erased and replaced, run there: ALTER DATABASE `{name}` SET \
                  PROPERTIES (\"{SOURCE}\" = \"\")"
             ));
-        } else if is_on(&there, STANDBY) && is_followed(&there) && marks::went_back(&here, &there) {
-            plan.objections.push(went_back(request));
+        } else if is_on(&there, STANDBY) && is_followed(&there) && marks::was_rolled_back(&here, &there) {
+            plan.objections.push(rollback_message(request));
         }
         if self.claim.role == Role::Cutover && is_on(&here, STANDBY) {
             plan.objections.push("the source is itself a standby; open it first".to_owned());
@@ -85,7 +85,7 @@ impl Link {
             Role::Follower => "repeat that incrementally, and drop the older snapshots".to_owned(),
             Role::Cutover => "verify, make the source read-only, copy and verify the rest, open the target".to_owned(),
         });
-        screen::complain(&report::plan_with(&plan, request, &steps));
+        screen::stderr_line(&report::plan_with(&plan, request, &steps));
         Ok(Checked { plan, identity, target: there })
     }
 
@@ -120,7 +120,7 @@ impl Link {
     }
 }
 
-pub(super) fn went_back(Request { database, from, .. }: &Request) -> String {
+pub(super) fn rollback_message(Request { database, from, .. }: &Request) -> String {
     format!(
         "{database} at {from} went back in time, as after a metadata recovery, so the standby may have the only copy of the \
          later loads. The standby is unchanged; use --promote to continue there. To replace its data with the source's, run \
@@ -148,8 +148,8 @@ pub(super) async fn alter(cluster: &mut Cluster, database: &str, change: &Change
 
 /// Reads a database's properties, with a timeout.
 pub(super) async fn inspect(cluster: &mut Cluster, database: &str) -> Result<Properties> {
-    let late = format!("the {} did not answer within {} s", cluster.role, ANSWER_WITHIN.as_secs());
-    tokio::time::timeout(ANSWER_WITHIN, cluster.properties(database)).await.map_err(|_| Error::timeout(late))?
+    let late = format!("the {} did not answer within {} s", cluster.role, INSPECT_TIMEOUT.as_secs());
+    tokio::time::timeout(INSPECT_TIMEOUT, cluster.properties(database)).await.map_err(|_| Error::timeout(late))?
 }
 
 /// A random id of 16 hexadecimal digits.

@@ -38,7 +38,7 @@ pub(super) fn copied(target: &Properties) -> String {
 }
 
 /// Whether the source was rolled back to before the last snapshot sent to the standby.
-pub(super) fn went_back(source: &Properties, target: &Properties) -> bool {
+pub(super) fn was_rolled_back(source: &Properties, target: &Properties) -> bool {
     let number = |text: &str| text.parse::<u64>().unwrap_or(0);
     number(get(source, &copied(target))) < number(get(target, POSITION))
 }

@@ -1,13 +1,13 @@
 //! One pass: an incremental backup of the source, and a restore that makes the standby equal to it.
 
 use super::labels;
-use super::link::{Link, alter, random_id, went_back};
+use super::link::{Link, alter, random_id, rollback_message};
 use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, POSITION, SOURCE};
 use crate::client::{self, job};
 use crate::migrate::accounts;
 use crate::migrate::database::{self, Properties, STANDBY_OWNER, STANDBY_SNAPSHOT, get};
 use crate::migrate::plan::{Request, size};
-use crate::migrate::progress::Moved;
+use crate::migrate::progress::JobStats;
 use crate::migrate::side::Cluster;
 use crate::screen;
 use crate::sql::Row;
@@ -56,7 +56,7 @@ impl Link {
         let mut change = Change::new(&standby, &[STANDBY_OWNER], &[(LABELS, &position.to_string())]);
         change.set.extend(database::changes(&self.source.properties(&name).await?, &standby));
         alter(&mut self.target, &name, &change).await?;
-        let warnings = [&backup, &restore].map(|row| Moved::of(row).warnings);
+        let warnings = [&backup, &restore].map(|row| JobStats::of(row).warnings);
         Ok(Pass {
             snapshot: self.latest.clone(),
             seconds: begun.elapsed().as_secs_f64(),
@@ -88,7 +88,11 @@ impl Link {
             )));
         }
         let source = self.source.properties(database).await?;
-        if marks::went_back(&source, standby) { Err(Error::invalid(went_back(&self.request))) } else { Ok(source) }
+        if marks::was_rolled_back(&source, standby) {
+            Err(Error::invalid(rollback_message(&self.request)))
+        } else {
+            Ok(source)
+        }
     }
 
     /// Records the position on the source after the backup, so that any source state with this mark contains the
@@ -161,7 +165,7 @@ pub(super) async fn wait_until_idle(cluster: &mut Cluster, database: &str) -> Re
     let mut told = false;
     while let Some(job) = cluster.busy(database).await? {
         if !std::mem::replace(&mut told, true) {
-            screen::complain(&format!("waiting for {job} at the {}", cluster.role));
+            screen::stderr_line(&format!("waiting for {job} at the {}", cluster.role));
         }
         tokio::time::sleep(IDLE_POLL).await;
     }

@@ -71,7 +71,7 @@ async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dr
         Ok(properties) => properties,
         Err(error) if error.kind() == ErrorKind::Denied => return Err(refusal(error)),
         Err(error) => {
-            screen::complain(&format!("the source counts as lost: {error}"));
+            screen::stderr_line(&format!("the source counts as lost: {error}"));
             return Ok(());
         }
     };

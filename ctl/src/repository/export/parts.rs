@@ -41,7 +41,7 @@ pub(super) fn write(
     for tablet in tablets {
         let tablet = tablet?;
         let origin = Arc::new(Directory(tablet.dir.path().to_owned()));
-        let plan = ReadPlan::new(origin, (schema, &tablet.deletes), (&columns, schema.arrow()), None);
+        let plan = ReadPlan::build(origin, schema, &tablet.deletes, &columns, schema.arrow(), None);
         let name = || format!("tablet {}", tablet.id);
         for batch in plan.context(name)?.read(&tablet.rowsets, None) {
             let batch = batch.context(name)?;

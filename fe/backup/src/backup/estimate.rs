@@ -102,7 +102,7 @@ async fn ask(
     let mut all = Vec::new();
     for batch in tablets.chunks(UPLOAD_BATCH) {
         let work = Work::Estimate(v1::EstimateUpload {
-            storage: Some(backends.storage(state, repository, (host, 0))?),
+            storage: Some(backends.storage_spec(state, repository, host, 0)?),
             repository: repository.remote_name.clone(),
             tablets: batch.iter().map(|&(id, version)| v1::TabletVersion { tablet_id: id.0, version }).collect(),
             reuse: Some(bases.reuse(batch)),

@@ -28,7 +28,7 @@ use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::command::{Command, Counts};
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
-use replicas::{Able, Can, Choice, Load, in_turn};
+use replicas::{Availability, Choice, Load, ReplicaSelector, rotated_replicas};
 use std::collections::{BTreeMap, HashMap};
 
 /// Maximum tablets per snapshot task.
@@ -58,12 +58,12 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
     if late && !committing {
         let text = format!("backup job with label {} did not end within {} s", job.label, job.timeout_s);
-        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
+        return common::cancel(job.id, &common::timeout_error(text, memory), facts.now_ms);
     }
     if let Some(error) = &memory.fatal {
         return common::cancel(job.id, error, facts.now_ms);
     }
-    let tally = common::tally(job.id, job.used_ms, facts);
+    let tally = common::record_elapsed(job.id, job.used_ms, facts);
     if !late && matches!(tally, Action::Propose(_)) {
         return vec![tally];
     }
@@ -79,12 +79,12 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
                 let to = BackupState::UploadInfo { manifests: manifests.clone(), meta: meta.clone() };
                 advance(job, facts, to, None)
             }
-            None => do_here(Key::Meta, memory, facts),
+            None => run_on_frontend(Key::Meta, memory, facts),
         },
         BackupState::UploadInfo { .. } if memory.done.contains(&Key::Info) => {
             advance(job, facts, BackupState::Finished, None)
         }
-        BackupState::UploadInfo { .. } => do_here(Key::Info, memory, facts),
+        BackupState::UploadInfo { .. } => run_on_frontend(Key::Info, memory, facts),
         BackupState::Finished | BackupState::Cancelled => Vec::new(),
     };
     if !late && !matches!(actions.first(), Some(Action::Propose(_))) {
@@ -110,7 +110,7 @@ fn advance(job: &BackupJob, facts: &Facts, to: BackupState, counts: Option<Count
     })]
 }
 
-fn do_here(key: Key, memory: &Memory, facts: &Facts) -> Vec<Action> {
+fn run_on_frontend(key: Key, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
     common::start(memory, facts, Task { key, backend: None, tablets: Vec::new() }, &mut actions);
     actions
@@ -139,31 +139,31 @@ fn start_snapshots(
 /// Links each tablet on up to [`LINKS`] usable replicas. The first link is required; the job waits for another only
 /// while a live backend has retries left.
 fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
-    let able = Able::new(memory, facts);
+    let able = ReplicaSelector::new(memory, facts);
     let mut wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
     let (mut running, mut wake) = (false, None);
     for (tablet, version) in tablets(job) {
         let links = memory.links.of(tablet.id);
         let mut missing = LINKS.saturating_sub(links.len());
         let (mut asked, mut soon) = (missing == 0, None::<u64>);
-        for backend in in_turn(tablet).filter(|backend| !links.contains(backend)) {
+        for backend in rotated_replicas(tablet).filter(|backend| !links.contains(backend)) {
             if missing == 0 {
                 break;
             }
-            match able.can(tablet.id, backend) {
+            match able.availability(tablet.id, backend) {
                 // Tablets beyond the batch limit are requested after this task ends.
-                Can::Now => {
+                Availability::Now => {
                     let batch = wanted.entry(backend).or_default();
                     if batch.len() < SNAPSHOT_BATCH {
                         batch.push((tablet.id, version));
                     }
                 }
-                Can::Next => running = true,
-                Can::Soon(at) => {
+                Availability::Next => running = true,
+                Availability::Soon(at) => {
                     soon = soon.into_iter().chain([at]).min();
                     continue;
                 }
-                Can::Later(_) | Can::Not => continue,
+                Availability::Later(_) | Availability::Not => continue,
             }
             missing -= 1;
             asked = true;
@@ -172,7 +172,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
             continue;
         }
         if links.is_empty() {
-            match able.wait(tablet, version) {
+            match able.retry_time(tablet, version) {
                 Ok(at) => soon = Some(at),
                 Err(error) => return common::cancel(job.id, &error, facts.now_ms),
             }
@@ -180,7 +180,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
         wake = wake.into_iter().chain(soon).min();
     }
     if wanted.is_empty() && !running && wake.is_none() {
-        let to = BackupState::UploadSnapshot { holders: holders(job, memory, facts) };
+        let to = BackupState::UploadSnapshot { holders: assign_uploads(job, memory, facts) };
         return advance(job, facts, to, Some(memory.counts));
     }
     let mut actions: Vec<Action> = wake.map(Action::WakeAt).into_iter().collect();
@@ -189,7 +189,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
 }
 
 /// Assigns each tablet's upload to a backend with its snapshot, preferring live ones with the fewest assigned bytes.
-fn holders(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(BackendId, Vec<TabletId>)> {
+fn assign_uploads(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(BackendId, Vec<TabletId>)> {
     let mut holders: BTreeMap<BackendId, (u64, Vec<TabletId>)> = BTreeMap::new();
     for (tablet, _) in tablets(job) {
         let busy = |backend: &BackendId| holders.get(backend).map_or(0, |(bytes, _)| *bytes);
@@ -239,7 +239,7 @@ fn upload(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, f
         let manifests = parts.values().filter_map(|part| part.done.clone()).collect();
         return advance(job, facts, BackupState::SaveMeta { manifests }, None);
     }
-    match moved(job, parts, memory, facts) {
+    match reassign_parts(job, parts, memory, facts) {
         Ok(Some(parts)) => advance(job, facts, BackupState::Uploading { parts }, None),
         Ok(None) => run_uploads(job, parts, memory, facts),
         Err(error) => common::cancel(job.id, &error, facts.now_ms),
@@ -256,9 +256,9 @@ fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> 
         Health::Down { for_ms, .. } if task.is_some_and(|task| task.stored > 0) => *for_ms >= GIVE_UP_AFTER_MS,
         Health::Down { for_ms, .. } => *for_ms >= memory.timeouts.move_after_ms,
         Health::Up => {
-            let in_vain = !facts.repository_away && memory.vain.avoids(part.backend, facts.now_ms);
+            let is_stalled = !facts.repository_away && memory.stalled.avoids(part.backend, facts.now_ms);
             let is_bad = |tablet: &TabletId| memory.bad.contains_key(&(*tablet, part.backend));
-            in_vain && task.is_none_or(|task| !task.running)
+            is_stalled && task.is_none_or(|task| !task.running)
                 || !memory.bad.is_empty() && part.tablets.iter().any(is_bad)
         }
     }
@@ -271,7 +271,7 @@ fn may_return(tablet: &Tablet, memory: &Memory, facts: &Facts) -> bool {
 }
 
 /// Reassigns the tablets of lost backends to other replicas. Returns the new parts, or `None` if nothing moves.
-fn moved(
+fn reassign_parts(
     job: &BackupJob,
     parts: &BTreeMap<u32, UploadPart>,
     memory: &Memory,
@@ -286,24 +286,24 @@ fn moved(
         return Ok(None);
     }
     let all: BTreeMap<TabletId, (&Tablet, u64)> = tablets(job).map(|(t, version)| (t.id, (t, version))).collect();
-    let able = Able::new(memory, facts);
+    let able = ReplicaSelector::new(memory, facts);
     let mut stay = parts.clone();
     let mut load = Load::new();
     let mut homes: BTreeMap<BackendId, Vec<TabletId>> = BTreeMap::new();
     for number in lost {
         let Some(part) = stay.get_mut(&number) else { continue };
         let (mut go, mut wait) = (Vec::new(), Vec::new());
-        let in_vain = |backend| memory.vain.avoids(backend, facts.now_ms);
+        let is_stalled = |backend| memory.stalled.avoids(backend, facts.now_ms);
         for tablet in &part.tablets {
             let Some((known, version)) = all.get(tablet) else { continue };
             let serves = facts.up(part.backend) && !memory.bad.contains_key(&(*tablet, part.backend));
-            if serves && !in_vain(part.backend) {
+            if serves && !is_stalled(part.backend) {
                 wait.push(*tablet);
                 continue;
             }
             match able.choose(known, *version, &load) {
                 // Do not move a tablet between two stalled backends.
-                Choice::Take(backend) if backend != part.backend && !(serves && in_vain(backend)) => {
+                Choice::Take(backend) if backend != part.backend && !(serves && is_stalled(backend)) => {
                     *load.entry(backend).or_default() += 1;
                     go.push((*tablet, backend));
                 }

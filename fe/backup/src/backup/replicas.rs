@@ -16,7 +16,7 @@ pub(crate) type Load = BTreeMap<BackendId, usize>;
 
 /// Whether, and when, a backend can provide a tablet's snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Can {
+pub(crate) enum Availability {
     Now,
     /// Available when the backend's current task ends.
     Next,
@@ -29,41 +29,41 @@ pub(crate) enum Can {
 }
 
 /// The availability of all backends, computed once per plan because there may be very many tablets.
-pub(crate) struct Able<'p> {
+pub(crate) struct ReplicaSelector<'p> {
     memory: &'p Memory,
     facts: &'p Facts,
-    backends: BTreeMap<BackendId, Can>,
+    backends: BTreeMap<BackendId, Availability>,
 }
 
 /// A tablet's backends, rotated by tablet id to spread the load.
-pub(crate) fn in_turn(tablet: &Tablet) -> impl Iterator<Item = BackendId> {
+pub(crate) fn rotated_replicas(tablet: &Tablet) -> impl Iterator<Item = BackendId> {
     let count = tablet.replicas.len();
     let first = (tablet.id.0 % count.max(1) as u64) as usize;
     tablet.replicas.iter().copied().cycle().skip(first).take(count)
 }
 
-impl<'p> Able<'p> {
-    pub(crate) fn new(memory: &'p Memory, facts: &'p Facts) -> Able<'p> {
+impl<'p> ReplicaSelector<'p> {
+    pub(crate) fn new(memory: &'p Memory, facts: &'p Facts) -> ReplicaSelector<'p> {
         let backends = facts.backends.iter().map(|(backend, health)| (*backend, can(*backend, health, memory, facts)));
-        Able { memory, facts, backends: backends.collect() }
+        ReplicaSelector { memory, facts, backends: backends.collect() }
     }
 
-    pub(crate) fn can(&self, tablet: TabletId, backend: BackendId) -> Can {
+    pub(crate) fn availability(&self, tablet: TabletId, backend: BackendId) -> Availability {
         if !self.memory.bad.is_empty() && self.memory.bad.contains_key(&(tablet, backend)) {
-            return Can::Not;
+            return Availability::Not;
         }
-        self.backends.get(&backend).copied().unwrap_or(Can::Not)
+        self.backends.get(&backend).copied().unwrap_or(Availability::Not)
     }
 
     /// For a tablet with no replica available now: when to retry, or an error if none will become available.
-    pub(crate) fn wait(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
-        let times = in_turn(tablet).filter_map(|backend| match self.can(tablet.id, backend) {
-            Can::Soon(at) | Can::Later(at) => Some(at),
-            Can::Now | Can::Next => Some(self.facts.now_ms),
-            Can::Not => None,
+    pub(crate) fn retry_time(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
+        let times = rotated_replicas(tablet).filter_map(|backend| match self.availability(tablet.id, backend) {
+            Availability::Soon(at) | Availability::Later(at) => Some(at),
+            Availability::Now | Availability::Next => Some(self.facts.now_ms),
+            Availability::Not => None,
         });
         times.min().ok_or_else(|| {
-            let cause = in_turn(tablet).last().map(|backend| self.cause(tablet.id, backend));
+            let cause = rotated_replicas(tablet).last().map(|backend| self.cause(tablet.id, backend));
             Error::unavailable(format!(
                 "failed to choose replica to make snapshot for tablet {}. visible version: {version}: {}",
                 tablet.id,
@@ -83,31 +83,32 @@ impl<'p> Able<'p> {
 
     /// Picks an available replica, preferring unstalled backends, then those with the snapshot, then the least loaded.
     pub(crate) fn choose(&self, tablet: &Tablet, version: u64, load: &Load) -> Choice {
-        let able = in_turn(tablet).filter(|backend| matches!(self.can(tablet.id, *backend), Can::Now | Can::Next));
+        let able = rotated_replicas(tablet)
+            .filter(|backend| matches!(self.availability(tablet.id, *backend), Availability::Now | Availability::Next));
         let best = able.min_by_key(|backend| {
-            let in_vain = self.memory.vain.avoids(*backend, self.facts.now_ms);
-            (in_vain, !self.memory.links.has(tablet.id, *backend), load.get(backend).copied().unwrap_or(0))
+            let is_stalled = self.memory.stalled.avoids(*backend, self.facts.now_ms);
+            (is_stalled, !self.memory.links.has(tablet.id, *backend), load.get(backend).copied().unwrap_or(0))
         });
         match best {
             Some(backend) => Choice::Take(backend),
-            None => self.wait(tablet, version).map_or_else(Choice::Never, |_| Choice::Wait),
+            None => self.retry_time(tablet, version).map_or_else(Choice::Never, |_| Choice::Wait),
         }
     }
 }
 
-fn can(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> Can {
+fn can(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> Availability {
     let key = Key::Snapshot(backend);
     match health {
         Health::Up => match memory.readiness(key, facts.now_ms) {
-            Readiness::Ready | Readiness::Done => Can::Now,
-            Readiness::Running => Can::Next,
-            Readiness::After(at) if memory.failures(key) <= LINK_TRIES => Can::Soon(at),
-            Readiness::After(at) => Can::Later(at),
+            Readiness::Ready | Readiness::Done => Availability::Now,
+            Readiness::Running => Availability::Next,
+            Readiness::After(at) if memory.failures(key) <= LINK_TRIES => Availability::Soon(at),
+            Readiness::After(at) => Availability::Later(at),
         },
         Health::Down { for_ms, .. } if *for_ms < GIVE_UP_AFTER_MS => {
-            Can::Later(facts.now_ms + (GIVE_UP_AFTER_MS - for_ms))
+            Availability::Later(facts.now_ms + (GIVE_UP_AFTER_MS - for_ms))
         }
-        Health::Down { .. } | Health::Gone => Can::Not,
+        Health::Down { .. } | Health::Gone => Availability::Not,
     }
 }
 

@@ -491,7 +491,7 @@ fn a_backup_that_no_restore_could_read_ends_before_it_begins() {
 }
 
 /// The uploads that the planner would start now.
-fn begins(world: &World) -> Vec<Task> {
+fn planned_uploads(world: &World) -> Vec<Task> {
     let begun = world.plan().into_iter().filter_map(|action| match action {
         Action::Start(task) if matches!(task.key, Key::Upload(_)) => Some(task),
         _ => None,
@@ -505,10 +505,10 @@ fn a_backend_has_four_uploads_at_a_time() {
     let part = UploadPart { backend, tablets, done: None };
     let parts = (number..number + 10).map(|number| (number, part.clone())).collect();
     world.state.backups.get_mut(&world.job).unwrap().state = BackupState::Uploading { parts };
-    let first = begins(&world);
+    let first = planned_uploads(&world);
     assert_eq!(first.len(), 4);
     first.iter().for_each(|task| world.memory.started(task));
-    assert!(begins(&world).is_empty());
+    assert!(planned_uploads(&world).is_empty());
     world.memory.stopped(first[0].key);
-    assert_eq!(begins(&world).len(), 1);
+    assert_eq!(planned_uploads(&world).len(), 1);
 }

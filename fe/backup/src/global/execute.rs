@@ -66,7 +66,7 @@ pub(crate) async fn write(
 }
 
 fn capture(context: &Context, state: &State, with_credentials: bool) -> Result<Content> {
-    let decrypt = |properties: &Properties| context.backends.vault().open(properties);
+    let decrypt = |properties: &Properties| context.backends.keyring().open(properties);
     Content::of(state, if with_credentials { Some(&decrypt) } else { None })
 }
 
@@ -92,7 +92,7 @@ pub async fn restore(context: &Context, who: &Who, statement: &GlobalSnapshot, e
     let mut plan =
         if accounts_only { content.plan_copy(&state, &source, options) } else { content.plan(&state, options) };
     for new in &mut plan.restore.repositories {
-        new.properties = context.backends.vault().seal(&new.properties)?;
+        new.properties = context.backends.keyring().seal(&new.properties)?;
     }
     // Assign new ids: with its old id, a schedule would expire the snapshots of the source cluster's schedule, which
     // may still be running.

@@ -12,18 +12,18 @@ use coffer_stdx::Error;
 pub(crate) const TASKS_PER_BACKEND: usize = 4;
 
 /// Delay before a leader first records a job's elapsed time. Shorter jobs need no such log entry.
-const FIRST_TALLY_MS: u64 = 1_000;
+const FIRST_ELAPSED_RECORD_MS: u64 = 1_000;
 /// Maximum interval between records of a job's elapsed time.
-const TALLY_EVERY_MS: u64 = 300_000;
+const MAX_ELAPSED_RECORD_INTERVAL_MS: u64 = 300_000;
 
 /// Records the job's elapsed time whenever the time spent under this leader has doubled, or schedules a wake-up for
 /// then. A failover thus loses at most half of that time, and jobs time out even under frequent leader changes.
-pub(crate) fn tally(job: JobId, written_ms: u64, facts: &Facts) -> Action {
+pub(crate) fn record_elapsed(job: JobId, written_ms: u64, facts: &Facts) -> Action {
     let here = facts.now_ms.saturating_sub(facts.began_ms);
     let written_here = written_ms.saturating_sub(facts.spent_ms);
-    let due = written_here + written_here.clamp(FIRST_TALLY_MS, TALLY_EVERY_MS);
+    let due = written_here + written_here.clamp(FIRST_ELAPSED_RECORD_MS, MAX_ELAPSED_RECORD_INTERVAL_MS);
     if facts.mixed {
-        return Action::WakeAt(facts.now_ms + TALLY_EVERY_MS);
+        return Action::WakeAt(facts.now_ms + MAX_ELAPSED_RECORD_INTERVAL_MS);
     }
     if here < due {
         return Action::WakeAt(facts.began_ms + due);
@@ -37,7 +37,7 @@ pub(crate) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
 }
 
 /// Builds a job's timeout error. It includes the last task error, because TaskErrMsg is cleared when the job ends.
-pub(crate) fn too_late(text: String, memory: &Memory) -> Error {
+pub(crate) fn timeout_error(text: String, memory: &Memory) -> Error {
     let last = memory.tasks.values().filter(|task| task.error.is_some()).max_by_key(|task| task.retry_at);
     match last.and_then(|task| task.error.as_ref()) {
         Some(error) => Error::timeout(format!("{text}; the last error of a task was: {error}")),

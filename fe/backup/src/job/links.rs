@@ -8,14 +8,14 @@ use std::collections::HashMap;
 pub(crate) const LINKS: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Made {
+struct TabletLinks {
     on: Vec<BackendId>,
     bytes: u64,
 }
 
 /// The locations of a job's tablet snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Links(HashMap<TabletId, Made>);
+pub struct Links(HashMap<TabletId, TabletLinks>);
 
 impl Links {
     /// The backends that have the snapshot of a tablet.
@@ -36,7 +36,7 @@ impl Links {
     /// Records a backend's snapshot of a tablet. Returns true if it is the first that this leader knows of.
     pub(crate) fn add(&mut self, tablet: TabletId, backend: BackendId, bytes: u64) -> bool {
         let known = self.0.len();
-        let made = self.0.entry(tablet).or_insert_with(|| Made { on: Vec::with_capacity(LINKS), bytes });
+        let made = self.0.entry(tablet).or_insert_with(|| TabletLinks { on: Vec::with_capacity(LINKS), bytes });
         if !made.on.contains(&backend) {
             made.on.push(backend);
         }

@@ -43,12 +43,12 @@ pub(crate) struct Placement {
 }
 
 /// A tablet with files: id, version, estimated bytes of its schema.
-type Filled = (TabletId, u64, usize);
+type TabletWithFiles = (TabletId, u64, usize);
 
 /// A job's download tasks. A task's number is its 1-based position.
 pub fn parts(job: &RestoreJob) -> Vec<Part> {
-    let mut first: BTreeMap<(bool, BackendId), Vec<Filled>> = BTreeMap::new();
-    for (position, tablet, filled) in filled(job) {
+    let mut first: BTreeMap<(bool, BackendId), Vec<TabletWithFiles>> = BTreeMap::new();
+    for (position, tablet, filled) in tablets_with_files(job) {
         let reader = job
             .options
             .transfer
@@ -62,27 +62,28 @@ pub fn parts(job: &RestoreJob) -> Vec<Part> {
     let lost_after = |moves: usize, backend| job.moves[moves..].iter().any(|moved| moved.from == backend);
     let mut parts = Vec::new();
     for ((_, backend), tablets) in first {
-        cut(backend, tablets, lost_after(0, backend), &mut parts);
+        split_into_parts(backend, tablets, lost_after(0, backend), &mut parts);
     }
     if job.moves.is_empty() {
         return parts;
     }
-    let known: HashMap<TabletId, Filled> = filled(job).map(|(_, tablet, filled)| (tablet.id, filled)).collect();
+    let known: HashMap<TabletId, TabletWithFiles> =
+        tablets_with_files(job).map(|(_, tablet, filled)| (tablet.id, filled)).collect();
     for (at, moved) in job.moves.iter().enumerate() {
-        let mut taken: BTreeMap<BackendId, Vec<Filled>> = BTreeMap::new();
+        let mut taken: BTreeMap<BackendId, Vec<TabletWithFiles>> = BTreeMap::new();
         for (tablet, backend) in &moved.to {
             taken.entry(*backend).or_default().extend(known.get(tablet));
         }
         taken.retain(|_, tablets| !tablets.is_empty());
         for (backend, tablets) in taken {
-            cut(backend, tablets, lost_after(at + 1, backend), &mut parts);
+            split_into_parts(backend, tablets, lost_after(at + 1, backend), &mut parts);
         }
     }
     parts
 }
 
 /// The tablets with files, and their positions among all tablets of the job.
-fn filled(job: &RestoreJob) -> impl Iterator<Item = (usize, &Tablet, Filled)> {
+fn tablets_with_files(job: &RestoreJob) -> impl Iterator<Item = (usize, &Tablet, TabletWithFiles)> {
     let all = job.targets.iter().flat_map(|target| {
         let schema = schema_bytes(&target.table);
         target.table.tablets().map(move |(partition, tablet)| (tablet, (tablet.id, partition.visible_version, schema)))
@@ -91,7 +92,7 @@ fn filled(job: &RestoreJob) -> impl Iterator<Item = (usize, &Tablet, Filled)> {
     numbered.filter(|(_, _, (_, version, _))| *version > FIRST_VERSION)
 }
 
-fn cut(backend: BackendId, tablets: Vec<Filled>, void: bool, parts: &mut Vec<Part>) {
+fn split_into_parts(backend: BackendId, tablets: Vec<TabletWithFiles>, void: bool, parts: &mut Vec<Part>) {
     let empty = || Part { backend, tablets: Vec::new(), void };
     let (mut part, mut schemas) = (empty(), 0);
     for (tablet, version, schema_bytes) in tablets {
@@ -158,12 +159,12 @@ impl Placement {
 
 /// Caches one job's placement, which every plan needs and only a replica move changes.
 #[derive(Default)]
-pub(crate) struct Kept(Arc<Mutex<Option<AfterMoves>>>);
+pub(crate) struct PlacementCache(Arc<Mutex<Option<AfterMoves>>>);
 
 /// A placement with the number of moves that it includes.
 type AfterMoves = (usize, Arc<Placement>);
 
-impl Kept {
+impl PlacementCache {
     /// The cached placement. Must always be called with the same job.
     pub(crate) fn of(&self, job: &RestoreJob) -> Arc<Placement> {
         // Poisoning is harmless: no panic can leave the value half updated.
@@ -181,8 +182,8 @@ impl Kept {
     }
 
     /// Another handle to the same cache.
-    pub(crate) fn share(&self) -> Kept {
-        Kept(Arc::clone(&self.0))
+    pub(crate) fn share(&self) -> PlacementCache {
+        PlacementCache(Arc::clone(&self.0))
     }
 
     /// The numbers of a backend's download tasks, as of the last plan.
@@ -193,21 +194,21 @@ impl Kept {
     }
 }
 
-impl std::fmt::Debug for Kept {
+impl std::fmt::Debug for PlacementCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Kept")
     }
 }
 
 /// The placement can be recomputed, so a clone starts empty.
-impl Clone for Kept {
-    fn clone(&self) -> Kept {
-        Kept::default()
+impl Clone for PlacementCache {
+    fn clone(&self) -> PlacementCache {
+        PlacementCache::default()
     }
 }
 
-impl PartialEq for Kept {
-    fn eq(&self, _: &Kept) -> bool {
+impl PartialEq for PlacementCache {
+    fn eq(&self, _: &PlacementCache) -> bool {
         true
     }
 }

@@ -27,35 +27,35 @@ pub(crate) const CLEANUP_TRIES: u32 = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
     /// A retry may succeed.
-    Passing,
+    Transient,
     /// Data is missing or corrupt.
-    Bytes,
+    BadData,
     /// A retry would fail in the same way.
-    Request,
+    Permanent,
 }
 
 /// The class of each error kind. CANCELLED is transient because a task that the job itself cancels reports nothing.
 const CLASSES: [(ErrorKind, Class); 14] = [
-    (ErrorKind::Unavailable, Class::Passing),
-    (ErrorKind::Timeout, Class::Passing),
-    (ErrorKind::Limit, Class::Passing),
-    (ErrorKind::NotLeader, Class::Passing),
-    (ErrorKind::Cancelled, Class::Passing),
-    (ErrorKind::NotFound, Class::Bytes),
-    (ErrorKind::Conflict, Class::Bytes),
-    (ErrorKind::Corrupt, Class::Bytes),
-    (ErrorKind::Invalid, Class::Request),
-    (ErrorKind::NotSupported, Class::Request),
-    (ErrorKind::AlreadyExists, Class::Request),
-    (ErrorKind::Denied, Class::Request),
-    (ErrorKind::NoSpace, Class::Request),
-    (ErrorKind::Bug, Class::Request),
+    (ErrorKind::Unavailable, Class::Transient),
+    (ErrorKind::Timeout, Class::Transient),
+    (ErrorKind::Limit, Class::Transient),
+    (ErrorKind::NotLeader, Class::Transient),
+    (ErrorKind::Cancelled, Class::Transient),
+    (ErrorKind::NotFound, Class::BadData),
+    (ErrorKind::Conflict, Class::BadData),
+    (ErrorKind::Corrupt, Class::BadData),
+    (ErrorKind::Invalid, Class::Permanent),
+    (ErrorKind::NotSupported, Class::Permanent),
+    (ErrorKind::AlreadyExists, Class::Permanent),
+    (ErrorKind::Denied, Class::Permanent),
+    (ErrorKind::NoSpace, Class::Permanent),
+    (ErrorKind::Bug, Class::Permanent),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Retry after a backoff.
-    Again,
+    Retry,
     /// The backend's replicas of the task's tablets are unusable; switch to others.
     OtherReplica,
     /// Recreate the snapshot, which may have been lost, for example with its disk.
@@ -63,12 +63,12 @@ pub(crate) enum Verdict {
     /// Repeat the download, which the backend has lost, for example with its disk.
     DownloadAgain,
     /// Skip the task.
-    LeaveIt,
-    End,
+    Skip,
+    FailJob,
 }
 
-pub(crate) fn is_passing(kind: ErrorKind) -> bool {
-    class(kind) == Class::Passing
+pub(crate) fn is_transient(kind: ErrorKind) -> bool {
+    class(kind) == Class::Transient
 }
 
 /// Makes a DENIED error transient. For tasks whose repository properties changed after they were read.
@@ -81,21 +81,21 @@ pub(crate) fn with_new_keys(error: Error) -> Error {
 
 fn class(kind: ErrorKind) -> Class {
     // A test checks that every kind has a row.
-    CLASSES.iter().find(|(row, _)| *row == kind).map_or(Class::Request, |(_, class)| *class)
+    CLASSES.iter().find(|(row, _)| *row == kind).map_or(Class::Permanent, |(_, class)| *class)
 }
 
 /// What to do after `task` failed with `kind`. `failures` counts only non-transient errors.
 pub(crate) fn verdict(task: Key, kind: ErrorKind, failures: u32) -> Verdict {
     match (class(kind), task) {
-        (Class::Passing, _) => Verdict::Again,
+        (Class::Transient, _) => Verdict::Retry,
         (_, Key::Snapshot(_)) => Verdict::OtherReplica,
-        (_, Key::Unlink(_) | Key::Release(_) | Key::Leftovers) if failures < CLEANUP_TRIES => Verdict::Again,
-        (_, Key::Unlink(_) | Key::Release(_) | Key::Leftovers) => Verdict::LeaveIt,
-        (Class::Bytes, Key::Upload(_)) if failures < BAD_REPLICA_TRIES => Verdict::LinkAgain,
-        (Class::Bytes, Key::Upload(_)) => Verdict::OtherReplica,
-        (Class::Bytes, Key::Download(_) | Key::Meta | Key::Info) if failures < BAD_BYTES_TRIES => Verdict::Again,
-        (Class::Bytes, Key::Activate(_)) if failures < LOST_TRIES => Verdict::DownloadAgain,
-        (Class::Bytes | Class::Request, _) => Verdict::End,
+        (_, Key::Unlink(_) | Key::Release(_) | Key::Leftovers) if failures < CLEANUP_TRIES => Verdict::Retry,
+        (_, Key::Unlink(_) | Key::Release(_) | Key::Leftovers) => Verdict::Skip,
+        (Class::BadData, Key::Upload(_)) if failures < BAD_REPLICA_TRIES => Verdict::LinkAgain,
+        (Class::BadData, Key::Upload(_)) => Verdict::OtherReplica,
+        (Class::BadData, Key::Download(_) | Key::Meta | Key::Info) if failures < BAD_BYTES_TRIES => Verdict::Retry,
+        (Class::BadData, Key::Activate(_)) if failures < LOST_TRIES => Verdict::DownloadAgain,
+        (Class::BadData | Class::Permanent, _) => Verdict::FailJob,
     }
 }
 
@@ -110,16 +110,16 @@ mod tests {
     fn every_kind_has_one_row_consistent_with_is_transient() {
         for kind in ErrorKind::ALL {
             assert_eq!(CLASSES.iter().filter(|(row, _)| *row == kind).count(), 1, "{kind}");
-            assert_eq!(is_passing(kind), kind.is_transient() || kind == ErrorKind::Cancelled, "{kind}");
+            assert_eq!(is_transient(kind), kind.is_transient() || kind == ErrorKind::Cancelled, "{kind}");
         }
     }
 
     #[test]
     fn a_denial_of_replaced_credentials_is_retried() {
         let expired = || Error::denied("ExpiredToken: set a new s3.session_token");
-        assert_eq!(verdict(Key::Upload(1), expired().kind(), 1), Verdict::End);
+        assert_eq!(verdict(Key::Upload(1), expired().kind(), 1), Verdict::FailJob);
         let renewed = with_new_keys(expired());
-        assert_eq!(verdict(Key::Upload(1), renewed.kind(), 1), Verdict::Again);
+        assert_eq!(verdict(Key::Upload(1), renewed.kind(), 1), Verdict::Retry);
         assert!(renewed.message().starts_with(expired().message()), "{renewed}");
         assert_eq!(with_new_keys(Error::no_space("full")), Error::no_space("full"));
     }
@@ -129,22 +129,22 @@ mod tests {
         let all = [Key::Snapshot(B), Key::Upload(1), Key::Meta, Key::Info, Key::Prepare(B), Key::Download(1)];
         let all = [&all[..], &[Key::Activate(B), Key::Unlink(1), Key::Release(B), Key::Leftovers]].concat();
         for key in &all {
-            assert_eq!(verdict(*key, ErrorKind::Unavailable, 1_000), Verdict::Again);
+            assert_eq!(verdict(*key, ErrorKind::Unavailable, 1_000), Verdict::Retry);
             let (bytes, request) = match key {
                 Key::Snapshot(_) => ([Verdict::OtherReplica; 4], [Verdict::OtherReplica; 2]),
                 Key::Upload(_) => {
                     let other = Verdict::OtherReplica;
-                    ([Verdict::LinkAgain, other, other, other], [Verdict::End; 2])
+                    ([Verdict::LinkAgain, other, other, other], [Verdict::FailJob; 2])
                 }
                 Key::Download(_) | Key::Meta | Key::Info => {
-                    ([Verdict::Again, Verdict::Again, Verdict::End, Verdict::End], [Verdict::End; 2])
+                    ([Verdict::Retry, Verdict::Retry, Verdict::FailJob, Verdict::FailJob], [Verdict::FailJob; 2])
                 }
                 Key::Activate(_) => {
                     let again = Verdict::DownloadAgain;
-                    ([again, again, again, Verdict::End], [Verdict::End; 2])
+                    ([again, again, again, Verdict::FailJob], [Verdict::FailJob; 2])
                 }
-                Key::Unlink(_) | Key::Release(_) | Key::Leftovers => ([Verdict::Again; 4], [Verdict::Again; 2]),
-                _ => ([Verdict::End; 4], [Verdict::End; 2]),
+                Key::Unlink(_) | Key::Release(_) | Key::Leftovers => ([Verdict::Retry; 4], [Verdict::Retry; 2]),
+                _ => ([Verdict::FailJob; 4], [Verdict::FailJob; 2]),
             };
             for (failures, wanted) in (1..).zip(bytes) {
                 assert_eq!(verdict(*key, ErrorKind::Corrupt, failures), wanted, "{key} {failures}");
@@ -153,6 +153,6 @@ mod tests {
                 assert_eq!(verdict(*key, ErrorKind::Denied, failures), wanted, "{key} {failures}");
             }
         }
-        assert_eq!(verdict(Key::Leftovers, ErrorKind::Denied, CLEANUP_TRIES), Verdict::LeaveIt);
+        assert_eq!(verdict(Key::Leftovers, ErrorKind::Denied, CLEANUP_TRIES), Verdict::Skip);
     }
 }

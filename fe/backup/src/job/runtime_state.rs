@@ -6,8 +6,8 @@
 
 use crate::job::action::{Event, Fact, Key, Task};
 use crate::job::links::{LINKS, Links};
-use crate::job::placement::Kept;
-use crate::job::retry_policy::{Verdict, is_passing, verdict};
+use crate::job::placement::PlacementCache;
+use crate::job::retry_policy::{Verdict, is_transient, verdict};
 use crate::job::stalled_backend::StalledBackends;
 use crate::job::verify_state::Verifying;
 use coffer_fe_cluster::timeouts::Timeouts;
@@ -56,7 +56,7 @@ pub struct Memory {
     /// Replicas that cannot serve this job, and why.
     pub bad: BTreeMap<(TabletId, BackendId), Error>,
     /// Backends whose uploads or downloads make no progress.
-    pub(crate) vain: StalledBackends,
+    pub(crate) stalled: StalledBackends,
     /// Finished uploads that are not recorded yet.
     pub uploaded: BTreeMap<u32, ManifestPart>,
     /// The file name of `__meta`.
@@ -70,7 +70,7 @@ pub struct Memory {
     /// The error that fails the job.
     pub fatal: Option<Error>,
     /// For a restore: the cached assignment of download tasks.
-    pub(crate) placement: Kept,
+    pub(crate) placement: PlacementCache,
     /// For a verification: its in-memory state.
     pub verifying: Verifying,
     pub(crate) timeouts: Timeouts,
@@ -130,7 +130,7 @@ impl Memory {
         });
         let mut words: Vec<String> = named.collect();
         words.extend(bad.next().map(|_| "more replicas were skipped than are listed here".to_owned()));
-        words.extend(self.vain.in_words());
+        words.extend(self.stalled.warnings());
         words
     }
 
@@ -147,13 +147,13 @@ impl Memory {
         let Some(task) = self.tasks.get_mut(&key).filter(|task| files > task.stored) else { return };
         task.stored = files;
         if let Some(backend) = task.backend {
-            self.vain.stored(backend);
+            self.stalled.stored(backend);
         }
     }
 
     /// Records a general repository outage, so that no backend counts as stalled.
     pub fn repository_away(&mut self) {
-        self.vain = StalledBackends::default();
+        self.stalled = StalledBackends::default();
     }
 
     /// Discards the state of a stopped task.
@@ -169,13 +169,13 @@ impl Memory {
             Ok(fact) => self.succeeded(event.key, fact, event.now_ms),
             Err(error) => {
                 task.failures = task.failures.saturating_add(1);
-                task.refusals = task.refusals.saturating_add(u32::from(!is_passing(error.kind())));
+                task.refusals = task.refusals.saturating_add(u32::from(!is_transient(error.kind())));
                 task.retry_at = retry_at(event.now_ms, task.failures);
                 task.error = Some(error.clone());
                 if let (Key::Upload(_) | Key::Download(_), Some(backend), true) =
-                    (event.key, task.backend, is_passing(error.kind()))
+                    (event.key, task.backend, is_transient(error.kind()))
                 {
-                    self.vain.failed(backend, &error, event.now_ms);
+                    self.stalled.failed(backend, &error, event.now_ms);
                 }
                 self.failed(event.key, error);
             }
@@ -190,7 +190,7 @@ impl Memory {
                 for tablet in &task.tablets {
                     match failed.get(tablet) {
                         None => self.linked(*tablet, backend, sizes.get(tablet).copied().unwrap_or_default()),
-                        Some(error) if is_passing(error.kind()) => self.slow_down(key, &task, error, now_ms),
+                        Some(error) if is_transient(error.kind()) => self.back_off(key, &task, error, now_ms),
                         Some(error) => drop(self.bad.insert((*tablet, backend), error.clone())),
                     }
                 }
@@ -198,7 +198,7 @@ impl Memory {
             (Key::Upload(part), Fact::Uploaded(manifest)) => {
                 self.uploaded.insert(part, manifest);
                 if let Some(backend) = task.backend {
-                    self.vain.stored(backend);
+                    self.stalled.stored(backend);
                 }
             }
             (Key::Meta, Fact::Meta(name)) => self.meta = Some(name),
@@ -225,7 +225,7 @@ impl Memory {
         self.restored.insert(part, bytes);
         self.again.remove(&part);
         if let Some(backend) = task.backend {
-            self.vain.stored(backend);
+            self.stalled.stored(backend);
         }
         self.done.insert(Key::Download(part));
     }
@@ -241,7 +241,7 @@ impl Memory {
     }
 
     /// Backs off after part of a task failed transiently, so that the rest is not requested at once.
-    fn slow_down(&mut self, key: Key, task: &TaskMemory, error: &Error, now_ms: u64) {
+    fn back_off(&mut self, key: Key, task: &TaskMemory, error: &Error, now_ms: u64) {
         let failures = task.failures.saturating_add(1);
         let entry = TaskMemory {
             backend: task.backend,
@@ -256,7 +256,7 @@ impl Memory {
     fn failed(&mut self, key: Key, error: Error) {
         let Some(task) = self.tasks.get(&key) else { return };
         match (verdict(key, error.kind(), task.refusals), task.backend) {
-            (Verdict::Again, _) => {}
+            (Verdict::Retry, _) => {}
             (Verdict::LinkAgain, Some(backend)) => {
                 task.tablets.iter().for_each(|tablet| self.links.remove(*tablet, backend));
             }
@@ -271,8 +271,8 @@ impl Memory {
                 let tablets = task.tablets.clone();
                 self.give_up_replicas(&tablets, backend, &error);
             }
-            (Verdict::LeaveIt, _) => drop(self.done.insert(key)),
-            (Verdict::End | Verdict::OtherReplica | Verdict::LinkAgain | Verdict::DownloadAgain, _) => {
+            (Verdict::Skip, _) => drop(self.done.insert(key)),
+            (Verdict::FailJob | Verdict::OtherReplica | Verdict::LinkAgain | Verdict::DownloadAgain, _) => {
                 self.fatal.get_or_insert(error);
             }
         }

@@ -8,9 +8,9 @@ use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
 /// A backend is stalled once its attempts have transferred no file for this long.
-const VAIN_AFTER_MS: u64 = 10 * 60_000;
+const STALLED_AFTER_MS: u64 = 10 * 60_000;
 /// Minimum failed attempts for a stall, so that a backend that was merely down does not count.
-const VAIN_TRIES: u32 = 3;
+const MIN_STALLED_TRIES: u32 = 3;
 /// How long a stalled backend is avoided after its last attempt.
 const AVOIDED_MS: u64 = 60 * 60_000;
 
@@ -24,8 +24,8 @@ struct Tries {
 }
 
 impl Tries {
-    fn are_in_vain(&self) -> bool {
-        self.count >= VAIN_TRIES && self.last_ms - self.first_ms >= VAIN_AFTER_MS
+    fn are_stalled(&self) -> bool {
+        self.count >= MIN_STALLED_TRIES && self.last_ms - self.first_ms >= STALLED_AFTER_MS
     }
 }
 
@@ -52,20 +52,20 @@ impl StalledBackends {
     }
 
     /// Whether the backend failed recently and has made no progress since, so it may turn out to be stalled.
-    pub(crate) fn is_in_doubt(&self, backend: BackendId, now_ms: u64) -> bool {
+    pub(crate) fn is_suspect(&self, backend: BackendId, now_ms: u64) -> bool {
         self.0.get(&backend).is_some_and(|tries| now_ms < tries.last_ms + AVOIDED_MS)
     }
 
     /// Whether the backend is stalled and others should be preferred.
     pub(crate) fn avoids(&self, backend: BackendId, now_ms: u64) -> bool {
-        self.is_in_doubt(backend, now_ms) && self.0.get(&backend).is_some_and(Tries::are_in_vain)
+        self.is_suspect(backend, now_ms) && self.0.get(&backend).is_some_and(Tries::are_stalled)
     }
 
     /// One job warning per stalled backend.
-    pub(crate) fn in_words(&self) -> impl Iterator<Item = String> {
-        let vain = self.0.iter().filter(|(_, tries)| tries.are_in_vain());
-        vain.map(|(backend, tries)| {
-            let minutes = VAIN_AFTER_MS / 60_000;
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let stalled = self.0.iter().filter(|(_, tries)| tries.are_stalled());
+        stalled.map(|(backend, tries)| {
+            let minutes = STALLED_AFTER_MS / 60_000;
             format!("backend {backend} could not write to the repository for {minutes} minutes: {}", tries.error)
         })
     }
@@ -79,20 +79,20 @@ mod tests {
     fn a_backend_is_avoided_for_a_while_when_all_its_tries_stored_nothing() {
         const B: BackendId = BackendId(1);
         let error = Error::unavailable("refused");
-        let mut vain = StalledBackends::default();
+        let mut stalled = StalledBackends::default();
         // Two failures far apart are not a stall: the backend may have been down in between.
-        for now_ms in [0, VAIN_AFTER_MS] {
-            vain.failed(B, &error, now_ms);
-            assert!(!vain.avoids(B, now_ms) && vain.is_in_doubt(B, now_ms) && vain.in_words().next().is_none());
+        for now_ms in [0, STALLED_AFTER_MS] {
+            stalled.failed(B, &error, now_ms);
+            assert!(!stalled.avoids(B, now_ms) && stalled.is_suspect(B, now_ms) && stalled.warnings().next().is_none());
         }
-        vain.failed(B, &error, VAIN_AFTER_MS + 1);
-        assert!(vain.avoids(B, VAIN_AFTER_MS + 1) && !vain.avoids(BackendId(2), VAIN_AFTER_MS + 1));
-        assert!(!vain.avoids(B, VAIN_AFTER_MS + 1 + AVOIDED_MS));
+        stalled.failed(B, &error, STALLED_AFTER_MS + 1);
+        assert!(stalled.avoids(B, STALLED_AFTER_MS + 1) && !stalled.avoids(BackendId(2), STALLED_AFTER_MS + 1));
+        assert!(!stalled.avoids(B, STALLED_AFTER_MS + 1 + AVOIDED_MS));
         let words = "backend 1 could not write to the repository for 10 minutes: refused";
-        assert_eq!(vain.in_words().collect::<Vec<_>>(), [words]);
-        vain.stored(B);
-        assert!(!vain.is_in_doubt(B, 2 * VAIN_AFTER_MS));
-        vain.failed(B, &error, 2 * VAIN_AFTER_MS);
-        assert!(!vain.avoids(B, 2 * VAIN_AFTER_MS));
+        assert_eq!(stalled.warnings().collect::<Vec<_>>(), [words]);
+        stalled.stored(B);
+        assert!(!stalled.is_suspect(B, 2 * STALLED_AFTER_MS));
+        stalled.failed(B, &error, 2 * STALLED_AFTER_MS);
+        assert!(!stalled.avoids(B, 2 * STALLED_AFTER_MS));
     }
 }

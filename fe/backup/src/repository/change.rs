@@ -6,7 +6,7 @@
 //! storage. `delete_if_exists` first removes the named folder; after a crash, rerunning the statement removes the rest.
 //! DROP only unregisters the repository and leaves its files. Secrets are encrypted before they enter the Raft log.
 
-use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
+use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, take_delete_if_exists, translated};
 use super::protection::{check_lock, check_names, key_file_warning, take_credential};
 use super::{folder, overlap, store};
 use crate::context::Context;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long DROP REPOSITORY waits for cancelled backups to clean up.
-const CLEAN_WITHIN: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of CREATE REPOSITORY.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ pub struct Created {
 pub async fn create(context: &Context, statement: CreateRepository) -> Result<Created> {
     let if_not_exists = statement.if_not_exists;
     context.meta.view(|state| check_names(state, &statement.properties))?;
-    let (mut wanted, given, removes) = wanted(statement)?;
+    let (mut wanted, given, removes) = parse_create(statement)?;
     check_lock(&wanted)?;
     let _location_lock = folder::lock(&wanted.location).await;
     let is_known = context.meta.view(|state| {
@@ -66,7 +66,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
     let proven = within("it", async {
         let store = store(context, &wanted).await?;
         let nested = folder::check_outside(&wanted.location, &*store, given.as_deref()).await?;
-        Ok((nested, prove(context, &wanted, store, (given, removes), &credential).await?))
+        Ok((nested, create_or_attach(context, &wanted, store, given, removes, &credential).await?))
     });
     let (nested, (open, opened)) =
         proven.await.context(|| format!("Failed to create repository: {}", target(&wanted)))?;
@@ -87,7 +87,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         read_only: wanted.read_only,
         access: wanted.access,
         location: wanted.location,
-        properties: context.backends.vault().seal(&wanted.properties)?,
+        properties: context.backends.keyring().seal(&wanted.properties)?,
         now_ms: wanted.created_ms,
         limits: wanted.limits,
     };
@@ -99,10 +99,10 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
 
 /// Returns the repository that a statement describes, its explicit remote name if any, and whether to delete the
 /// existing folder of that name first.
-fn wanted(statement: CreateRepository) -> Result<(Repository, Option<String>, bool)> {
+fn parse_create(statement: CreateRepository) -> Result<(Repository, Option<String>, bool)> {
     coffer_repo::layout::check_name(&statement.name)?;
     let (limits, mut properties) = limits(statement.properties)?;
-    let removes = removal(&mut properties)?;
+    let removes = take_delete_if_exists(&mut properties)?;
     if removes {
         check_removal(&statement.access, statement.read_only)?;
     }
@@ -128,7 +128,7 @@ fn wanted(statement: CreateRepository) -> Result<(Repository, Option<String>, bo
         location,
         properties,
         created_ms: 0,
-        limits: (!limits.is_empty()).then(|| limits.of(Default::default())),
+        limits: (!limits.is_empty()).then(|| limits.applied_to(Default::default())),
     };
     Ok((wanted, given, removes))
 }
@@ -190,11 +190,12 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
 }
 
 /// Creates or attaches to the repository, using the same access route as jobs.
-async fn prove(
+async fn create_or_attach(
     context: &Context,
     wanted: &Repository,
     store: Arc<dyn Store>,
-    (given, removes): (Option<String>, bool),
+    given: Option<String>,
+    removes: bool,
     credential: &Credential,
 ) -> Result<(coffer_repo::Repository, Opened)> {
     let lock = object_lock(&wanted.properties)?;
@@ -227,7 +228,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     context.meta.view(|state| check_names(state, &properties))?;
     let (limits, mut properties) = limits(properties)?;
     let credential = within("the key file", take_credential(&mut properties)).await?;
-    if removal(&mut properties)? {
+    if take_delete_if_exists(&mut properties)? {
         return Err(Error::invalid(format!("{DELETE_IF_EXISTS} applies only to CREATE REPOSITORY; omit it")));
     }
     if properties.contains_key(REMOTE_NAME) {
@@ -262,15 +263,15 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     // old passphrase.
     let sealed_key: Properties =
         repository.properties.clone().into_iter().filter(|(name, _)| name == MASTER_KEY).collect();
-    let unlocks =
-        rekeys && (repository.read_only || sealed_key.is_empty() || context.backends.vault().lacks_key_of(&sealed_key));
+    let unlocks = rekeys
+        && (repository.read_only || sealed_key.is_empty() || context.backends.keyring().lacks_key_of(&sealed_key));
     if unlocks {
         let key = within("it", unlock(context, &altered, &credential)).await.context(|| target(&altered))?;
         altered.properties.extend(key.clone());
         properties.extend(key);
     }
     if !properties.is_empty() {
-        let proven = within("it", prove_again(context, &altered)).await;
+        let proven = within("it", check_access(context, &altered)).await;
         let open = proven.context(|| format!("Repository ping failed with new properties: {}", target(&altered)))?;
         if rekeys && !unlocks {
             let changed = within("it", open.change_passphrase(&credential)).await;
@@ -279,7 +280,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
             })?);
         }
     }
-    let properties = context.backends.vault().seal(&properties)?;
+    let properties = context.backends.keyring().seal(&properties)?;
     let change = AlteredRepository { repository: repository.id, properties, limits };
     context.meta.propose(Command::AlterRepository(change)).await?;
     Ok(warnings)
@@ -292,7 +293,7 @@ fn misspelt(location: &str, properties: &Properties) -> Vec<String> {
         let ignored = given.filter(|(name, _)| s3::is_ignored(name));
         return ignored.map(|(name, _)| format!("property {name} has no effect in Coffer")).collect();
     }
-    let meant = given.filter_map(|(name, _)| Some((name, coffer_store::hdfs::meant(name)?)));
+    let meant = given.filter_map(|(name, _)| Some((name, coffer_store::hdfs::suggest_property(name)?)));
     meant.map(|(name, meant)| format!("property {name} has no effect: did you mean {meant}?")).collect()
 }
 
@@ -305,7 +306,7 @@ fn altered(repository: &Repository, changes: &Properties) -> Repository {
 }
 
 /// Checks that the repository exists and still allows the operations that jobs need.
-async fn prove_again(context: &Context, altered: &Repository) -> Result<coffer_repo::Repository> {
+async fn check_access(context: &Context, altered: &Repository) -> Result<coffer_repo::Repository> {
     let (store, credential) = context.repositories().connect(altered, Purpose::Statement).await?;
     let (name, lock) = (&altered.remote_name, object_lock(&altered.properties)?);
     let open = coffer_repo::Repository::open_with(store.clone(), name, &credential).await?;
@@ -338,19 +339,19 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
     let cleaned = async {
         loop {
             applied.borrow_and_update();
-            if context.meta.view(|state| left(state, repository)).is_empty() || applied.changed().await.is_err() {
+            if context.meta.view(|state| leftovers(state, repository)).is_empty() || applied.changed().await.is_err() {
                 return;
             }
         }
     };
-    let _ = tokio::time::timeout(CLEAN_WITHIN, cleaned).await;
-    let warnings = context.meta.view(|state| left(state, repository));
+    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, cleaned).await;
+    let warnings = context.meta.view(|state| leftovers(state, repository));
     context.meta.propose(Command::DropRepository { repository, leave: true }).await?;
     Ok(warnings)
 }
 
 /// Describes the files that cancelled backups have not removed yet. Running jobs are checked by `apply`.
-fn left(state: &State, repository: RepositoryId) -> Vec<String> {
+fn leftovers(state: &State, repository: RepositoryId) -> Vec<String> {
     let cleaning = state.jobs().filter(|job| job.repository() == repository && job.is_cleaning_repository());
     let told = cleaning.filter_map(|job| match job {
         JobRef::Backup(job) => Some(format!(
@@ -386,16 +387,16 @@ mod tests {
     fn a_statement_describes_a_repository() {
         let pairs =
             [("k", "v"), ("max_bytes_per_second", "1K"), ("remote_name", "other"), ("delete_if_exists", "false")];
-        let (found, given, removes) = wanted(create(RepositoryAccess::S3, " s3://b/p ", &pairs)).unwrap();
+        let (found, given, removes) = parse_create(create(RepositoryAccess::S3, " s3://b/p ", &pairs)).unwrap();
         assert!(!removes);
         assert_eq!(given.as_deref(), Some("other"));
         assert_eq!((found.location.as_str(), found.remote_name.as_str(), found.read_only), ("s3://b/p", "other", true));
         assert_eq!(found.limits, Some(RateLimits { upload: 1_024, download: 1_024 }));
         assert_eq!(found.properties.keys().collect::<Vec<_>>(), ["k"]);
-        let (plain, given, _) = wanted(create(RepositoryAccess::Local, "/r", &[])).unwrap();
+        let (plain, given, _) = parse_create(create(RepositoryAccess::Local, "/r", &[])).unwrap();
         assert_eq!((plain.limits, plain.remote_name.as_str(), given), (None, "r", None));
         let classic = create(RepositoryAccess::Broker("b".to_owned()), "s3a://b/p", &[("fs.s3a.endpoint", "h")]);
-        assert_eq!(wanted(classic).unwrap().0.properties.keys().collect::<Vec<_>>(), ["s3.endpoint"]);
+        assert_eq!(parse_create(classic).unwrap().0.properties.keys().collect::<Vec<_>>(), ["s3.endpoint"]);
     }
 
     #[test]
@@ -427,17 +428,17 @@ mod tests {
             (create(RepositoryAccess::Hdfs, "s3://b/p", &[]), "which takes hdfs://"),
             (create(RepositoryAccess::Local, "s3://b/p", &[]), "does not fit WITH LOCAL"),
         ] {
-            let error = wanted(statement).unwrap_err();
+            let error = parse_create(statement).unwrap_err();
             assert!(error.message().contains(says), "{error}");
         }
-        assert!(wanted(create(RepositoryAccess::Broker("b".to_owned()), "null://", &[])).is_ok());
+        assert!(parse_create(create(RepositoryAccess::Broker("b".to_owned()), "null://", &[])).is_ok());
     }
 
     #[tokio::test]
     async fn only_the_named_repository_is_removed() {
         let pairs = [("delete_if_exists", "true")];
         let statement = CreateRepository { read_only: false, ..create(RepositoryAccess::S3, "s3://b/p", &pairs) };
-        let (found, given, removes) = wanted(statement).unwrap();
+        let (found, given, removes) = parse_create(statement).unwrap();
         assert_eq!((given.as_deref(), removes, found.properties.len()), (Some("r"), true, 0));
         let store = std::sync::Arc::new(coffer_store::memory::MemoryStore::new());
         let kept = ["__coffer_repository_r2/__repo_info", "__coffer_repository_s/x", "r/x", "z"];

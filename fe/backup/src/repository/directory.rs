@@ -75,7 +75,7 @@ impl Directory {
         let own = repository.objects(id).await?;
         let mut objects: Vec<Object> =
             own.into_iter().map(|(path, bytes)| Object { path: below(&path), bytes: Some(bytes) }).collect();
-        if let Some(left_out) = too_much(info) {
+        if let Some(left_out) = omission_note(info) {
             return Ok(Directory {
                 root: root.to_owned(),
                 objects,
@@ -100,7 +100,7 @@ impl Directory {
 }
 
 /// Describes what the listing omits, if the snapshot exceeds [`MAX_LISTED`].
-fn too_much(info: &SnapshotInfo) -> Option<String> {
+fn omission_note(info: &SnapshotInfo) -> Option<String> {
     let partitions: usize = info.tables.iter().map(|table| table.partitions.len()).sum();
     let (files, tablets) = (info.totals.files, info.totals.tablets);
     (files + tablets + partitions as u64 > MAX_LISTED)
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn a_tablet_is_listed_with_its_files_below_its_partition() {
         let mut info = info();
-        assert_eq!(too_much(&info), None);
+        assert_eq!(omission_note(&info), None);
         let file = FileRecord {
             name: "0.parquet".to_owned(),
             length: 7,
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!((&shown["id"], &shown["rows"]), (&9.into(), &3.into()));
         assert_eq!((&shown["files"][0]["name"], &shown["files"][0]["bytes"]), (&"0.parquet".into(), &7.into()));
         info.totals.files = MAX_LISTED + 1;
-        assert!(too_much(&info).unwrap().contains("more than 10000"));
+        assert!(omission_note(&info).unwrap().contains("more than 10000"));
         let json = serde_json::to_value(tables(&info, None)).unwrap();
         assert_eq!(json[0]["partitions"][0], serde_json::json!({"name": "p1", "id": 5, "version": 2}));
     }

@@ -16,7 +16,7 @@ pub const REMOTE_NAME: &str = "remote_name";
 /// Whether to delete an existing repository at the location before creating the new one.
 pub(super) const DELETE_IF_EXISTS: &str = "delete_if_exists";
 /// Pairs of (Doris and StarRocks broker name, Coffer name) for S3 and Baidu BOS properties.
-const OF_CLASSIC_BROKERS: [(&str, &str); 9] = [
+const BROKER_PROPERTY_ALIASES: [(&str, &str); 9] = [
     ("fs.s3a.endpoint", "s3.endpoint"),
     ("fs.s3a.endpoint.region", "s3.region"),
     ("fs.s3a.access.key", "s3.access_key"),
@@ -43,7 +43,7 @@ pub(super) fn translated(location: &str, properties: Properties) -> Result<Prope
     }
     let mut found = Properties::new();
     for (given, value) in properties {
-        let mut names = OF_CLASSIC_BROKERS.into_iter();
+        let mut names = BROKER_PROPERTY_ALIASES.into_iter();
         let ours = names.find(|(classic, _)| classic.eq_ignore_ascii_case(&given)).map(|(_, ours)| ours.to_owned());
         let name = ours.unwrap_or(given);
         if found.get(&name).is_some_and(|other| *other != value) {
@@ -66,13 +66,13 @@ pub fn of_broker(properties: Properties) -> Result<RateChange> {
 }
 
 /// Formats rate limits as properties.
-pub fn written(limits: Option<RateLimits>) -> Properties {
+pub fn limit_properties(limits: Option<RateLimits>) -> Properties {
     let pairs = limits.map(|limits| [(UPLOAD, limits.upload), (DOWNLOAD, limits.download)]);
     pairs.into_iter().flatten().map(|(key, limit)| (key.to_owned(), limit.to_string())).collect()
 }
 
 /// Removes `delete_if_exists` from `properties` and returns its value.
-pub(super) fn removal(properties: &mut Properties) -> Result<bool> {
+pub(super) fn take_delete_if_exists(properties: &mut Properties) -> Result<bool> {
     match properties.remove(DELETE_IF_EXISTS) {
         None => Ok(false),
         Some(value) if value.trim().eq_ignore_ascii_case("false") => Ok(false),
@@ -144,7 +144,7 @@ mod tests {
             "{error}"
         );
         // An alias of a secret property must be masked too.
-        for (classic, ours) in OF_CLASSIC_BROKERS {
+        for (classic, ours) in BROKER_PROPERTY_ALIASES {
             assert_eq!(is_secret_key(classic), is_secret_key(ours), "{classic}");
         }
     }
@@ -158,19 +158,19 @@ mod tests {
     #[test]
     fn limits_round_trip() {
         let limits_now = RateLimits { upload: 5, download: 0 };
-        let change = limits(written(Some(limits_now))).unwrap().0;
-        assert_eq!(change.of(RateLimits { upload: 1, download: 1 }), limits_now);
-        assert!(written(None).is_empty());
+        let change = limits(limit_properties(Some(limits_now))).unwrap().0;
+        assert_eq!(change.applied_to(RateLimits { upload: 1, download: 1 }), limits_now);
+        assert!(limit_properties(None).is_empty());
     }
 
     #[test]
     fn delete_if_exists_accepts_only_true_or_false() {
-        let read = |value: &str| removal(&mut properties(&[("delete_if_exists", value)]));
+        let read = |value: &str| take_delete_if_exists(&mut properties(&[("delete_if_exists", value)]));
         assert_eq!(
             (read("false"), read("FALSE"), read("true"), read("True")),
             (Ok(false), Ok(false), Ok(true), Ok(true))
         );
-        assert_eq!(removal(&mut properties(&[])), Ok(false));
+        assert_eq!(take_delete_if_exists(&mut properties(&[])), Ok(false));
         assert!(read("yes").unwrap_err().message().contains("delete_if_exists: 'yes'"));
     }
 }

@@ -19,7 +19,7 @@ use coffer_stdx::time::now_ms;
 use std::time::Duration;
 
 /// How long one statement may spend deleting. Repeating the statement continues the work.
-const REMOVE_WITHIN: Duration = Duration::from_secs(1_800);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// DROP SNAPSHOT. Returns the warnings.
 pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result<Vec<String>> {
@@ -27,14 +27,14 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     layout::check_label(label)?;
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     check_writable(&repository)?;
-    let (open, chosen) = choose(context, &repository, (label, statement.timestamp.as_deref())).await?;
-    for id in &chosen.meant {
-        context.meta.view(|state| free(state, &repository, id))?;
+    let (open, chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
+    for id in &chosen.targets {
+        context.meta.view(|state| check_unused(state, &repository, id))?;
     }
     // A removal that returns warnings has already explained why objects remain.
     let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
     let removing = async {
-        for id in &chosen.meant {
+        for id in &chosen.targets {
             let given = remove(context, &repository, &open, id).await?;
             unexplained.extend(given.is_empty().then_some(id));
             warnings.extend(given);
@@ -50,10 +50,10 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
         open.snapshots_of(label).await
     };
     let late = |_| {
-        let limit = REMOVE_WITHIN.as_secs();
+        let limit = REMOVE_TIMEOUT.as_secs();
         Error::timeout(format!("snapshot '{label}' is not completely removed after {limit} s; run the statement again"))
     };
-    let left = tokio::time::timeout(REMOVE_WITHIN, removing).await.map_err(late)??;
+    let left = tokio::time::timeout(REMOVE_TIMEOUT, removing).await.map_err(late)??;
     let kept = unexplained.into_iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));
     let warning = |id| {
         format!(
@@ -72,7 +72,7 @@ pub(crate) async fn expire(
     open: &coffer_repo::Repository,
     id: &SnapshotId,
 ) -> Result<()> {
-    let free = || context.meta.view(|state| free(state, repository, id));
+    let free = || context.meta.view(|state| check_unused(state, repository, id));
     match open.expire_snapshot(id, &remover(context), &free).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         expired => expired.context(|| format!("expire snapshot {id} in repository {}", repository.name)),
@@ -83,7 +83,7 @@ pub(crate) async fn expire(
 pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
     check_writable(repository)?;
     let open = within("the repository", context.open(repository)).await?;
-    let report = within_more("the repository", REMOVE_WITHIN, open.prune(&remover(context), dry_run)).await;
+    let report = within_more("the repository", REMOVE_TIMEOUT, open.prune(&remover(context), dry_run)).await;
     let report = report.context(|| format!("prune repository {}", repository.name))?;
     let bytes: u64 = report.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
     tracing::info!(repository = %repository.name, dry_run, bytes, problems = report.problems.len(), "repository pruned");
@@ -96,7 +96,7 @@ fn remover(context: &Context) -> Remover {
 
 #[derive(Debug, Default, PartialEq)]
 struct Chosen {
-    meant: Vec<SnapshotId>,
+    targets: Vec<SnapshotId>,
     /// Unfinished backups with the same label.
     unfinished: Vec<SnapshotId>,
 }
@@ -107,11 +107,11 @@ impl Chosen {
         let mut chosen = Chosen::default();
         for entry in all.iter().filter(|entry| timestamp.is_none_or(|wanted| wanted == entry.timestamp)) {
             let unfinished = entry.status == SnapshotStatus::Incomplete;
-            let list = if unfinished { &mut chosen.unfinished } else { &mut chosen.meant };
+            let list = if unfinished { &mut chosen.unfinished } else { &mut chosen.targets };
             list.push(SnapshotId::new(&entry.label, &entry.timestamp)?);
         }
-        if chosen.meant.is_empty() {
-            chosen.meant = std::mem::take(&mut chosen.unfinished);
+        if chosen.targets.is_empty() {
+            chosen.targets = std::mem::take(&mut chosen.unfinished);
         }
         Ok(chosen)
     }
@@ -121,7 +121,8 @@ impl Chosen {
 async fn choose(
     context: &Context,
     repository: &Repository,
-    (label, timestamp): (&str, Option<&str>),
+    label: &str,
+    timestamp: Option<&str>,
 ) -> Result<(coffer_repo::Repository, Chosen)> {
     let looking = async {
         let open = context.open(repository).await?;
@@ -129,7 +130,7 @@ async fn choose(
         Ok((open, chosen))
     };
     let (open, chosen) = within("the repository", looking).await?;
-    if chosen.meant.is_empty() {
+    if chosen.targets.is_empty() {
         let at = timestamp.map(|timestamp| format!(" of {timestamp}")).unwrap_or_default();
         let name = &repository.name;
         return Err(Error::not_found(format!("Snapshot '{label}'{at} does not exist in repository {name}")));
@@ -143,7 +144,7 @@ async fn remove(
     open: &coffer_repo::Repository,
     id: &SnapshotId,
 ) -> Result<Vec<String>> {
-    let free = || context.meta.view(|state| free(state, repository, id));
+    let free = || context.meta.view(|state| check_unused(state, repository, id));
     let removed = open.drop_snapshot(id, &remover(context), &free).await;
     // The snapshot was dropped concurrently.
     if removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
@@ -155,7 +156,7 @@ async fn remove(
 }
 
 /// Fails if a job reads or writes the snapshot. A finished backup does not; a cancelled one still deletes its files.
-fn free(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
+fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
     let same_place =
         |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));
     let uses = |job: &JobRef<'_>| {
@@ -185,7 +186,7 @@ mod tests {
             |timestamp: &str, status| SnapshotEntry { label: "l".to_owned(), timestamp: timestamp.to_owned(), status };
         let all = [entry(old, SnapshotStatus::Incomplete), entry(new, SnapshotStatus::Complete)];
         let ids = |timestamps: &[&str]| timestamps.iter().map(|at| SnapshotId::new("l", at).unwrap()).collect();
-        let chosen = |meant: &[&str], unfinished: &[&str]| Chosen { meant: ids(meant), unfinished: ids(unfinished) };
+        let chosen = |meant: &[&str], unfinished: &[&str]| Chosen { targets: ids(meant), unfinished: ids(unfinished) };
         assert_eq!(Chosen::of(&all, None).unwrap(), chosen(&[new], &[old]));
         assert_eq!(Chosen::of(&all[..1], None).unwrap(), chosen(&[old], &[]));
         assert_eq!(Chosen::of(&all, Some(old)).unwrap(), chosen(&[old], &[]));

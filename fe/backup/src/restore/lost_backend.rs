@@ -22,7 +22,8 @@ use std::collections::BTreeMap;
 /// Returns a proposal that replaces a lost backend, if one is due. Adds wake-ups for later checks to `wake`.
 pub(crate) fn replace(
     job: &RestoreJob,
-    (memory, placement): (&Memory, &Placement),
+    memory: &Memory,
+    placement: &Placement,
     facts: &Facts,
     wake: &mut Vec<Action>,
 ) -> Option<Vec<Action>> {
@@ -43,33 +44,34 @@ pub(crate) fn replace(
         if away_ms < move_after_ms {
             continue;
         }
-        match take_over(job, placement, facts, (*backend, away_ms >= GIVE_UP_AFTER_MS), |_| true) {
-            Take::Over(to) => return Some(move_replicas(*backend, to)),
-            Take::Wait => {}
-            Take::Never(tablet) => {
+        match take_over(job, placement, facts, *backend, away_ms >= GIVE_UP_AFTER_MS, |_| true) {
+            Takeover::MoveTo(to) => return Some(move_replicas(*backend, to)),
+            Takeover::Wait => {}
+            Takeover::Impossible(tablet) => {
                 let text = format!("no replica of tablet {tablet} is left and no other backend can take it: {cause}");
                 return Some(common::cancel(job.id, &Error::unavailable(text), facts.now_ms));
             }
         }
     }
     let downloads = matches!(job.state, RestoreState::Downloading { .. }) && !facts.repository_away;
-    let in_vain = |backend: BackendId| downloads && facts.up(backend) && memory.vain.avoids(backend, facts.now_ms);
-    let cut_off = placement.by_backend.keys().filter(|backend| in_vain(**backend));
+    let is_stalled =
+        |backend: BackendId| downloads && facts.up(backend) && memory.stalled.avoids(backend, facts.now_ms);
+    let cut_off = placement.by_backend.keys().filter(|backend| is_stalled(**backend));
     // In a general outage some backends fail first. Do not move replicas to, or rely on, those that may fail next.
-    let reaches = |backend: BackendId| facts.up(backend) && !memory.vain.is_in_doubt(backend, facts.now_ms);
-    cut_off.copied().find_map(|backend| match take_over(job, placement, facts, (backend, true), reaches) {
-        Take::Over(to) => Some(move_replicas(backend, to)),
-        Take::Wait | Take::Never(_) => None,
+    let reaches = |backend: BackendId| facts.up(backend) && !memory.stalled.is_suspect(backend, facts.now_ms);
+    cut_off.copied().find_map(|backend| match take_over(job, placement, facts, backend, true, reaches) {
+        Takeover::MoveTo(to) => Some(move_replicas(backend, to)),
+        Takeover::Wait | Takeover::Impossible(_) => None,
     })
 }
 
-enum Take {
+enum Takeover {
     /// Move the tablets to these backends.
-    Over(Vec<(TabletId, BackendId)>),
+    MoveTo(Vec<(TabletId, BackendId)>),
     /// The backend may come back.
     Wait,
     /// No backend can hold this tablet.
-    Never(TabletId),
+    Impossible(TabletId),
 }
 
 /// Picks new backends for a lost backend's tablets. `able` returns whether a backend has, or can get, the files.
@@ -77,9 +79,10 @@ fn take_over(
     job: &RestoreJob,
     placement: &Placement,
     facts: &Facts,
-    (lost, for_good): (BackendId, bool),
+    lost: BackendId,
+    for_good: bool,
     able: impl Fn(BackendId) -> bool,
-) -> Take {
+) -> Takeover {
     let early = job.state.step() < RestoreState::Commit.step();
     let takes = |backend: BackendId| facts.up(backend) && !facts.leaving.contains(&backend) && able(backend);
     let mut load: BTreeMap<BackendId, usize> = facts.backends.keys().map(|backend| (*backend, 0)).collect();
@@ -101,13 +104,15 @@ fn take_over(
                 to.push((tablet.id, backend));
             }
             None if !for_good => given_up = true,
-            None if !replicas.iter().any(|other| *other != lost && able(*other)) => return Take::Never(tablet.id),
+            None if !replicas.iter().any(|other| *other != lost && able(*other)) => {
+                return Takeover::Impossible(tablet.id);
+            }
             None => {}
         }
     }
     if given_up {
-        return Take::Wait;
+        return Takeover::Wait;
     }
     to.sort_unstable();
-    Take::Over(to)
+    Takeover::MoveTo(to)
 }

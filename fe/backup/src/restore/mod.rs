@@ -44,34 +44,36 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let deadline = facts.deadline(job.timeout_s);
     if facts.now_ms >= deadline {
         let text = format!("restore job with label: {} did not end within {} s", job.label, job.timeout_s);
-        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
+        return common::cancel(job.id, &common::timeout_error(text, memory), facts.now_ms);
     }
     if let Some(error) = &memory.fatal {
         return common::cancel(job.id, error, facts.now_ms);
     }
-    let tally = common::tally(job.id, job.used_ms, facts);
+    let tally = common::record_elapsed(job.id, job.used_ms, facts);
     if matches!(tally, Action::Propose(_)) {
         return vec![tally];
     }
     let placement = memory.placement.of(job);
     let mut wake = vec![Action::WakeAt(deadline), tally];
-    if let Some(actions) = lost_backend::replace(job, (memory, &placement), facts, &mut wake) {
+    if let Some(actions) = lost_backend::replace(job, memory, &placement, facts, &mut wake) {
         return actions;
     }
     let mut actions = match &job.state {
         RestoreState::Pending => advance(job, facts, RestoreStep::Snapshoting),
-        RestoreState::Snapshoting => everywhere(job, (memory, &placement), facts, Key::Prepare, RestoreStep::Download),
+        RestoreState::Snapshoting => {
+            run_on_all_backends(job, memory, &placement, facts, Key::Prepare, RestoreStep::Download)
+        }
         RestoreState::Download => advance(job, facts, RestoreStep::Downloading),
-        RestoreState::Downloading { done } => download(job, done, (memory, &placement), facts),
+        RestoreState::Downloading { done } => download(job, done, memory, &placement, facts),
         RestoreState::Commit => {
-            if let Some(actions) = download_again(job, (memory, &placement)) {
+            if let Some(actions) = download_again(job, memory, &placement) {
                 return actions;
             }
-            let actions = everywhere(job, (memory, &placement), facts, Key::Activate, RestoreStep::Committing);
+            let actions = run_on_all_backends(job, memory, &placement, facts, Key::Activate, RestoreStep::Committing);
             // Wait for previously committed loads to become visible, so that the replaced data can be recovered. The
             // wait is bounded: a slower load is missing backends, which may be the reason for the restore. Its
             // partitions then go to the recycle bin with the load still pending, and the job reports that.
-            let settled_by = by_own_clock(job.times.transfer_finished, facts) + memory.timeouts.settle_ms;
+            let settled_by = on_leader_clock(job.times.transfer_finished, facts) + memory.timeouts.settle_ms;
             let switches = matches!(actions.first(), Some(Action::Propose(_)));
             if switches && facts.unsettled > 0 && facts.now_ms < settled_by {
                 vec![Action::WakeAt(settled_by)]
@@ -88,7 +90,7 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
 }
 
 /// Returns `at_ms` if this leader recorded it, otherwise the time when this leader took over the job.
-fn by_own_clock(at_ms: u64, facts: &Facts) -> u64 {
+fn on_leader_clock(at_ms: u64, facts: &Facts) -> u64 {
     if (facts.began_ms..=facts.now_ms).contains(&at_ms) { at_ms } else { facts.began_ms }
 }
 
@@ -98,9 +100,10 @@ fn advance(job: &RestoreJob, facts: &Facts, to: RestoreStep) -> Vec<Action> {
 }
 
 /// Runs a task on every backend that holds files, then advances the job. Waits for backends that are down.
-fn everywhere(
+fn run_on_all_backends(
     job: &RestoreJob,
-    (memory, placement): (&Memory, &Placement),
+    memory: &Memory,
+    placement: &Placement,
     facts: &Facts,
     key: impl Fn(BackendId) -> Key,
     then: RestoreStep,
@@ -118,7 +121,7 @@ fn everywhere(
     actions
 }
 
-fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Placement), facts: &Facts) -> Vec<Action> {
+fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placement, facts: &Facts) -> Vec<Action> {
     let news: Vec<u32> = memory.downloaded.keys().filter(|part| done.binary_search(part).is_err()).copied().collect();
     if !news.is_empty() {
         let counted = news.iter().filter(|_| job.options.transfer.is_some());
@@ -165,7 +168,7 @@ fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Plac
 
 /// Repeats the downloads of a backend that lost tablets before activating them. The tasks skip what is still present.
 /// Meanwhile loads are accepted again, as in DOWNLOADING.
-fn download_again(job: &RestoreJob, (memory, placement): (&Memory, &Placement)) -> Option<Vec<Action>> {
+fn download_again(job: &RestoreJob, memory: &Memory, placement: &Placement) -> Option<Vec<Action>> {
     let open = |(number, part): &(u32, &Part)| !part.void && memory.again.contains(number);
     let (open, done): (Vec<_>, Vec<_>) = (1..).zip(&placement.parts).partition(open);
     let done = done.into_iter().map(|(number, _)| number).collect();
@@ -180,7 +183,7 @@ fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         return actions;
     }
     let clear = common::stop_others(memory, &mut actions);
-    let purge_at = by_own_clock(job.times.finished, facts) + PURGE_AFTER_MS;
+    let purge_at = on_leader_clock(job.times.finished, facts) + PURGE_AFTER_MS;
     if !job.purged.is_empty() && facts.now_ms < purge_at {
         actions.push(Action::WakeAt(purge_at));
         return actions;

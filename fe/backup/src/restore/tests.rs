@@ -9,7 +9,7 @@ use coffer_proto::ids::TabletId;
 use coffer_stdx::Error;
 use std::collections::BTreeSet;
 
-const SETTLE_WITHIN_MS: u64 = coffer_fe_cluster::timeouts::Timeouts::DEFAULT.settle_ms;
+const PENDING_LOADS_TIMEOUT_MS: u64 = coffer_fe_cluster::timeouts::Timeouts::DEFAULT.settle_ms;
 
 const STATES: [&str; 7] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"];
 
@@ -79,7 +79,7 @@ fn the_switch_waits_a_limited_time_for_pending_loads() {
             load(&mut world, true);
         }
         world.run_until(|world| world.name() == "COMMITTING");
-        assert_eq!(world.now_ms >= before + SETTLE_WITHIN_MS, !comes);
+        assert_eq!(world.now_ms >= before + PENDING_LOADS_TIMEOUT_MS, !comes);
         let told =
             job(&world).warnings.iter().filter(|text| text.contains("is in the recycle bin with a load")).count();
         assert_eq!((told, world.state.bin.len()), (usize::from(!comes), 2));
@@ -92,17 +92,17 @@ fn a_new_leader_restarts_the_wait_for_pending_loads() {
         let mut world = World::restore(true);
         world.run_until(|world| world.name() == "COMMIT");
         load(&mut world, false);
-        let settled_by = world.now_ms + SETTLE_WITHIN_MS;
-        world.run_until(|world| world.now_ms > settled_by - SETTLE_WITHIN_MS / 2);
+        let settled_by = world.now_ms + PENDING_LOADS_TIMEOUT_MS;
+        world.run_until(|world| world.now_ms > settled_by - PENDING_LOADS_TIMEOUT_MS / 2);
         assert_eq!(world.name(), "COMMIT");
         world.new_leader(7 * 86_400_000);
         let before = world.now_ms;
-        world.run_until(|world| world.name() != "COMMIT" || world.now_ms >= before + SETTLE_WITHIN_MS / 2);
+        world.run_until(|world| world.name() != "COMMIT" || world.now_ms >= before + PENDING_LOADS_TIMEOUT_MS / 2);
         assert_eq!(world.name(), "COMMIT", "neither its clock nor the time of the first one counts");
         load(&mut world, comes);
         world.run();
         assert_eq!(world.seen, STATES);
-        assert_eq!(world.now_ms >= before + SETTLE_WITHIN_MS, !comes);
+        assert_eq!(world.now_ms >= before + PENDING_LOADS_TIMEOUT_MS, !comes);
         assert_eq!((job(&world).warnings.len(), world.state.bin.len()), (usize::from(!comes), 2));
     }
 }
@@ -361,7 +361,7 @@ fn work_moves_off_the_only_backend_that_cannot_reach_the_repository() {
     // If all backends are cut off, nothing moves, regardless of which failed first.
     let (mut world, _) = downloading();
     world.cut_off.extend(&backends);
-    world.memory.vain.failed(backends[0], &Error::unavailable("refused"), world.now_ms);
+    world.memory.stalled.failed(backends[0], &Error::unavailable("refused"), world.now_ms);
     world.now_ms += 300_000;
     let until = world.now_ms + 2 * 3_600_000;
     world.run_until(|world| world.now_ms > until);

@@ -10,7 +10,7 @@ use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::ahead;
+use coffer_fe_raft::preparatory;
 use coffer_fe_sql::ast::{CreateSchedule, Objects, Properties, ScheduleTiming};
 use coffer_stdx::time::now_ms;
 
@@ -67,7 +67,8 @@ pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<
     let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &listed, like);
     for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {
         let change = ScheduleChange::Ledger(LedgerChange::Adopt(batch.to_vec()));
-        ahead(context.meta.propose(Command::Schedule { id: schedule.id.clone(), change, now_ms: now_ms() })).await?;
+        preparatory(context.meta.propose(Command::Schedule { id: schedule.id.clone(), change, now_ms: now_ms() }))
+            .await?;
     }
     Ok(snapshots.into_iter().map(|(label, _)| label).collect())
 }

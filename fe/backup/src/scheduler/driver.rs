@@ -164,7 +164,7 @@ impl Driver {
     }
 
     /// Records transfer progress and repository outages.
-    fn heed(&mut self, facts: &Facts) {
+    fn record_progress(&mut self, facts: &Facts) {
         if facts.repository_away {
             self.memory.repository_away();
         }
@@ -183,9 +183,9 @@ impl Driver {
             applied.borrow_and_update();
             changes.borrow_and_update();
             let facts = self.facts();
-            self.heed(&facts);
+            self.record_progress(&facts);
             let Some((actions, seen)) = self.plan(&facts) else { return };
-            let Some(wake_ms) = self.carry_out(actions, seen).await else { continue };
+            let Some(wake_ms) = self.execute(actions, seen).await else { continue };
             self.held(failpoint::BEGUN).await;
             let (meta, job) = (self.runner.context.meta.clone(), self.job);
             let moved_on = move || meta.view(|state| stamp(state, job)) != Some(seen);
@@ -287,21 +287,21 @@ impl Driver {
     }
 
     /// Executes the actions. Returns the latest time to plan again, or `None` to plan at once.
-    async fn carry_out(&mut self, actions: Vec<Action>, seen: Stamp) -> Option<u64> {
+    async fn execute(&mut self, actions: Vec<Action>, seen: Stamp) -> Option<u64> {
         let mut wake = self.runner.clock.now_ms() + 3_600_000;
         let mut proposed = false;
         for action in actions {
             match action {
                 Action::Propose(command) => {
                     proposed = true;
-                    note(self.job, &command);
+                    log_command(self.job, &command);
                     let cleaned = matches!(command, Command::JobCleaned { .. });
                     if cleaned || finishes(&command) {
                         // Release the lease first: once FINISHED is visible, any cluster may drop the snapshot.
                         self.runner.release_lease(self.job).await;
                     }
                     if let Err(error) = self.runner.context.meta.propose(command).await {
-                        self.refused(&error, seen).await;
+                        self.on_proposal_failed(&error, seen).await;
                         return None;
                     }
                     if cleaned {
@@ -332,7 +332,7 @@ impl Driver {
 
     /// Handles a failed proposal. If the record has changed, for example by CANCEL, the next plan deals with it.
     /// Otherwise a permanent error fails the job.
-    async fn refused(&mut self, error: &Error, seen: Stamp) {
+    async fn on_proposal_failed(&mut self, error: &Error, seen: Stamp) {
         let moved_on = self.runner.context.meta.view(|state| stamp(state, self.job)) != Some(seen);
         tracing::warn!(job = self.job.0, %error, moved_on, "cannot record a job's state change");
         if moved_on {
@@ -374,7 +374,7 @@ fn finishes(command: &Command) -> bool {
 }
 
 /// Logs a job's state change.
-fn note(job: JobId, command: &Command) {
+fn log_command(job: JobId, command: &Command) {
     match command {
         Command::AdvanceBackup { from, to, .. } => tracing::info!(job = job.0, %from, to = to.name(), "backup goes on"),
         Command::AdvanceRestore { from, to, .. } => tracing::info!(job = job.0, %from, ?to, "restore goes on"),

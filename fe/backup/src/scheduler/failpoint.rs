@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Interval between checks for the file.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// File suffix that pauses a job before its state's tasks start.
 pub(crate) const BEFORE: &str = "";
@@ -19,7 +19,7 @@ pub(crate) async fn wait(dir: &Path, when: &str, state: impl Fn() -> Option<&'st
         && let Some(name) = state()
         && tokio::fs::try_exists(dir.join(format!("{name}{when}"))).await.unwrap_or(false)
     {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -35,7 +35,7 @@ mod tests {
         wait(dir.path(), BEFORE, || Some("PENDING")).await;
         wait(dir.path(), BEGUN, || Some("UPLOADING")).await;
         wait(dir.path(), BEFORE, || None).await;
-        let held = tokio::time::timeout(LOOK_EVERY, wait(dir.path(), BEFORE, || Some("UPLOADING"))).await;
+        let held = tokio::time::timeout(POLL_INTERVAL, wait(dir.path(), BEFORE, || Some("UPLOADING"))).await;
         assert!(held.is_err());
         std::fs::remove_file(dir.path().join("UPLOADING")).unwrap();
         wait(dir.path(), BEFORE, || Some("UPLOADING")).await;

@@ -39,9 +39,9 @@ pub(crate) struct Index {
 
 /// The index of one job, once it has been read.
 #[derive(Debug, Default)]
-pub(crate) struct Contents(Mutex<Arc<OnceCell<Arc<Index>>>>);
+pub(crate) struct ManifestIndexes(Mutex<Arc<OnceCell<Arc<Index>>>>);
 
-impl Contents {
+impl ManifestIndexes {
     fn cell(&self) -> Arc<OnceCell<Arc<Index>>> {
         // Poisoning is harmless: nothing panics under the lock.
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
@@ -175,7 +175,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_snapshot_is_read_once_and_a_failed_read_is_tried_again() {
-        let (contents, id) = (Contents::default(), SnapshotId::new("s", "2022-04-08-15-52-29").unwrap());
+        let (contents, id) = (ManifestIndexes::default(), SnapshotId::new("s", "2022-04-08-15-52-29").unwrap());
         let (repository, manifests) = repository(&id, 10).await;
         let world = crate::simulation::World::restore(false);
         let mut job = RestoreJob { manifests, ..world.state.restores[&world.job].clone() };

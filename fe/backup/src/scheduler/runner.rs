@@ -27,7 +27,7 @@ use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
-use commit::within;
+use commit::with_timeout;
 use futures::future::join_all;
 use leasing::Leasing;
 #[cfg(test)]
@@ -93,13 +93,13 @@ impl Runner {
                 self.purge(job, backend).await?;
                 let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
                 let id = format!("release/{job}/{}", self.context.backends.unique());
-                self.send(job, (task.key, backend), id, work).await.map(|_| Fact::Done)
+                self.send(job, task.key, backend, id, work).await.map(|_| Fact::Done)
             }
-            (Key::Meta, _) => within(self.write_meta(job)).await.map(Fact::Meta),
+            (Key::Meta, _) => with_timeout(self.write_meta(job)).await.map(Fact::Meta),
             // Object Lock takes two requests per pack, so only the job's timeout bounds this task.
             (Key::Info, _) if self.locks(job) => self.write_info(job).await.map(|()| Fact::Done),
-            (Key::Info, _) => within(self.write_info(job)).await.map(|_| Fact::Done),
-            (Key::Leftovers, _) => within(self.remove_leftovers(job)).await.map(|()| Fact::Done),
+            (Key::Info, _) => with_timeout(self.write_info(job)).await.map(|_| Fact::Done),
+            (Key::Leftovers, _) => with_timeout(self.remove_leftovers(job)).await.map(|()| Fact::Done),
             (Key::Inventory(from), _) => self.inventory(job, from).await,
             (Key::Check(batch), Some(backend)) => self.check(job, backend, batch).await,
             (Key::Conclude, _) => self.conclude(job).await,
@@ -107,13 +107,7 @@ impl Runner {
         }
     }
 
-    async fn send(
-        &self,
-        job: JobId,
-        (key, backend): (Key, BackendId),
-        id: String,
-        work: Work,
-    ) -> Result<Option<Output>> {
+    async fn send(&self, job: JobId, key: Key, backend: BackendId, id: String, work: Work) -> Result<Option<Output>> {
         let report = |progress: &v1::Progress| self.board.report(job, key, progress);
         self.context.backends.run_with_progress(backend, id, work, report).await
     }
@@ -145,7 +139,8 @@ impl Runner {
     /// The storage spec through which `backend` reaches a repository for a task, and the repository's remote name.
     fn storage(
         &self,
-        (job, key): (JobId, Key),
+        job: JobId,
+        key: Key,
         repository: RepositoryId,
         backend: BackendId,
     ) -> Result<(v1::StorageSpec, String)> {
@@ -153,7 +148,7 @@ impl Runner {
         self.context.meta.view(|state| {
             let host = state.backends.get(&backend).map_or(self.context.config.host.as_str(), |b| &b.host);
             // Part numbers are unique across backends, so they spread tasks over the brokers.
-            let spec = self.context.backends.storage(state, &found, (host, u64::from(part_of(key))))?;
+            let spec = self.context.backends.storage_spec(state, &found, host, u64::from(part_of(key)))?;
             // Tag every broker request, including the backend's, with the job and task.
             let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
             Ok((spec, found.remote_name.clone()))
@@ -183,7 +178,7 @@ impl Runner {
         let work = Work::MakeSnapshot(v1::MakeSnapshot { job_id: job.0, tablets: tablets.collect() });
         // Each attempt has different tablets, so it needs its own id.
         let id = format!("snapshot/{job}/{}", self.context.backends.unique());
-        match self.send(job, (task.key, backend), id, work).await? {
+        match self.send(job, task.key, backend, id, work).await? {
             Some(Output::Snapshot(made)) => {
                 let size = |size: &v1::TabletSize| {
                     let v1::TabletSize { tablet_id, files, bytes, rows } = *size;
@@ -214,7 +209,7 @@ impl Runner {
         };
         let (repository, label, timestamp, pack_prefix) = self.context.meta.view(find).ok_or_else(|| gone(job))?;
         let reuse = self.bases(job).await?.map(|bases| bases.reuse(&task.tablets));
-        let (storage, name) = self.storage((job, task.key), repository, backend)?;
+        let (storage, name) = self.storage(job, task.key, repository, backend)?;
         let work = Work::Upload(v1::UploadSnapshot {
             job_id: job.0,
             storage: Some(storage),
@@ -227,7 +222,7 @@ impl Runner {
             pack_prefix,
             reuse,
         });
-        match self.send(job, (task.key, backend), format!("upload/{job}/{part}"), work).await? {
+        match self.send(job, task.key, backend, format!("upload/{job}/{part}"), work).await? {
             Some(Output::Uploaded(done)) => Ok(Fact::Uploaded(ManifestPart {
                 name: done.manifest,
                 bytes: done.manifest_bytes,

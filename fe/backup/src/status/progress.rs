@@ -48,7 +48,7 @@ pub struct JobProgress {
 
 impl JobProgress {
     /// Clears the errors of tasks that progress again, and reports a stalled transfer before any task fails.
-    fn judge(&mut self, since_beginning: Duration) {
+    fn update_errors(&mut self, since_beginning: Duration) {
         for task in self.tasks.values_mut().filter(|task| task.running && task.progress.bytes_done > 0) {
             task.error = None;
         }
@@ -96,7 +96,7 @@ impl Board {
         let Some(transfer) = &mut self.transfer else { return };
         let at = transfer.began.elapsed();
         if transfer.rate.is_due(at) {
-            transfer.rate.note(at, transfer.moved + self.shown.moving_bytes());
+            transfer.rate.add_sample(at, transfer.moved + self.shown.moving_bytes());
         }
     }
 }
@@ -122,7 +122,7 @@ impl ProgressBoard {
         let rate = |seen: &Transfer| seen.rate.per_second(seen.began.elapsed(), seen.moved + shown.moving);
         shown.bytes_per_second = board.transfer.as_ref().and_then(rate);
         let began = board.transfer.as_ref().map_or(Duration::ZERO, |transfer| transfer.began.elapsed());
-        shown.judge(began);
+        shown.update_errors(began);
         Some(shown)
     }
 
@@ -194,7 +194,7 @@ mod tests {
                 bytes_per_second: rate,
                 ..JobProgress::default()
             };
-            job.judge(Duration::from_secs(seconds));
+            job.update_errors(Duration::from_secs(seconds));
             job.tasks.remove(&Key::Upload(1)).unwrap().error
         };
         assert_eq!(told(running(Some("refused"), 0), None, 60).as_deref(), Some("refused"));

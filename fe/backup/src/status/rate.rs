@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Length of the sliding window. Small packs count only once stored, so a shorter window would be jumpy.
 pub(crate) const WINDOW: Duration = Duration::from_secs(15);
 /// Minimum interval between samples, which limits them to about thirty.
-const STEP: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Recent samples: the time since the start, and the bytes transferred by then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,11 +19,11 @@ pub(crate) struct Rate {
 impl Rate {
     /// Whether the last sample is old enough for another.
     pub(crate) fn is_due(&self, at: Duration) -> bool {
-        self.samples.back().is_none_or(|(last, _)| at.saturating_sub(*last) >= STEP)
+        self.samples.back().is_none_or(|(last, _)| at.saturating_sub(*last) >= SAMPLE_INTERVAL)
     }
 
     /// Adds a sample. Of the samples older than the window, only the newest is kept.
-    pub(crate) fn note(&mut self, at: Duration, bytes: u64) {
+    pub(crate) fn add_sample(&mut self, at: Duration, bytes: u64) {
         if self.samples.back().is_some_and(|(_, before)| bytes < *before) {
             // A task restarted; discard the samples.
             self.samples.clear();
@@ -57,15 +57,15 @@ mod tests {
     fn a_new_transfer_is_averaged_from_its_start() {
         let mut rate = Rate::default();
         assert_eq!(rate.per_second(at(1), 10), None);
-        rate.note(at(0), 100);
+        rate.add_sample(at(0), 100);
         assert_eq!(rate.per_second(at(0), 200), None);
         assert_eq!(rate.per_second(at(4), 300), Some(50.0));
         assert_eq!(rate.per_second(at(4), 100), None);
         assert_eq!(rate.per_second(at(4), 50), None, "what must be done again is no rate");
-        rate.note(at(5), 50);
+        rate.add_sample(at(5), 50);
         assert_eq!(rate.per_second(at(7), 150), Some(50.0), "and what is done again is one from there on");
         let mut rate = Rate::default();
-        rate.note(at(0), 100);
+        rate.add_sample(at(0), 100);
         assert!(!rate.is_due(Duration::from_millis(499)) && rate.is_due(Duration::from_millis(500)));
     }
 
@@ -73,18 +73,18 @@ mod tests {
     fn a_long_transfer_is_averaged_over_the_window_only() {
         let mut rate = Rate::default();
         for second in 0..=100 {
-            rate.note(at(second), 1_000 * second);
+            rate.add_sample(at(second), 1_000 * second);
         }
         assert_eq!(rate.per_second(at(100), 100_000), Some(1_000.0));
         assert!(rate.samples.len() <= 17, "{}", rate.samples.len());
         // The transfer stalls.
         for second in 101..=115 {
-            rate.note(at(second), 100_000);
+            rate.add_sample(at(second), 100_000);
         }
         assert_eq!(rate.per_second(at(115), 100_000), None);
         // The transfer resumes at three times the rate.
         for second in 116..=130 {
-            rate.note(at(second), 100_000 + 3_000 * (second - 115));
+            rate.add_sample(at(second), 100_000 + 3_000 * (second - 115));
         }
         assert_eq!(rate.per_second(at(130), 145_000), Some(3_000.0));
     }
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn samples_that_came_long_ago_still_give_a_rate() {
         let mut rate = Rate::default();
-        rate.note(at(0), 0);
-        rate.note(at(1), 1_000);
+        rate.add_sample(at(0), 0);
+        rate.add_sample(at(1), 1_000);
         assert_eq!(rate.per_second(at(101), 11_000), Some(100.0));
     }
 }

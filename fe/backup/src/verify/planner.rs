@@ -27,9 +27,9 @@ pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let deadline = facts.deadline(job.spec.timeout_s);
     if facts.now_ms >= deadline {
         let text = format!("verify job {} did not end within {} s", job.id, job.spec.timeout_s);
-        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
+        return common::cancel(job.id, &common::timeout_error(text, memory), facts.now_ms);
     }
-    let tally = common::tally(job.id, job.used_ms, facts);
+    let tally = common::record_elapsed(job.id, job.used_ms, facts);
     if matches!(tally, Action::Propose(_)) {
         return vec![tally];
     }

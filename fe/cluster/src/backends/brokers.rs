@@ -2,7 +2,7 @@
 //! for SHOW BROKER.
 
 use super::hosts::Hosts;
-use super::rates::Work;
+use super::rates::Activity;
 use coffer_proto::v1::PingReply;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A broker that takes longer to answer a ping counts as dead.
-pub(super) const PING_WITHIN: Duration = Duration::from_secs(3);
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A broker's status, as printed by SHOW BROKER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct BrokerStatus {
 /// The minimum clock skew, given that the broker's clock read `told` at some time within the ping timeout before the
 /// local time `heard`.
 fn ahead_ms(told: u64, heard: u64) -> Option<i64> {
-    let asked = heard.saturating_sub(PING_WITHIN.as_millis() as u64);
+    let asked = heard.saturating_sub(PING_TIMEOUT.as_millis() as u64);
     let (certain, sign) = if told > heard { (told - heard, 1) } else { (asked.saturating_sub(told), -1) };
     (told > 0).then(|| i64::try_from(certain).unwrap_or(i64::MAX) * sign)
 }
@@ -106,11 +106,11 @@ impl Brokers {
     }
 
     /// Counts the (upload, download) activity under a rate limit among a group's live brokers and the one at `address`.
-    pub(super) fn work(&self, name: &str, address: &str, key: &str) -> (Work, Work) {
+    pub(super) fn work(&self, name: &str, address: &str, key: &str) -> (Activity, Activity) {
         let first = (name.to_owned(), String::new());
         let known = self.known();
         let of_name = known.range(first..).take_while(|((of, _), _)| of == name);
-        let (mut up, mut down) = (Work::default(), Work::default());
+        let (mut up, mut down) = (Activity::default(), Activity::default());
         for (_, status) in of_name.filter(|((_, at), status)| status.alive && at != address) {
             let (uploads, downloads) = status.in_use.get(key).copied().unwrap_or_default();
             up.count(uploads);
@@ -120,7 +120,7 @@ impl Brokers {
         let (uploads, downloads) = own.copied().unwrap_or_default();
         up.count(uploads);
         down.count(downloads);
-        (Work { asker: uploads, ..up }, Work { asker: downloads, ..down })
+        (Activity { asker: uploads, ..up }, Activity { asker: downloads, ..down })
     }
 
     /// The number of live brokers in a group.
@@ -190,7 +190,7 @@ mod tests {
         ] {
             brokers.pinged(name, address, said);
         }
-        let work = |all, at_work, asker| Work { all, at_work, asker };
+        let work = |all, at_work, asker| Activity { all, at_work, asker };
         assert_eq!(brokers.work("b", "busy:1", "k"), (work(3, 1, true), work(3, 1, false)));
         assert_eq!(brokers.work("b", "reads:1", "k"), (work(3, 1, false), work(3, 1, true)));
         // A broker that has not been pinged yet counts as idle.

@@ -27,14 +27,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 /// How long a backend has to answer Hello.
-const REGISTER_WITHIN: Duration = Duration::from_secs(5);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Capacity of a stream's outgoing message queue.
 const DOWN_MESSAGES: usize = 64;
 const REDIAL: Policy = Policy { attempts: u32::MAX, first_ms: 100, max_ms: 2_000 };
 
 /// The data from which each link builds its Hello.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Common {
+struct HelloData {
     cluster_id: String,
     term: u64,
     backends: Vec<v1::BackendAddress>,
@@ -46,7 +46,7 @@ struct Links {
     hub: Arc<Hub>,
     admission: Arc<Admission>,
     shutdown: Shutdown,
-    common: watch::Sender<Arc<Common>>,
+    common: watch::Sender<Arc<HelloData>>,
     open: BTreeMap<BackendId, CancellationToken>,
     leadership: Leadership,
 }
@@ -124,7 +124,7 @@ impl Links {
             known.term != self.leadership.term || known.limits != limits
         };
         if moved || stale {
-            let common = Common { cluster_id, term: self.leadership.term, backends: self.hub.addresses(), limits };
+            let common = HelloData { cluster_id, term: self.leadership.term, backends: self.hub.addresses(), limits };
             self.common.send_if_modified(|current| {
                 let differs = **current != common;
                 if differs {
@@ -151,7 +151,7 @@ impl Links {
             common: self.common.subscribe(),
         };
         self.open.insert(backend.id, token.clone());
-        self.shutdown.spawn(async move { token.run_until_cancelled(link.keep_up()).await });
+        self.shutdown.spawn(async move { token.run_until_cancelled(link.keep_connected()).await });
     }
 }
 
@@ -161,11 +161,11 @@ struct Link {
     hub: Arc<Hub>,
     meta: Meta,
     admission: Arc<Admission>,
-    common: watch::Receiver<Arc<Common>>,
+    common: watch::Receiver<Arc<HelloData>>,
 }
 
 impl Link {
-    async fn keep_up(mut self) {
+    async fn keep_connected(mut self) {
         let mut failures = 0;
         loop {
             let mut registered = false;
@@ -215,23 +215,23 @@ impl Link {
             .max_encoding_message_size(channel::MAX_MESSAGE_BYTES);
         let peer = self.peer();
         let silent =
-            || Error::unavailable(format!("{peer}: no answer to Hello within {} s", REGISTER_WITHIN.as_secs()));
+            || Error::unavailable(format!("{peer}: no answer to Hello within {} s", REGISTER_TIMEOUT.as_secs()));
         let opening = async {
             let response = client.control(ReceiverStream::new(receiver)).await;
             let mut up = response.map_err(|error| status::from_status(&error, &peer))?.into_inner();
             let first = next(&mut up, &peer).await?;
             Ok::<_, Error>((up, first))
         };
-        let (up, first) = timeout(REGISTER_WITHIN, opening).await.map_err(|_| silent())??;
+        let (up, first) = timeout(REGISTER_TIMEOUT, opening).await.map_err(|_| silent())??;
         let backend_message::Kind::Registered(said) = first else {
             return Err(Error::bug(format!("{peer}: the first message is not Registered")));
         };
         *registered = true;
-        self.welcome(&said);
+        self.on_registered(&said);
         self.pump(down, up, term).await
     }
 
-    fn welcome(&self, said: &v1::Registered) {
+    fn on_registered(&self, said: &v1::Registered) {
         tracing::info!(backend = %self.id, address = %self.address, version = %said.version, "backend is up");
         let before = self.hub.registry.status(self.id).map(|status| status.start_ms);
         if before != Some(said.start_time_ms) {
@@ -261,7 +261,7 @@ impl Link {
             tokio::select! {
                 message = timeout_at(deadline, next(&mut up, &peer)) => {
                     let quiet = |_| Error::unavailable(format!("{peer}: no heartbeat for {} ms", silence.as_millis()));
-                    self.take(message.map_err(quiet)??);
+                    self.handle_message(message.map_err(quiet)??);
                     deadline = Instant::now() + silence;
                 }
                 // Reserve a permit instead of sending, so that a full channel does not block reading.
@@ -284,7 +284,7 @@ impl Link {
         }
     }
 
-    fn take(&self, kind: backend_message::Kind) {
+    fn handle_message(&self, kind: backend_message::Kind) {
         let (registry, tasks) = (&self.hub.registry, &self.hub.tasks);
         match kind {
             backend_message::Kind::Registered(said) => registry.up(self.id, &said),

@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const LOOK_WITHIN: Duration = Duration::from_secs(15);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum concurrent checks.
-const LOOKS: usize = 8;
+const MAX_CONCURRENT_CHECKS: usize = 8;
 /// Debounce delay that merges a burst of changes into one round of checks.
-const SETTLE: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// The repositories that failed their last check.
 #[derive(Debug, Default)]
@@ -71,7 +71,8 @@ pub(super) async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
         changes.borrow_and_update();
         let known: Vec<Repository> = meta.view(|state| state.repositories.values().cloned().collect());
         backends.hub.health.keep(&known);
-        let round = stream::iter(&known).for_each_concurrent(LOOKS, |repository| look(&meta, &backends, repository));
+        let round = stream::iter(&known)
+            .for_each_concurrent(MAX_CONCURRENT_CHECKS, |repository| check_repository(&meta, &backends, repository));
         tokio::select! {
             () = round => (),
             () = shutdown.begun() => return,
@@ -82,7 +83,7 @@ pub(super) async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
             loop {
                 tokio::select! {
                     changed = applied.changed() => if changed.is_err() { return },
-                    changed = changes.changed() => { if changed.is_ok() { tokio::time::sleep(SETTLE).await } return }
+                    changed = changes.changed() => { if changed.is_ok() { tokio::time::sleep(DEBOUNCE).await } return }
                     () = &mut due => return,
                 }
                 if meta.view(|state| !state.repositories.values().eq(known.iter())) {
@@ -97,19 +98,19 @@ pub(super) async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
     }
 }
 
-async fn look(meta: &Meta, backends: &Backends, repository: &Repository) {
+async fn check_repository(meta: &Meta, backends: &Backends, repository: &Repository) {
     let config = &backends.hub.config;
     let opening = async {
-        let mut spec = meta.view(|state| backends.storage(state, repository, (&config.host, 0)))?;
-        spec.patience_ms = u32::try_from(LOOK_WITHIN.as_millis()).unwrap_or(u32::MAX) / 2;
+        let mut spec = meta.view(|state| backends.storage_spec(state, repository, &config.host, 0))?;
+        spec.patience_ms = u32::try_from(CHECK_TIMEOUT.as_millis()).unwrap_or(u32::MAX) / 2;
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
         let (store, credential) = crate::protection::connect(&spec, &access).await?;
         let open = coffer_repo::Repository::open_with(store, &repository.remote_name, &credential).await?;
         // Jobs work without the key object, so its loss would otherwise go unnoticed until the cluster is lost too.
         open.check_keys().await?.into_iter().next().map_or(Ok(()), |(_, problem)| Err(problem))
     };
-    let late = || Error::timeout(format!("no answer within {} s", LOOK_WITHIN.as_secs()));
-    let outcome = retry::within(LOOK_WITHIN, late, opening).await;
+    let late = || Error::timeout(format!("no answer within {} s", CHECK_TIMEOUT.as_secs()));
+    let outcome = retry::within(CHECK_TIMEOUT, late, opening).await;
     if let Err(error) = &outcome {
         tracing::debug!(repository = repository.name, %error, "a repository does not answer");
     }

@@ -12,8 +12,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// Interval between rounds of DNS lookups.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
-const LOOK_WITHIN: Duration = Duration::from_secs(5);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Addresses = BTreeSet<IpAddr>;
 
@@ -29,7 +29,7 @@ fn address(host: &str) -> Option<IpAddr> {
 
 impl Hosts {
     /// Whether two host names or addresses refer to the same machine.
-    pub(super) fn are_one(&self, host: &str, other: &str) -> bool {
+    pub(super) fn same_machine(&self, host: &str, other: &str) -> bool {
         // Poisoning is harmless: nothing panics under the lock.
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let of = |host: &str| match address(host) {
@@ -63,13 +63,13 @@ pub(super) async fn follow(meta: Meta, hosts: Arc<Hosts>, own: String, shutdown:
             let names = meta.view(|state| names(state, &own));
             let mut found = BTreeMap::new();
             for name in &names {
-                let looked = tokio::time::timeout(LOOK_WITHIN, tokio::net::lookup_host((name.as_str(), 0))).await;
+                let looked = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((name.as_str(), 0))).await;
                 if let Ok(Ok(addresses)) = looked {
                     found.insert(name.clone(), addresses.map(|address| address.ip()).collect());
                 }
             }
             hosts.learn(&names, found);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(RESOLVE_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -85,16 +85,24 @@ mod tests {
     #[test]
     fn a_name_and_its_address_are_one_machine() {
         let hosts = Hosts::default();
-        assert!(hosts.are_one("be1", "be1") && !hosts.are_one("be1", "10.0.0.5") && !hosts.are_one("be1", "be2"));
+        assert!(
+            hosts.same_machine("be1", "be1")
+                && !hosts.same_machine("be1", "10.0.0.5")
+                && !hosts.same_machine("be1", "be2")
+        );
         let names = ["be1", "be2"].map(str::to_owned).into();
         let lead = |name: &str, to: &str| (name.to_owned(), Addresses::from([to.parse().unwrap()]));
         hosts.learn(&names, [lead("be1", "10.0.0.5"), lead("be2", "::1")].into());
-        assert!(hosts.are_one("be1", "10.0.0.5") && hosts.are_one("[::1]", "be2") && hosts.are_one("::1", "[::1]"));
-        assert!(!hosts.are_one("be1", "be2") && !hosts.are_one("be1", "10.0.0.6"));
+        assert!(
+            hosts.same_machine("be1", "10.0.0.5")
+                && hosts.same_machine("[::1]", "be2")
+                && hosts.same_machine("::1", "[::1]")
+        );
+        assert!(!hosts.same_machine("be1", "be2") && !hosts.same_machine("be1", "10.0.0.6"));
         // DNS is down; then a name is removed from the catalog.
         hosts.learn(&names, BTreeMap::new());
-        assert!(hosts.are_one("be1", "10.0.0.5"));
+        assert!(hosts.same_machine("be1", "10.0.0.5"));
         hosts.learn(&BTreeSet::new(), BTreeMap::new());
-        assert!(!hosts.are_one("be1", "10.0.0.5"));
+        assert!(!hosts.same_machine("be1", "10.0.0.5"));
     }
 }

@@ -2,12 +2,12 @@
 
 use super::brokers::Brokers;
 use super::health::Health;
-use super::rates::{Rates, Work};
+use super::rates::{Activity, Rates};
 use super::registry::{Presence, Registry};
-use super::replica_locks::Keeping;
+use super::replica_locks::ReplicaLocks;
 use super::tasks::Tasks;
 use crate::config::Config;
-use crate::keyring::Vault;
+use crate::keyring::Keyring;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_fe_meta::state::State;
@@ -47,9 +47,9 @@ pub(super) struct Hub {
     pub(super) rates: Rates,
     pub(super) health: Health,
     /// Replicas that are being copied or dropped.
-    pub(super) keeping: Arc<Keeping>,
+    pub(super) replica_locks: Arc<ReplicaLocks>,
     /// Decrypts repository secrets.
-    pub(super) vault: Vault,
+    pub(super) keyring: Keyring,
     pub(super) events: broadcast::Sender<Event>,
     /// On a follower: the live backends, as reported by the leader.
     pub(super) remote: RwLock<Vec<v1::BackendAddress>>,
@@ -60,18 +60,18 @@ pub(super) struct Hub {
 impl Hub {
     pub(super) fn new(config: Arc<Config>) -> Hub {
         let (key, inner) = config.metadata_key_paths();
-        let vault = Vault::at(key).or_at(inner);
+        let keyring = Keyring::at(key).or_at(inner);
         // Load the key before any repository is opened. `key_management` reports errors.
-        let _ = vault.load();
+        let _ = keyring.load();
         Hub {
             config,
-            vault,
+            keyring,
             registry: Registry::default(),
             tasks: Tasks::default(),
             brokers: Brokers::default(),
             rates: Rates::default(),
             health: Health::default(),
-            keeping: Arc::default(),
+            replica_locks: Arc::default(),
             events: broadcast::Sender::new(EVENTS_KEPT),
             remote: RwLock::default(),
             serial: (now_ms(), AtomicU64::new(0)),
@@ -90,7 +90,7 @@ impl Hub {
             Access::Broker(name) => self.brokers.alive(name),
             Access::S3 | Access::Hdfs | Access::Local => self.registry.alive(),
         };
-        Some(self.rates.say(&format!("{}/{}", state.cluster_id, repository.id), limits.share(carriers)))
+        Some(self.rates.announce(&format!("{}/{}", state.cluster_id, repository.id), limits.share(carriers)))
     }
 
     /// One broker's share of a repository's rate limit, based on which brokers in its group are active.
@@ -98,12 +98,13 @@ impl Hub {
         &self,
         state: &State,
         repository: &Repository,
-        (name, address): (&str, &str),
+        name: &str,
+        address: &str,
     ) -> Option<v1::RateLimit> {
         let (general, limits) = (self.limit(state, repository)?, repository.limits?);
         let (up, down) = self.brokers.work(name, address, &general.key);
         let share = RateLimits { upload: up.share(limits.upload), download: down.share(limits.download) };
-        Some(self.rates.say_to(address, &general, share))
+        Some(self.rates.announce_to(address, &general, share))
     }
 
     /// Each live backend's share of the rate limit of a repository without a broker, based on which backends have
@@ -118,16 +119,16 @@ impl Hub {
         let carries = |backend: &BackendId| carriers.get(backend).copied().unwrap_or_default();
         let alive: Vec<BackendId> =
             self.registry.ids().into_iter().filter(|id| self.registry.presence(*id) == Presence::Up).collect();
-        let (mut up, mut down) = (Work::default(), Work::default());
+        let (mut up, mut down) = (Activity::default(), Activity::default());
         for (uploads, downloads) in alive.iter().map(carries) {
             up.count(uploads);
             down.count(downloads);
         }
         let share = |backend: BackendId| {
             let (uploads, downloads) = carries(&backend);
-            let upload = Work { asker: uploads, ..up }.share(limits.upload);
-            let download = Work { asker: downloads, ..down }.share(limits.download);
-            (backend, self.rates.say_to(&format!("backend {backend}"), &general, RateLimits { upload, download }))
+            let upload = Activity { asker: uploads, ..up }.share(limits.upload);
+            let download = Activity { asker: downloads, ..down }.share(limits.download);
+            (backend, self.rates.announce_to(&format!("backend {backend}"), &general, RateLimits { upload, download }))
         };
         Some(alive.into_iter().map(share).collect())
     }

@@ -31,15 +31,16 @@ mod replica_locks;
 mod storage;
 pub mod tasks;
 
+pub use crate::compat::in_replica_locks::*;
 pub use brokers::BrokerStatus;
 pub use health::Fault;
 pub use hub::Event;
 pub use recovery::{SetAsideTablet, set_aside_tablets};
 pub use registry::{BackendStatus, Coordinated, Presence, Replica, TabletSums};
-pub use replica_locks::Kept;
+pub use replica_locks::CopyGuard;
 
 use crate::config::Config;
-use crate::keyring::Vault;
+use crate::keyring::Keyring;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::state::State;
@@ -142,8 +143,8 @@ impl Backends {
     }
 
     /// Protects a replica from being dropped as surplus while data is copied to it. `None` if a drop is in progress.
-    pub fn keep(&self, tablet: TabletId, backend: BackendId) -> Option<Kept> {
-        self.hub.keeping.keep((tablet, backend))
+    pub fn keep(&self, tablet: TabletId, backend: BackendId) -> Option<CopyGuard> {
+        self.hub.replica_locks.keep((tablet, backend))
     }
 
     /// Row and byte totals over tablets, for SHOW.
@@ -185,25 +186,26 @@ impl Backends {
 
     /// The storage spec of a repository, to open with [`crate::protection::connect`]. Live brokers come first,
     /// preferring those on the host `near`; `turn` rotates equal ones to spread the load.
-    pub fn storage(
+    pub fn storage_spec(
         &self,
         state: &State,
         repository: &Repository,
-        (near, turn): (&str, u64),
+        near: &str,
+        turn: u64,
     ) -> Result<v1::StorageSpec> {
-        let mut spec = storage::spec(&self.hub.brokers, &state.brokers, repository, (near, turn))?;
+        let mut spec = storage::spec(&self.hub.brokers, &state.brokers, repository, near, turn)?;
         spec.limit = self.hub.limit(state, repository);
-        crate::protection::with_properties(spec, self.hub.vault.open(&repository.properties)?)
+        crate::protection::with_properties(spec, self.hub.keyring.open(&repository.properties)?)
     }
 
-    /// The addresses of a broker, in the order of [`Backends::storage`].
+    /// The addresses of a broker, in the order of [`Backends::storage_spec`].
     pub fn broker_addresses(&self, state: &State, name: &str, near: &str, turn: u64) -> Result<Vec<String>> {
         storage::addresses(&self.hub.brokers, &state.brokers, name, near, turn)
     }
 
     /// The keyring that encrypts and decrypts repository secrets.
-    pub fn vault(&self) -> &Vault {
-        &self.hub.vault
+    pub fn keyring(&self) -> &Keyring {
+        &self.hub.keyring
     }
 
     /// The failure of a repository's last health check, if any.
@@ -260,7 +262,7 @@ impl Backends {
             if let Some(progress) = &seen.progress {
                 on_progress(progress);
             }
-            let patience = match self.hub.registry.presence(backend) {
+            let timeout = match self.hub.registry.presence(backend) {
                 Presence::Up => Duration::MAX,
                 Presence::Down { since } => DEAD_AFTER.saturating_sub(since),
                 Presence::Unknown => return Err(self.away(backend)),
@@ -268,7 +270,7 @@ impl Backends {
             tokio::select! {
                 () = handle.changed() => (),
                 _ = changes.changed() => (),
-                () = sleep(patience) => return Err(self.away(backend)),
+                () = sleep(timeout) => return Err(self.away(backend)),
             }
         }
     }

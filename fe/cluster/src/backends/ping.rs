@@ -4,7 +4,7 @@
 //! quickly; a change of limits or of leader pings all brokers at once. Pings also carry the leader's term, so that
 //! brokers reject writes from a stale leader.
 
-use super::brokers::{Name, PING_WITHIN};
+use super::brokers::{Name, PING_TIMEOUT};
 use super::hub::Hub;
 use coffer_fe_meta::catalog::cluster::{Access, BrokerGroup};
 use coffer_fe_meta::state::State;
@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-const PING_EVERY: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// Error texts from a server that accepts the connection but does not speak gRPC.
-const STRANGERS: [&str; 2] = ["grpc-status header missing", "connection error detected"];
+const WRONG_PROTOCOL_ERRORS: [&str; 2] = ["grpc-status header missing", "connection error detected"];
 /// Error texts from a server that hangs up on gRPC, or from a broker that dies during a ping.
-const HANGS_UP: [&str; 2] = ["broken pipe", "Connection reset by peer"];
+const DISCONNECT_ERRORS: [&str; 2] = ["broken pipe", "Connection reset by peer"];
 
 /// Keep one pinger per broker of the catalog until shutdown.
 pub(super) async fn supervise(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
@@ -126,7 +126,7 @@ impl Pinger {
                 self.hub.registry.touch();
             }
             tokio::select! {
-                () = tokio::time::sleep(PING_EVERY) => (),
+                () = tokio::time::sleep(PING_INTERVAL) => (),
                 changed = self.news.changed() => if changed.is_err() { return },
             }
         }
@@ -143,12 +143,12 @@ impl Pinger {
         }
         let behind = state.repositories.values().filter(|one| matches!(&one.access, Access::Broker(of) if of == name));
         request.limits = behind
-            .filter_map(|repository| self.hub.limit_at(state, repository, (name.as_str(), address.as_str())))
+            .filter_map(|repository| self.hub.limit_at(state, repository, name.as_str(), address.as_str()))
             .collect();
         let own = state.brokers.get(name).and_then(|group| group.limits.get(address));
         // Version the limit per address: brokers track versions by key, and each has its own limit.
         request.own = own.map(|limits| {
-            let said = self.hub.rates.say(&format!("{}/{name}/{address}", state.cluster_id), *limits);
+            let said = self.hub.rates.announce(&format!("{}/{name}/{address}", state.cluster_id), *limits);
             RateLimit { key: state.cluster_id.clone(), ..said }
         });
         request
@@ -158,20 +158,22 @@ impl Pinger {
 /// Pings a broker once. `is_known` is whether the previous ping was answered.
 async fn ping(channel: Channel, request: PingRequest, address: &str, is_known: bool) -> Result<PingReply> {
     let peer = format!("broker {address}");
-    let late = |_| Error::timeout(format!("{peer}: no answer to a ping within {} s", PING_WITHIN.as_secs()));
-    let reply = tokio::time::timeout(PING_WITHIN, BrokerClient::new(channel).ping(request)).await.map_err(late)?;
-    Ok(reply.map_err(|error| refused(&error, &peer, is_known))?.into_inner())
+    let late = |_| Error::timeout(format!("{peer}: no answer to a ping within {} s", PING_TIMEOUT.as_secs()));
+    let reply = tokio::time::timeout(PING_TIMEOUT, BrokerClient::new(channel).ping(request)).await.map_err(late)?;
+    Ok(reply.map_err(|error| ping_error(&error, &peer, is_known))?.into_inner())
 }
 
 /// Explains a failed ping, with a clearer message if another kind of server seems to be on the port. A closed
 /// connection to a broker that answered before means that the broker died.
-fn refused(status: &Status, peer: &str, is_known: bool) -> Error {
+fn ping_error(status: &Status, peer: &str, is_known: bool) -> Error {
     let error = status::from_status(status, peer);
     let said = error.message();
     let says = |parts: &[&str]| parts.iter().any(|part| said.contains(part));
     let is_stranger = !said.contains("TLS handshake")
         && status.details().is_empty()
-        && (status.code() == Code::Unimplemented || says(&STRANGERS) || (!is_known && says(&HANGS_UP)));
+        && (status.code() == Code::Unimplemented
+            || says(&WRONG_PROTOCOL_ERRORS)
+            || (!is_known && says(&DISCONNECT_ERRORS)));
     if !is_stranger {
         return error;
     }
@@ -193,14 +195,14 @@ mod tests {
             Status::internal("h2 protocol error: http2 error: connection error detected: frame with invalid size"),
             Status::unavailable("transport error: connection error: stream closed because of a broken pipe"),
         ] {
-            let error = refused(&status, "broker h:9050", false);
+            let error = ping_error(&status, "broker h:9050", false);
             assert!(error.message().starts_with("broker h:9050: "), "{error}");
             assert!(error.message().contains("option listen (usually 8000)"), "{error}");
             assert!(!error.message().contains(": : "), "{error}");
         }
         let ended = "h2 protocol error: http2 error: connection error received: not a result of an error";
         for status in [Status::unavailable("refused"), Status::internal(ended)] {
-            assert!(!refused(&status, "broker h:1", false).message().contains("listen"), "{status}");
+            assert!(!ping_error(&status, "broker h:1", false).message().contains("listen"), "{status}");
         }
     }
 
@@ -209,12 +211,12 @@ mod tests {
         for cause in ["stream closed because of a broken pipe", "Connection reset by peer (os error 104)"] {
             let status = Status::unavailable(format!("transport error: connection error: {cause}"));
             for (is_known, advised) in [(true, false), (false, true)] {
-                let error = refused(&status, "broker h:8000", is_known);
+                let error = ping_error(&status, "broker h:8000", is_known);
                 assert_eq!(error.message().contains("option listen"), advised, "{error}");
             }
         }
         // Another server took the port of a broker that answered before.
         let other = Status::unknown("grpc-status header missing, mapped from HTTP status code 404");
-        assert!(refused(&other, "broker h:8000", true).message().contains("option listen"));
+        assert!(ping_error(&other, "broker h:8000", true).message().contains("option listen"));
     }
 }

@@ -24,13 +24,13 @@ const IDLE_PART: u64 = 20;
 /// Activity under a limit in one direction: the number of processes, how many are active, and whether the one whose
 /// share is being computed is active.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Work {
+pub(super) struct Activity {
     pub(super) all: u64,
     pub(super) at_work: u64,
     pub(super) asker: bool,
 }
 
-impl Work {
+impl Activity {
     pub(super) fn count(&mut self, is_at_work: bool) {
         self.all += 1;
         self.at_work += u64::from(is_at_work);
@@ -55,11 +55,11 @@ impl Work {
 /// The rate limits last announced, by key.
 #[derive(Debug, Default)]
 pub(super) struct Rates {
-    said: Mutex<Said>,
+    said: Mutex<Announced>,
 }
 
 #[derive(Debug, Default)]
-struct Said {
+struct Announced {
     /// This frontend's term, if it is the leader.
     term: Option<u64>,
     count: u64,
@@ -67,9 +67,9 @@ struct Said {
     limits: BTreeMap<(String, String), RateLimit>,
 }
 
-impl Said {
+impl Announced {
     /// The limit to announce to an address, or to all if it is empty, with a version above `than`.
-    fn say(&mut self, key: &str, address: &str, share: RateLimits, than: Option<u64>) -> RateLimit {
+    fn announce(&mut self, key: &str, address: &str, share: RateLimits, than: Option<u64>) -> RateLimit {
         let slot = (key.to_owned(), address.to_owned());
         let holds = |limit: &&RateLimit| {
             (limit.upload_bytes_per_second, limit.download_bytes_per_second) == (share.upload, share.download)
@@ -97,7 +97,7 @@ impl Said {
 }
 
 impl Rates {
-    fn said(&self) -> MutexGuard<'_, Said> {
+    fn said(&self) -> MutexGuard<'_, Announced> {
         // Poisoning is harmless: nothing panics under the lock.
         self.said.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -107,7 +107,7 @@ impl Rates {
         let mut said = self.said();
         if said.term != term {
             // Keep the counter, so that no version is issued twice within a term.
-            *said = Said { term, count: said.count, ..Said::default() };
+            *said = Announced { term, count: said.count, ..Announced::default() };
         }
     }
 
@@ -116,13 +116,13 @@ impl Rates {
     }
 
     /// The versioned limit that all processes get for a key.
-    pub(super) fn say(&self, key: &str, share: RateLimits) -> RateLimit {
-        self.said().say(key, "", share, None)
+    pub(super) fn announce(&self, key: &str, share: RateLimits) -> RateLimit {
+        self.said().announce(key, "", share, None)
     }
 
     /// The versioned limit for one process. It overrides `general`, which all processes get.
-    pub(super) fn say_to(&self, address: &str, general: &RateLimit, share: RateLimits) -> RateLimit {
-        self.said().say(&general.key, address, share, Some(general.version))
+    pub(super) fn announce_to(&self, address: &str, general: &RateLimit, share: RateLimits) -> RateLimit {
+        self.said().announce(&general.key, address, share, Some(general.version))
     }
 }
 
@@ -134,7 +134,7 @@ mod tests {
     fn each_change_and_each_new_leader_raises_the_version() {
         let rates = Rates::default();
         let share = |upload| RateLimits { upload, download: 0 };
-        let say = |upload| rates.say("k", share(upload)).version;
+        let say = |upload| rates.announce("k", share(upload)).version;
         assert!(!rates.leads());
         assert_eq!((say(1), say(2)), (0, 0));
         rates.lead(Some(3));
@@ -156,14 +156,19 @@ mod tests {
         let rates = Rates::default();
         rates.lead(Some(1));
         let share = |upload| RateLimits { upload, download: 0 };
-        let general = rates.say("k", share(5));
-        let own = rates.say_to("h:1", &general, share(9));
+        let general = rates.announce("k", share(5));
+        let own = rates.announce_to("h:1", &general, share(9));
         assert_eq!((own.key.as_str(), own.upload_bytes_per_second), ("k", 9));
         assert!(own.version > general.version);
-        assert_eq!((rates.say("k", share(5)), rates.say_to("h:1", &general, share(9))), (general, own.clone()));
+        assert_eq!(
+            (rates.announce("k", share(5)), rates.announce_to("h:1", &general, share(9))),
+            (general, own.clone())
+        );
         // The general limit changes while this process's share stays the same.
-        let general = rates.say("k", share(6));
-        assert!(general.version > own.version && rates.say_to("h:1", &general, share(9)).version > general.version);
+        let general = rates.announce("k", share(6));
+        assert!(
+            general.version > own.version && rates.announce_to("h:1", &general, share(9)).version > general.version
+        );
     }
 
     #[test]
@@ -171,7 +176,7 @@ mod tests {
         for limit in [100, 12_345, 200 << 20] {
             for all in 1..=5 {
                 for at_work in 0..=all {
-                    let share = |asker| Work { all, at_work, asker }.share(limit);
+                    let share = |asker| Activity { all, at_work, asker }.share(limit);
                     let working = at_work * share(true);
                     let sum = working + (all - at_work) * share(false);
                     assert!(sum <= limit && sum + all >= limit, "{limit}: {at_work} of {all} get {sum}");
@@ -183,8 +188,8 @@ mod tests {
                 }
             }
         }
-        let work = Work { all: 2, at_work: 1, asker: true };
+        let work = Activity { all: 2, at_work: 1, asker: true };
         assert_eq!((work.share(0), work.share(1), work.share(200)), (0, 1, 195));
-        assert_eq!(Work::default().share(7), 7);
+        assert_eq!(Activity::default().share(7), 7);
     }
 }

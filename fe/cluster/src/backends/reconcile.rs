@@ -8,7 +8,7 @@
 use super::claims::{Claims, fingerprint, stale_jobs};
 use super::hub::Hub;
 use super::redundant_replicas::Surplus;
-use super::replica_locks::Place;
+use super::replica_locks::ReplicaKey;
 use super::{Backends, Presence};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState};
 use coffer_fe_meta::command::Command;
@@ -25,10 +25,10 @@ use tokio::time::Instant;
 
 const DROP_BATCH: usize = 10_000;
 /// Timeout for a drop task. After a timeout, the backend's next report triggers a retry.
-const DROP_WITHIN: Duration = Duration::from_secs(60);
+const DROP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum interval between checks for unclaimed tablets, since the state changes often.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-const SURPLUS_EVERY: Duration = Duration::from_secs(10);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const SURPLUS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reconciles backends as reports arrive and the state changes, until shutdown.
 pub(super) async fn follow(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
@@ -40,7 +40,7 @@ async fn run(meta: Meta, hub: Arc<Hub>) {
     let backends = Backends { hub: Arc::clone(&hub), connected: true };
     let mut last = 0;
     let mut surplus = Surplus::default();
-    let mut next = Instant::now() + SURPLUS_EVERY;
+    let mut next = Instant::now() + SURPLUS_CHECK_INTERVAL;
     loop {
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
@@ -57,16 +57,16 @@ async fn run(meta: Meta, hub: Arc<Hub>) {
             release(&meta, &backends).await;
             drop_garbage(&meta, &backends, &due).await;
             if Instant::now() >= next {
-                let due = surplus.look(&meta.view(State::clone), &hub.registry);
-                futures::future::join_all(due.into_iter().map(|place| drop_one_too_many(&backends, place))).await;
+                let due = surplus.scan(&meta.view(State::clone), &hub.registry);
+                futures::future::join_all(due.into_iter().map(|place| drop_surplus_replica(&backends, place))).await;
             }
         } else {
             surplus = Surplus::default();
         }
         if Instant::now() >= next {
-            next = Instant::now() + SURPLUS_EVERY;
+            next = Instant::now() + SURPLUS_CHECK_INTERVAL;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(MIN_CHECK_INTERVAL).await;
     }
 }
 
@@ -90,12 +90,12 @@ async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
     futures::future::join_all(drops).await;
 }
 
-async fn drop_one_too_many(backends: &Backends, place @ (tablet, backend): Place) {
-    let keeping = &backends.hub.keeping;
-    if keeping.drop_begins(place) {
+async fn drop_surplus_replica(backends: &Backends, place @ (tablet, backend): ReplicaKey) {
+    let locks = &backends.hub.replica_locks;
+    if locks.try_begin_drop(place) {
         // The `surplus/` id makes the backend finish this drop before it starts a copy of the tablet.
         drop_tablets(backends, backend, format!("surplus/{tablet}/{}", backends.unique()), vec![tablet]).await;
-        keeping.dropped(place);
+        locks.end_drop(place);
     }
 }
 
@@ -103,7 +103,7 @@ async fn drop_one_too_many(backends: &Backends, place @ (tablet, backend): Place
 async fn drop_tablets(backends: &Backends, backend: BackendId, id: String, tablets: Vec<TabletId>) {
     let tablet_ids = tablets.iter().map(|tablet| tablet.0).collect();
     let work = Work::Drop(v1::DropTablets { tablet_ids, erase: false });
-    match within(backends.run(backend, id, work)).await {
+    match with_timeout(backends.run(backend, id, work)).await {
         Ok(_) => {
             tracing::info!(%backend, tablets = tablets.len(), "dropped unreferenced tablets");
             backends.hub.registry.forget_tablets(backend, &tablets);
@@ -112,9 +112,9 @@ async fn drop_tablets(backends: &Backends, backend: BackendId, id: String, table
     }
 }
 
-async fn within<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timeout(format!("no result within {} s", DROP_WITHIN.as_secs()));
-    tokio::time::timeout(DROP_WITHIN, work).await.map_err(late)?
+async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("no result within {} s", DROP_TIMEOUT.as_secs()));
+    tokio::time::timeout(DROP_TIMEOUT, work).await.map_err(late)?
 }
 
 /// Releases the ended jobs that backends reported when they registered.
@@ -138,7 +138,7 @@ async fn sweep_after(meta: &Meta, job: JobId) {
 
 async fn release_one(meta: &Meta, backends: &Backends, backend: BackendId, job: JobId) {
     let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
-    match within(backends.run(backend, format!("release/{job}/{}", backends.unique()), work)).await {
+    match with_timeout(backends.run(backend, format!("release/{job}/{}", backends.unique()), work)).await {
         Ok(_) => {
             tracing::info!(%backend, job = job.0, "released the files of an ended job");
             sweep_after(meta, job).await;

@@ -7,7 +7,7 @@
 //! replicas go to the backend's trash.
 
 use super::registry::{Registry, Replica};
-use super::replica_locks::Place;
+use super::replica_locks::ReplicaKey;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -16,26 +16,26 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 /// How long a replica must be surplus before it is dropped. Its readers have switched to other replicas by then.
-const SURPLUS_FOR: Duration = Duration::from_secs(10);
+const SURPLUS_GRACE: Duration = Duration::from_secs(10);
 /// Maximum replicas dropped from one backend at a time.
 const MAX_DROPS: usize = 64;
 
 /// Tracks when each replica became surplus.
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
-    since: HashMap<Place, Instant>,
+    since: HashMap<ReplicaKey, Instant>,
 }
 
 impl Surplus {
     /// Records the surplus replicas `found` and returns those to drop now.
-    fn due(&mut self, found: Vec<Place>, now: Instant) -> Vec<Place> {
+    fn due(&mut self, found: Vec<ReplicaKey>, now: Instant) -> Vec<ReplicaKey> {
         let mut before = std::mem::take(&mut self.since);
-        let seen = |place: Place| (place, before.remove(&place).unwrap_or(now));
+        let seen = |place: ReplicaKey| (place, before.remove(&place).unwrap_or(now));
         self.since = found.iter().copied().map(seen).collect();
         let mut drops: HashMap<BackendId, usize> = HashMap::new();
         let mut due = Vec::new();
         for place in found {
-            let waited = self.since.get(&place).is_some_and(|since| now >= *since + SURPLUS_FOR);
+            let waited = self.since.get(&place).is_some_and(|since| now >= *since + SURPLUS_GRACE);
             let drops = drops.entry(place.1).or_default();
             if waited && *drops < MAX_DROPS {
                 *drops += 1;
@@ -46,12 +46,12 @@ impl Surplus {
     }
 
     /// Scans the backends' tablets and returns the replicas to drop now.
-    pub(super) fn look(&mut self, state: &State, registry: &Registry) -> Vec<Place> {
+    pub(super) fn scan(&mut self, state: &State, registry: &Registry) -> Vec<ReplicaKey> {
         let held = state.backends.keys().flat_map(|backend| {
             let tablets = registry.tablets(*backend);
             tablets.into_iter().map(|tablet| (tablet, *backend))
         });
-        let strangers = strangers(state, held.collect());
+        let strangers = unlisted_replicas(state, held.collect());
         let found = strangers
             .iter()
             .filter(|stranger| stranger.is_dispensable(&|tablet, backend| registry.replica(tablet, backend)));
@@ -61,13 +61,13 @@ impl Surplus {
 
 /// A replica that the catalog does not list.
 #[derive(Debug, Clone, Copy)]
-struct Stranger<'a> {
-    place: Place,
+struct UnlistedReplica<'a> {
+    place: ReplicaKey,
     /// The tablet's replicas in the catalog, and the version that they must have.
     wanted: (&'a [BackendId], u64),
 }
 
-impl Stranger<'_> {
+impl UnlistedReplica<'_> {
     /// Whether all replicas in the catalog are healthy and current.
     fn is_dispensable(&self, replica: &dyn Fn(TabletId, BackendId) -> Replica) -> bool {
         let (replicas, version) = self.wanted;
@@ -81,18 +81,18 @@ impl Stranger<'_> {
 
 /// The replicas that neither the catalog nor a job needs, on backends that are not being decommissioned. Pure. It
 /// visits all tablets, so call it without holding a lock.
-fn strangers(state: &State, mut held: Vec<Place>) -> Vec<Stranger<'_>> {
+fn unlisted_replicas(state: &State, mut held: Vec<ReplicaKey>) -> Vec<UnlistedReplica<'_>> {
     // Replicas on a decommissioned backend disappear with it.
     held.retain(|(_, backend)| state.backends.get(backend).is_some_and(|known| !known.decommissioned));
     held.sort_unstable();
     let mut found = Vec::new();
-    for lot in state.lots() {
-        for tablet in &lot.partition.tablets {
+    for placed in state.all_partitions() {
+        for tablet in &placed.partition.tablets {
             let first = held.partition_point(|(id, _)| *id < tablet.id);
             let here = held[first..].iter().take_while(|(id, _)| *id == tablet.id);
             let others = here.filter(|(_, backend)| !tablet.replicas.contains(backend));
-            let wanted = (tablet.replicas.as_slice(), lot.partition.visible_version);
-            found.extend(others.map(|place| Stranger { place: *place, wanted }));
+            let wanted = (tablet.replicas.as_slice(), placed.partition.visible_version);
+            found.extend(others.map(|place| UnlistedReplica { place: *place, wanted }));
         }
     }
     if !found.is_empty() {
@@ -113,7 +113,7 @@ mod tests {
     use coffer_fe_meta::catalog::table::{Partition, Table, Tablet};
     use coffer_proto::ids::{DbId, PartitionId, TableId};
 
-    const PLACE: Place = (TabletId(10), BackendId(3));
+    const PLACE: ReplicaKey = (TabletId(10), BackendId(3));
 
     /// Tablet 10 at version 5 on backends 1 and 2 of three.
     fn state() -> State {
@@ -151,10 +151,10 @@ mod tests {
         State { databases: Map::from([(DbId(1), db)]), backends: backends.into(), ..State::default() }
     }
 
-    fn found(state: &State, of_second: Replica) -> Vec<Place> {
+    fn found(state: &State, of_second: Replica) -> Vec<ReplicaKey> {
         let look = |_: TabletId, backend: BackendId| if backend.0 == 2 { of_second } else { Replica::At(5) };
         let held = [1, 2, 3].into_iter().flat_map(|id| [10, 11].map(|tablet| (TabletId(tablet), BackendId(id))));
-        let found = strangers(state, held.collect());
+        let found = unlisted_replicas(state, held.collect());
         found.iter().filter(|stranger| stranger.is_dispensable(&look)).map(|stranger| stranger.place).collect()
     }
 
@@ -175,11 +175,11 @@ mod tests {
     fn a_drop_waits_for_the_grace_period_which_a_copy_restarts() {
         let (mut surplus, now) = (Surplus::default(), Instant::now());
         assert!(surplus.due(vec![PLACE], now).is_empty());
-        assert!(surplus.due(vec![], now + SURPLUS_FOR).is_empty());
-        assert!(surplus.due(vec![PLACE], now + SURPLUS_FOR).is_empty());
-        assert_eq!(surplus.due(vec![PLACE], now + 2 * SURPLUS_FOR), [PLACE]);
-        let many: Vec<Place> = (0..200).map(|id| (TabletId(id), BackendId(3))).collect();
+        assert!(surplus.due(vec![], now + SURPLUS_GRACE).is_empty());
+        assert!(surplus.due(vec![PLACE], now + SURPLUS_GRACE).is_empty());
+        assert_eq!(surplus.due(vec![PLACE], now + 2 * SURPLUS_GRACE), [PLACE]);
+        let many: Vec<ReplicaKey> = (0..200).map(|id| (TabletId(id), BackendId(3))).collect();
         surplus.due(many.clone(), now);
-        assert_eq!(surplus.due(many, now + SURPLUS_FOR).len(), MAX_DROPS);
+        assert_eq!(surplus.due(many, now + SURPLUS_GRACE).len(), MAX_DROPS);
     }
 }

@@ -105,7 +105,7 @@ pub enum Replica {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct BackendEntry {
     status: BackendStatus,
     down_since: Option<Instant>,
     /// Since when the backend has had no usable data directory.
@@ -120,7 +120,7 @@ struct Known {
     advanced: HashMap<TabletId, v1::TabletStat>,
 }
 
-impl Known {
+impl BackendEntry {
     /// Since when the backend has been down or without a usable disk.
     fn away_since(&self) -> Option<Instant> {
         self.down_since.into_iter().chain(self.diskless_since).min()
@@ -130,7 +130,7 @@ impl Known {
 /// All backends this frontend knows of.
 #[derive(Debug)]
 pub struct Registry {
-    known: Mutex<BTreeMap<BackendId, Known>>,
+    known: Mutex<BTreeMap<BackendId, BackendEntry>>,
     changes: watch::Sender<u64>,
     reported: Mutex<Reported>,
     report_arrived: Notify,
@@ -155,7 +155,7 @@ impl Default for Registry {
 }
 
 impl Registry {
-    fn known(&self) -> MutexGuard<'_, BTreeMap<BackendId, Known>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<BackendId, BackendEntry>> {
         // Poisoning is harmless: no panic can leave an entry half updated.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -164,7 +164,7 @@ impl Registry {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update(&self, backend: BackendId, change: impl FnOnce(&mut Known)) {
+    fn update(&self, backend: BackendId, change: impl FnOnce(&mut BackendEntry)) {
         if let Some(known) = self.known().get_mut(&backend) {
             change(known);
         }
@@ -192,7 +192,7 @@ impl Registry {
             error: "not reached yet".to_owned(),
             ..BackendStatus::default()
         };
-        let known = Known { status, down_since: Some(Instant::now()), ..Known::default() };
+        let known = BackendEntry { status, down_since: Some(Instant::now()), ..BackendEntry::default() };
         self.known().insert(backend, known);
         self.touch();
     }
@@ -348,7 +348,7 @@ impl Registry {
     /// Whether any of these backends has had no connection attempt succeed or fail yet.
     pub fn has_untried(&self, backends: &[BackendId]) -> bool {
         let known = self.known();
-        let untried = |known: &Known| !known.status.alive && known.status.failures == 0;
+        let untried = |known: &BackendEntry| !known.status.alive && known.status.failures == 0;
         backends.iter().any(|backend| known.get(backend).is_none_or(untried))
     }
 
@@ -375,7 +375,7 @@ impl Registry {
 
     /// The stream loads of each backend.
     pub fn coordinated(&self) -> Vec<Coordinated> {
-        let of = |known: &Known| match &known.loads {
+        let of = |known: &BackendEntry| match &known.loads {
             _ if !known.status.alive => Coordinated::Unreachable,
             Some(loads) => Coordinated::Loads(loads.transaction_ids.clone()),
             None => Coordinated::NotReported,
@@ -415,7 +415,7 @@ impl Registry {
     }
 }
 
-fn replica(all: &BTreeMap<BackendId, Known>, tablet: TabletId, backend: BackendId) -> Replica {
+fn replica(all: &BTreeMap<BackendId, BackendEntry>, tablet: TabletId, backend: BackendId) -> Replica {
     match all.get(&backend) {
         Some(known) if known.down_since.is_none() && known.reported => match known.tablets.get(&tablet) {
             None => Replica::Missing,

@@ -6,58 +6,58 @@ use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub(super) type Place = (TabletId, BackendId);
+pub(super) type ReplicaKey = (TabletId, BackendId);
 
 /// The replicas that are being copied to or dropped.
 #[derive(Debug, Default)]
-pub(super) struct Keeping {
+pub(super) struct ReplicaLocks {
     places: Mutex<Marks>,
 }
 
 #[derive(Debug, Default)]
 struct Marks {
-    kept: HashMap<Place, u32>,
-    dropping: HashSet<Place>,
+    kept: HashMap<ReplicaKey, u32>,
+    dropping: HashSet<ReplicaKey>,
 }
 
 /// A guard that protects a replica from being dropped as surplus.
 #[derive(Debug)]
-pub struct Kept {
-    keeping: Arc<Keeping>,
-    place: Place,
+pub struct CopyGuard {
+    locks: Arc<ReplicaLocks>,
+    place: ReplicaKey,
 }
 
-impl Keeping {
+impl ReplicaLocks {
     fn marks(&self) -> MutexGuard<'_, Marks> {
         // Poisoning is harmless: nothing panics under the lock.
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks a replica for copying; `None` while it is being dropped.
-    pub(super) fn keep(self: &Arc<Keeping>, place: Place) -> Option<Kept> {
+    pub(super) fn keep(self: &Arc<ReplicaLocks>, place: ReplicaKey) -> Option<CopyGuard> {
         let mut marks = self.marks();
         if marks.dropping.contains(&place) {
             return None;
         }
         *marks.kept.entry(place).or_default() += 1;
-        Some(Kept { keeping: Arc::clone(self), place })
+        Some(CopyGuard { locks: Arc::clone(self), place })
     }
 
     /// Tries to lock a replica for dropping. On success, copies to it are refused until [`ReplicaLocks::end_drop`].
-    pub(super) fn drop_begins(&self, place: Place) -> bool {
+    pub(super) fn try_begin_drop(&self, place: ReplicaKey) -> bool {
         let mut marks = self.marks();
         !marks.kept.contains_key(&place) && marks.dropping.insert(place)
     }
 
     /// Releases the drop lock, whether or not the drop succeeded.
-    pub(super) fn dropped(&self, place: Place) {
+    pub(super) fn end_drop(&self, place: ReplicaKey) {
         self.marks().dropping.remove(&place);
     }
 }
 
-impl Drop for Kept {
+impl Drop for CopyGuard {
     fn drop(&mut self) {
-        let mut marks = self.keeping.marks();
+        let mut marks = self.locks.marks();
         let left = marks.kept.get(&self.place).map_or(0, |count| count.saturating_sub(1));
         if left == 0 {
             marks.kept.remove(&self.place);
@@ -71,18 +71,18 @@ impl Drop for Kept {
 mod tests {
     use super::*;
 
-    const PLACE: Place = (TabletId(10), BackendId(3));
+    const PLACE: ReplicaKey = (TabletId(10), BackendId(3));
 
     #[test]
     fn copying_and_dropping_exclude_each_other() {
-        let keeping = Arc::new(Keeping::default());
-        let (first, second) = (keeping.keep(PLACE).unwrap(), keeping.keep(PLACE).unwrap());
+        let locks = Arc::new(ReplicaLocks::default());
+        let (first, second) = (locks.keep(PLACE).unwrap(), locks.keep(PLACE).unwrap());
         drop(first);
-        assert!(!keeping.drop_begins(PLACE));
+        assert!(!locks.try_begin_drop(PLACE));
         drop(second);
-        assert!(keeping.drop_begins(PLACE) && !keeping.drop_begins(PLACE));
-        assert!(keeping.keep(PLACE).is_none());
-        keeping.dropped(PLACE);
-        assert!(keeping.keep(PLACE).is_some());
+        assert!(locks.try_begin_drop(PLACE) && !locks.try_begin_drop(PLACE));
+        assert!(locks.keep(PLACE).is_none());
+        locks.end_drop(PLACE);
+        assert!(locks.keep(PLACE).is_some());
     }
 }

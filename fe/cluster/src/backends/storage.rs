@@ -16,7 +16,7 @@ fn rank(brokers: &Brokers, name: &str, address: &str, near: &str) -> Option<(u8,
         Some(_) => return None,
     };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    Some((tried, u8::from(!brokers.hosts.are_one(host, near))))
+    Some((tried, u8::from(!brokers.hosts.same_machine(host, near))))
 }
 
 /// The storage spec without properties, which the caller decrypts. `near` is the client's host; `turn` rotates equally
@@ -25,7 +25,8 @@ pub(super) fn spec(
     brokers: &Brokers,
     groups: &BTreeMap<String, BrokerGroup>,
     repository: &Repository,
-    (near, turn): (&str, u64),
+    near: &str,
+    turn: u64,
 ) -> Result<StorageSpec> {
     let mut spec = StorageSpec { location: repository.location.clone(), ..StorageSpec::default() };
     if let Access::Broker(name) = &repository.access {
@@ -100,12 +101,12 @@ mod tests {
         }
         brokers.pinged("b", "dead:1", Err(Error::unavailable("broker dead:1: refused")));
         let access = Access::Broker("b".to_owned());
-        let found = spec(&brokers, &groups, &repository(access.clone()), ("near", 0)).unwrap();
+        let found = spec(&brokers, &groups, &repository(access.clone()), "near", 0).unwrap();
         assert_eq!(found.brokers, ["near:1", "far:1", "new:1"]);
-        let firsts = [0, 1, 2].map(|turn| spec(&brokers, &groups, &repository(access.clone()), ("", turn)).unwrap());
+        let firsts = [0, 1, 2].map(|turn| spec(&brokers, &groups, &repository(access.clone()), "", turn).unwrap());
         assert_eq!(firsts.map(|spec| spec.brokers[0].clone()), ["far:1", "near:1", "far:1"]);
         brokers.pinged("b", "near:1", Ok(reply(3)));
-        let busy = spec(&brokers, &groups, &repository(access), ("near", 0)).unwrap();
+        let busy = spec(&brokers, &groups, &repository(access), "near", 0).unwrap();
         assert_eq!(busy.brokers, ["far:1", "near:1", "new:1"]);
     }
 
@@ -114,16 +115,16 @@ mod tests {
         let brokers = Brokers::default();
         brokers.pinged("b", "dead:1", Err(Error::unavailable("broker dead:1: refused")));
         let repository = |name: &str| repository(Access::Broker(name.to_owned()));
-        let error = spec(&brokers, &groups(&["dead:1"]), &repository("b"), ("", 0)).unwrap_err();
+        let error = spec(&brokers, &groups(&["dead:1"]), &repository("b"), "", 0).unwrap_err();
         assert!(error.message().starts_with("failed to find alive broker: b (broker dead:1: refused)"), "{error}");
-        assert!(spec(&brokers, &groups(&[]), &repository("b"), ("", 0)).unwrap_err().message().contains("no address"));
-        let error = spec(&brokers, &groups(&[]), &repository("c"), ("", 0)).unwrap_err();
+        assert!(spec(&brokers, &groups(&[]), &repository("b"), "", 0).unwrap_err().message().contains("no address"));
+        let error = spec(&brokers, &groups(&[]), &repository("c"), "", 0).unwrap_err();
         assert_eq!(error.message(), "broker does not exist: c");
     }
 
     #[test]
     fn direct_access_needs_no_broker() {
-        let found = spec(&Brokers::default(), &BTreeMap::new(), &repository(Access::S3), ("", 0)).unwrap();
+        let found = spec(&Brokers::default(), &BTreeMap::new(), &repository(Access::S3), "", 0).unwrap();
         assert!(found.brokers.is_empty());
     }
 }

@@ -136,7 +136,7 @@ impl Tasks {
         };
         let pending = queue.pending.entry(id.clone()).or_insert_with(|| {
             queue.unsent.insert(id.clone());
-            self.note(&work);
+            self.notify_if_limited(&work);
             inner.serial += 1;
             Pending {
                 serial: inner.serial,
@@ -164,7 +164,7 @@ impl Tasks {
                 queue.stopping.insert(id.to_owned());
             }
             if let Some(left) = queue.pending.remove(id) {
-                self.note(&left.work);
+                self.notify_if_limited(&left.work);
             }
             queue.unsent.remove(id);
             queue.notify.notify_one();
@@ -172,7 +172,7 @@ impl Tasks {
     }
 
     /// Notifies watchers if the task that started or ended is a rate-limited transfer.
-    fn note(&self, work: &v1::task::Work) {
+    fn notify_if_limited(&self, work: &v1::task::Work) {
         if limited(work).is_some() {
             self.carrying.send_replace(());
         }
@@ -279,7 +279,7 @@ impl Tasks {
             return;
         }
         if let Some(pending) = queue.pending.remove(&said.id) {
-            self.note(&pending.work);
+            self.notify_if_limited(&pending.work);
             queue.unsent.remove(&said.id);
             pending.state.send_modify(|state| state.result = Some(result));
         }

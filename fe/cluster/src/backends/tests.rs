@@ -249,7 +249,7 @@ async fn without_a_broker_a_limit_goes_to_the_backends_that_transfer() {
     heard(["500", "500"]).await;
     let storage = meta.view(|state| {
         let repository = state.repositories.values().next().unwrap();
-        backends.storage(state, repository, ("", 0)).unwrap()
+        backends.storage_spec(state, repository, "", 0).unwrap()
     });
     let work = Work::Upload(v1::UploadSnapshot { storage: Some(storage), ..Default::default() });
     let upload = {

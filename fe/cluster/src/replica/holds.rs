@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Maximum wait for a hold, after which the load begins anyway.
-const WAIT_AT_MOST: Duration = Duration::from_secs(15);
+const MAX_WAIT: Duration = Duration::from_secs(15);
 
 /// The tables whose new loads are currently blocked.
 #[derive(Debug, Clone)]
 pub struct Holds {
-    patience: Duration,
+    max_wait: Duration,
     held: Arc<watch::Sender<BTreeMap<TableId, u32>>>,
 }
 
@@ -28,7 +28,7 @@ pub struct Hold {
 
 impl Default for Holds {
     fn default() -> Holds {
-        Holds { patience: WAIT_AT_MOST, held: Arc::default() }
+        Holds { max_wait: MAX_WAIT, held: Arc::default() }
     }
 }
 
@@ -48,7 +48,7 @@ impl Holds {
     pub async fn wait(&self, table: TableId) {
         let mut held = self.held.subscribe();
         let free = held.wait_for(|held| !held.contains_key(&table));
-        if tokio::time::timeout(self.patience, free).await.is_err() {
+        if tokio::time::timeout(self.max_wait, free).await.is_err() {
             tracing::warn!(%table, "a load begins although the table is held");
         }
     }
@@ -89,7 +89,7 @@ mod tests {
         waits.await.unwrap();
         assert!(!holds.holds_any());
         let _kept = holds.hold(vec![table]);
-        holds.patience = Duration::from_millis(1);
+        holds.max_wait = Duration::from_millis(1);
         holds.wait(table).await;
         assert!(holds.holds_any(), "it went on although the table is held");
     }

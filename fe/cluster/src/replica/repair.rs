@@ -29,9 +29,9 @@ const MAX_COPIES: usize = 32;
 /// Maximum concurrent copies to one backend, and from one backend.
 const MAX_COPIES_PER_BACKEND: usize = 4;
 /// Timeout after which a copy is restarted.
-const COPY_WITHIN: Duration = Duration::from_secs(3_600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Scans after which a replica that is stuck at one version is copied, even though loads are being published to it.
-const PATIENCE_LOOKS: u32 = 6;
+const MAX_LAGGING_SCANS: u32 = 6;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Identifies a replica by tablet and backend.
@@ -78,7 +78,7 @@ impl Repairs {
     /// Scans for faults and starts copies. `publishing` says whether a table's loads are being published to a backend.
     pub fn look(&mut self, state: &State, backends: &Backends, publishing: impl Fn(TableId, BackendId) -> bool) {
         let faults = backends.look(|replica| faults(state, replica));
-        self.judge(faults, Instant::now(), publishing);
+        self.queue_due_faults(faults, Instant::now(), publishing);
         self.begin(state, backends);
     }
 
@@ -95,15 +95,20 @@ impl Repairs {
             let id = format!("clone/{tablet}/{}", backends.unique());
             let backends = backends.clone();
             self.tasks.spawn(async move {
-                let run = tokio::time::timeout(COPY_WITHIN, backends.run(backend, id, Work::Clone(work))).await;
-                let late = |_| Err(Error::timeout(format!("not copied within {} s", COPY_WITHIN.as_secs())));
+                let run = tokio::time::timeout(COPY_TIMEOUT, backends.run(backend, id, Work::Clone(work))).await;
+                let late = |_| Err(Error::timeout(format!("not copied within {} s", COPY_TIMEOUT.as_secs())));
                 Ended { place, result: run.unwrap_or_else(late).map(|_| ()) }
             });
         }
     }
 
     /// Queues the faults that are due for repair.
-    fn judge(&mut self, mut faults: Vec<Fault>, now: Instant, publishing: impl Fn(TableId, BackendId) -> bool) {
+    fn queue_due_faults(
+        &mut self,
+        mut faults: Vec<Fault>,
+        now: Instant,
+        publishing: impl Fn(TableId, BackendId) -> bool,
+    ) {
         let before = std::mem::take(&mut self.suspects);
         for fault in &faults {
             let looks = match before.get(&fault.place) {
@@ -119,7 +124,9 @@ impl Repairs {
                 Replica::Bad => true,
                 // Publishing a load cannot bring back a missing replica.
                 Replica::Missing => looks >= 1,
-                Replica::At(_) | Replica::Unknown if publishing(fault.table, fault.place.1) => looks >= PATIENCE_LOOKS,
+                Replica::At(_) | Replica::Unknown if publishing(fault.table, fault.place.1) => {
+                    looks >= MAX_LAGGING_SCANS
+                }
                 Replica::At(_) | Replica::Unknown => looks >= 1,
             };
             stuck && !self.running.contains_key(&fault.place) && !self.after.contains_key(&fault.place)
@@ -255,8 +262,8 @@ mod tests {
     }
 
     /// Runs one scan and returns the copies that it starts.
-    fn looked(repairs: &mut Repairs, faults: Vec<Fault>, now: Instant, publishing: bool) -> Vec<Fault> {
-        repairs.judge(faults, now, |_, _| publishing);
+    fn scan_once(repairs: &mut Repairs, faults: Vec<Fault>, now: Instant, publishing: bool) -> Vec<Fault> {
+        repairs.queue_due_faults(faults, now, |_, _| publishing);
         repairs.choose()
     }
 
@@ -265,16 +272,16 @@ mod tests {
         let state = state(&[10]);
         let behind = |version| found(&state, [Replica::At(5), Replica::At(version), Replica::At(5)]);
         let (now, mut repairs) = (Instant::now(), Repairs::default());
-        assert!(looked(&mut repairs, behind(2), now, false).is_empty());
-        assert!(looked(&mut repairs, behind(3), now, false).is_empty(), "it moved");
-        assert!(looked(&mut repairs, behind(3), now, true).is_empty(), "loads are on their way");
-        assert_eq!(looked(&mut repairs, behind(3), now, false).len(), 1);
-        assert!(looked(&mut repairs, behind(3), now, false).is_empty(), "it runs");
+        assert!(scan_once(&mut repairs, behind(2), now, false).is_empty());
+        assert!(scan_once(&mut repairs, behind(3), now, false).is_empty(), "it moved");
+        assert!(scan_once(&mut repairs, behind(3), now, true).is_empty(), "loads are on their way");
+        assert_eq!(scan_once(&mut repairs, behind(3), now, false).len(), 1);
+        assert!(scan_once(&mut repairs, behind(3), now, false).is_empty(), "it runs");
         let place = (TabletId(10), B);
         repairs.end(&Ended { place, result: Err(Error::unavailable("no")) }, now);
-        assert!(looked(&mut repairs, behind(3), now, false).is_empty(), "first look after it failed");
-        assert!(looked(&mut repairs, behind(3), now, false).is_empty(), "it waits");
-        assert_eq!(looked(&mut repairs, behind(3), now + RETRY_AFTER, false).len(), 1);
+        assert!(scan_once(&mut repairs, behind(3), now, false).is_empty(), "first look after it failed");
+        assert!(scan_once(&mut repairs, behind(3), now, false).is_empty(), "it waits");
+        assert_eq!(scan_once(&mut repairs, behind(3), now + RETRY_AFTER, false).len(), 1);
         repairs.end(&Ended { place, result: Ok(()) }, now);
         assert!(repairs.running.is_empty());
     }
@@ -285,12 +292,12 @@ mod tests {
         let now = Instant::now();
         let missing = || found(&state, [Replica::At(5), Replica::Missing, Replica::At(5)]);
         let mut repairs = Repairs::default();
-        assert!(looked(&mut repairs, missing(), now, true).is_empty());
-        assert_eq!(looked(&mut repairs, missing(), now, true).len(), 1, "no load brings it back");
+        assert!(scan_once(&mut repairs, missing(), now, true).is_empty());
+        assert_eq!(scan_once(&mut repairs, missing(), now, true).len(), 1, "no load brings it back");
         let behind = || found(&state, [Replica::At(5), Replica::At(2), Replica::At(5)]);
         let mut repairs = Repairs::default();
-        let looks = (0..20).position(|_| !looked(&mut repairs, behind(), now, true).is_empty());
-        assert_eq!(looks, Some(PATIENCE_LOOKS as usize));
+        let looks = (0..20).position(|_| !scan_once(&mut repairs, behind(), now, true).is_empty());
+        assert_eq!(looks, Some(MAX_LAGGING_SCANS as usize));
     }
 
     #[test]
@@ -299,14 +306,14 @@ mod tests {
         let state = state(&tablets);
         let (now, mut repairs) = (Instant::now(), Repairs::default());
         let bad = found(&state, [Replica::At(5), Replica::Bad, Replica::At(5)]);
-        let chosen = looked(&mut repairs, bad, now, true);
+        let chosen = scan_once(&mut repairs, bad, now, true);
         assert_eq!(chosen.len(), MAX_COPIES_PER_BACKEND, "onto one backend");
         repairs.end(&Ended { place: chosen[0].place, result: Ok(()) }, now);
         let next = repairs.choose();
         assert_eq!(next.len(), 1, "the next begins when one ends");
         assert!(!chosen.contains(&next[0]));
         let bad = found(&state, [Replica::Bad, Replica::Bad, Replica::At(5)]);
-        let chosen = looked(&mut Repairs::default(), bad, now, false);
+        let chosen = scan_once(&mut Repairs::default(), bad, now, false);
         assert_eq!(chosen.len(), MAX_COPIES_PER_BACKEND, "from one backend");
         assert!(chosen.iter().all(|fault| fault.sources == [C]));
     }

@@ -64,7 +64,7 @@ impl AccountName {
     }
 
     /// Whether the host is a host name. Such an account never matches, because clients are identified by address.
-    pub fn comes_from_a_name(&self) -> bool {
+    pub fn has_host_name(&self) -> bool {
         let is_name = self.host.chars().any(|c| c.is_ascii_alphabetic()) && !self.host.contains(':');
         is_name && !self.host.eq_ignore_ascii_case("localhost")
     }
@@ -225,7 +225,7 @@ mod tests {
         for (user, host) in [("", "%"), ("1a", "%"), ("a@b", "%"), ("a b", "%"), ("a", ""), ("a", "x y"), ("a", "'")] {
             assert!(AccountName::new(user, host).is_err(), "{user} {host}");
         }
-        let named = |host| AccountName::new("eve", host).unwrap().comes_from_a_name();
+        let named = |host| AccountName::new("eve", host).unwrap().has_host_name();
         assert!(named("etl.example.org") && named("etl%"));
         assert!(!["%", "10.0.%", "localhost", "fe80::1", "fe80:%"].map(named).contains(&true));
         assert!(check_name("role", &"a".repeat(65)).is_err() && check_name("role", "a.b-c_d").is_ok());

@@ -92,8 +92,8 @@ impl<'a> Rights<'a> {
     /// Whether the database is visible, through a privilege on it or on one of its tables.
     pub fn sees_database(&self, database: &str) -> bool {
         let here = |grants: &&Grants| {
-            grants.databases.get(database).is_some_and(|held| held.iter().any(shows))
-                || grants.tables.get(database).is_some_and(|tables| tables.values().flatten().any(shows))
+            grants.databases.get(database).is_some_and(|held| held.iter().any(grants_visibility))
+                || grants.tables.get(database).is_some_and(|tables| tables.values().flatten().any(grants_visibility))
         };
         self.sees_everything() || self.parts.iter().any(here)
     }
@@ -103,19 +103,19 @@ impl<'a> Rights<'a> {
         let here = |grants: &&Grants| {
             let on_table = grants.tables.get(database).and_then(|tables| tables.get(table));
             let held = grants.databases.get(database).into_iter().chain(on_table).flatten();
-            held.into_iter().any(shows)
+            held.into_iter().any(grants_visibility)
         };
         self.sees_everything() || self.parts.iter().any(here)
     }
 
     /// Whether all databases and tables are visible.
     pub fn sees_everything(&self) -> bool {
-        self.parts.iter().any(|grants| grants.global.iter().any(shows))
+        self.parts.iter().any(|grants| grants.global.iter().any(grants_visibility))
     }
 }
 
 /// Whether a privilege makes objects visible. NODE and USAGE do not concern data.
-fn shows(privilege: &Privilege) -> bool {
+fn grants_visibility(privilege: &Privilege) -> bool {
     !matches!(privilege, Privilege::Node | Privilege::Usage)
 }
 

@@ -32,14 +32,14 @@ pub(super) fn set_database(state: &mut State, db: DbId, properties: &BTreeMap<St
 pub(super) fn drop_database(state: &mut State, db: DbId) -> Result<Outcome> {
     free_of_jobs(state, known_database(state, db)?)?;
     state.databases.remove(&db);
-    forget_all_of(state, db, None);
+    erase_recycled_children(state, db, None);
     state.transactions.retain(|_, transaction| transaction.db != db);
     state.remove_jobs(|job| job.database() == Some(db) && job.is_done());
     Ok(Outcome::Done)
 }
 
 /// When a database or table is dropped permanently, erase its now unrecoverable children from the recycle bin.
-fn forget_all_of(state: &mut State, db: DbId, table: Option<TableId>) {
+fn erase_recycled_children(state: &mut State, db: DbId, table: Option<TableId>) {
     if state.rules >= feature_version::WHOLE_BIN {
         state.bin.retain(|_, entry| match (&entry.what, table) {
             (Dropped::Partition { table: of, .. }, Some(table)) => *of != table,
@@ -99,14 +99,15 @@ pub(super) fn drop_table(state: &mut State, db: DbId, table: TableId) -> Result<
     let known = known_table(state, db, table)?;
     free_to_drop(state, known)?;
     known_database_mut(state, db)?.tables.remove(&table);
-    forget_all_of(state, db, Some(table));
+    erase_recycled_children(state, db, Some(table));
     Ok(Outcome::Done)
 }
 
 /// Truncate partitions. They get new ids too, so a load that is still open has the old ids and fails at commit.
 pub(super) fn truncate(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     partitions: &[(PartitionId, Placement)],
     now_ms: u64,
 ) -> Result<Outcome> {
@@ -143,7 +144,8 @@ pub(super) fn truncate(
 
 pub(super) fn set_properties(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     properties: &BTreeMap<String, String>,
 ) -> Result<Outcome> {
     if let Some((_, known)) =

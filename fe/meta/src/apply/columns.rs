@@ -40,7 +40,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
         free_of_backup(state, known)?;
     }
     schema.past = past;
-    set_properties(state, place, &change.properties)?;
+    set_properties(state, change.db, change.table, &change.properties)?;
     let known = known_table_mut(state, place.0, place.1)?;
     known.schema = schema;
     if let Some(comment) = &change.comment {
@@ -66,8 +66,10 @@ fn free_of_backup(state: &State, table: &Table) -> Result<()> {
 pub(super) fn replace(
     state: &mut State,
     db: DbId,
-    (table, with): (TableId, TableId),
-    (swap, now_ms): (bool, u64),
+    table: TableId,
+    with: TableId,
+    swap: bool,
+    now_ms: u64,
 ) -> Result<Outcome> {
     let (old, new) = (known_table(state, db, table)?, known_table(state, db, with)?);
     free_of_restore(state, old)?;
@@ -77,7 +79,7 @@ pub(super) fn replace(
     }
     let names = (old.name.clone(), new.name.clone());
     if !swap {
-        recycle_bin::recycle_table(state, (db, table), now_ms)?;
+        recycle_bin::recycle_table(state, db, table, now_ms)?;
     }
     take_name(known_table_mut(state, db, with)?, &names.0);
     if swap {

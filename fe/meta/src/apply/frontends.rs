@@ -7,7 +7,7 @@ use crate::limits::{MAX_FRONTEND_ID, MAX_FRONTENDS};
 use crate::state::State;
 
 /// Record the only frontend of a single-frontend cluster, or update its address.
-pub(super) fn adopt(state: &mut State, id: u64, (host, port): (&str, u16), now_ms: u64) -> Result<Outcome> {
+pub(super) fn adopt(state: &mut State, id: u64, host: &str, port: u16, now_ms: u64) -> Result<Outcome> {
     if let Some(other) = state.frontends.keys().find(|known| **known != id) {
         return Err(Error::conflict(format!("frontend {other} is part of the cluster already")));
     }
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn frontends_get_unique_ids_and_one_follower_must_remain() {
         let mut state = State::default();
-        adopt(&mut state, 1, ("a", 9010), 5).unwrap();
+        adopt(&mut state, 1, "a", 9010, 5).unwrap();
         add(&mut state, &list(&["b", "c"]), false, 6).unwrap();
         add(&mut state, &list(&["o"]), true, 7).unwrap();
         let expected = [(1, "a", "FOLLOWER"), (2, "b", "FOLLOWER"), (3, "c", "FOLLOWER"), (4, "o", "OBSERVER")];
@@ -106,7 +106,7 @@ mod tests {
         for twice in [list(&["b"]), list(&["n", "n"])] {
             assert_eq!(add(&mut state, &twice, false, 8).unwrap_err().kind(), ErrorKind::AlreadyExists);
         }
-        assert!(adopt(&mut state, 1, ("z", 1), 9).unwrap_err().message().contains("frontend 2"));
+        assert!(adopt(&mut state, 1, "z", 1, 9).unwrap_err().message().contains("frontend 2"));
         drop(&mut state, &[3]).unwrap();
         assert_eq!(drop(&mut state, &[3]).unwrap_err().kind(), ErrorKind::NotFound);
         add(&mut state, &list(&["c"]), false, 9).unwrap();
@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn only_one_process_can_join_with_an_id() {
         let mut state = State::default();
-        adopt(&mut state, 1, ("a", 9010), 5).unwrap();
-        adopt(&mut state, 1, ("moved", 9011), 6).unwrap();
+        adopt(&mut state, 1, "a", 9010, 5).unwrap();
+        adopt(&mut state, 1, "moved", 9011, 6).unwrap();
         assert_eq!((state.frontends[&1].address().as_str(), state.frontends[&1].added_ms), ("moved:9011", 5));
         add(&mut state, &list(&["b"]), false, 6).unwrap();
         join(&mut state, 2, "t").unwrap();

@@ -11,7 +11,7 @@ use crate::error::{self, Error, Result};
 use crate::feature_version;
 use crate::jobs::{JobMut, JobRef};
 use crate::limits;
-use crate::lookup::job_in_the_way;
+use crate::lookup::job_conflict;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
 
@@ -25,7 +25,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         .get(&new.repository)
         .ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
     if let Some(job) = state.running_job(new.db) {
-        return Err(job_in_the_way(&job, &new.label));
+        return Err(job_conflict(&job, &new.label));
     }
     if repository.read_only {
         return Err(Error::denied(format!("Repository {} is read only", repository.name)));
@@ -137,7 +137,8 @@ fn pinned_tables(
 pub(super) fn advance_backup(
     state: &mut State,
     id: JobId,
-    (from, to): (&str, &BackupState),
+    from: &str,
+    to: &BackupState,
     counts: Option<Counts>,
     now_ms: u64,
 ) -> Result<Outcome> {
@@ -149,7 +150,7 @@ pub(super) fn advance_backup(
     let snapshot_again = matches!(to, BackupState::Snapshoting)
         && matches!(job.state, BackupState::UploadSnapshot { .. } | BackupState::Uploading { .. });
     if job.state.is_over() || matches!(to, BackupState::Cancelled) || !(next == at + 1 || replan || snapshot_again) {
-        return Err(no_way(id, job.state.name(), to.name()));
+        return Err(invalid_transition(id, job.state.name(), to.name()));
     }
     match to {
         BackupState::UploadSnapshot { .. } if job.times.snapshot_finished == 0 => job.times.snapshot_finished = now_ms,
@@ -189,7 +190,7 @@ pub(super) fn upload_done(state: &mut State, id: JobId, part: u32, manifest: &Ma
 }
 
 /// Record a job's running time. It only increases, so duplicate or late reports change nothing.
-pub(super) fn used(state: &mut State, id: JobId, used_ms: u64) -> Result<Outcome> {
+pub(super) fn record_used_time(state: &mut State, id: JobId, used_ms: u64) -> Result<Outcome> {
     let known = match job_mut(state, id)? {
         JobMut::Backup(job) => &mut job.used_ms,
         JobMut::Restore(job) => &mut job.used_ms,
@@ -315,7 +316,7 @@ pub(super) fn in_state(id: JobId, is: &str, expected: &str) -> Result<()> {
     if is == expected { Ok(()) } else { Err(Error::conflict(format!("job {id} is {is}, not {expected}"))) }
 }
 
-pub(super) fn no_way(id: JobId, from: &str, to: &str) -> Error {
+pub(super) fn invalid_transition(id: JobId, from: &str, to: &str) -> Error {
     Error::bug(format!("job {id} cannot go from {from} to {to}"))
 }
 

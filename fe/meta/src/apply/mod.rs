@@ -35,6 +35,7 @@ use crate::error::Result;
 use crate::feature_version;
 use crate::state::State;
 use coffer_proto::ids::JobId;
+use transaction::LoadTargets;
 
 pub use recovery::begin_epoch;
 
@@ -70,9 +71,9 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::CreateTable(new) => catalog::create_table(state, new),
         Command::DropTable { db, table } => catalog::drop_table(state, *db, *table),
         Command::Truncate { db, table, partitions, now_ms } => {
-            catalog::truncate(state, (*db, *table), partitions, *now_ms)
+            catalog::truncate(state, *db, *table, partitions, *now_ms)
         }
-        Command::SetProperties { db, table, properties } => catalog::set_properties(state, (*db, *table), properties),
+        Command::SetProperties { db, table, properties } => catalog::set_properties(state, *db, *table, properties),
         Command::AddBackends { addresses, now_ms } => cluster::add_backends(state, addresses, *now_ms),
         Command::DropBackends { backends } => cluster::drop_backends(state, backends),
         Command::Drain(change) => decommission::change(state, change),
@@ -80,7 +81,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::DropBrokers { name, addresses } => {
             cluster::drop_brokers(state, name, addresses).inspect(|_| repository::forget_limits(state, name))
         }
-        Command::AdoptFrontend { id, host, port, now_ms } => frontends::adopt(state, *id, (host, *port), *now_ms),
+        Command::AdoptFrontend { id, host, port, now_ms } => frontends::adopt(state, *id, host, *port, *now_ms),
         Command::AddFrontends { addresses, observer, now_ms } => frontends::add(state, addresses, *observer, *now_ms),
         Command::JoinFrontend { id, token } => frontends::join(state, *id, token),
         Command::DropFrontends { ids } => frontends::drop(state, ids),
@@ -92,16 +93,17 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Account(change) => account::change(state, change),
         Command::SetUser { name, user } => cluster::set_user(state, name, user),
         Command::BeginTransaction { label, db, table, now_ms, deadline_ms } => {
-            transaction::begin(state, label, (*db, *table), (*now_ms, *deadline_ms))
+            transaction::begin(state, label, *db, *table, *now_ms, *deadline_ms)
         }
         Command::CommitTransaction { transaction, partitions, rows, tablets, missed, now_ms } => {
-            transaction::commit(state, *transaction, (partitions, tablets, missed), (*rows, *now_ms))
+            transaction::commit(state, *transaction, LoadTargets { partitions, tablets, missed }, *rows, *now_ms)
         }
         Command::PrecommitTransaction { transaction, partitions, rows, tablets, missed, now_ms, deadline_ms } => {
-            transaction::precommit(state, *transaction, (partitions, tablets, missed), *rows, (*now_ms, *deadline_ms))
+            let targets = LoadTargets { partitions, tablets, missed };
+            transaction::precommit(state, *transaction, targets, *rows, *now_ms, *deadline_ms)
         }
         Command::CommitDelete { transaction, partitions, predicate, seen, now_ms } => {
-            transaction::commit_delete(state, *transaction, (partitions, predicate, *seen), *now_ms)
+            transaction::commit_delete(state, *transaction, partitions, predicate, *seen, *now_ms)
         }
         Command::Write(step) => write::change(state, step),
         Command::MakeVisible { transaction, now_ms } => transaction::make_visible(state, *transaction, *now_ms),
@@ -112,7 +114,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::PurgeTransactions { before_ms } => transaction::purge(state, *before_ms),
         Command::CreateBackup(new) => job::create_backup(state, new),
         Command::AdvanceBackup { job, from, to, counts, now_ms, passed_over } => {
-            let outcome = job::advance_backup(state, *job, (from, to), *counts, *now_ms)?;
+            let outcome = job::advance_backup(state, *job, from, to, *counts, *now_ms)?;
             backup_history::after_step(state, *job);
             job::warn_backup(state, *job, passed_over);
             counts.iter().for_each(|counts| schedule::record_rows(state, *job, counts));
@@ -125,7 +127,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::DownloadDone { job, parts, bytes } => restore::download_done(state, *job, parts, bytes),
         Command::DownloadAgain { job, done } => restore::download_again(state, *job, done),
         Command::MoveReplicas { job, from, to } => restore::move_replicas(state, *job, *from, to),
-        Command::JobTime { job, used_ms } => job::used(state, *job, *used_ms),
+        Command::JobTime { job, used_ms } => job::record_used_time(state, *job, *used_ms),
         Command::CancelJob { job, error, now_ms } => cancel_job(state, *job, error, *now_ms),
         Command::JobCleaned { job } => job::cleaned(state, *job),
         Command::PlanSweep { job, sweep } => job::plan_sweep(state, *job, *sweep),
@@ -153,7 +155,7 @@ fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobErr
 }
 
 fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, now_ms: u64) -> Result<Outcome> {
-    let outcome = restore::advance(state, job, (from, to), now_ms)?;
+    let outcome = restore::advance(state, job, from, to, now_ms)?;
     if to == RestoreStep::Committing {
         standby::after_switch(state, job, now_ms);
     }
@@ -163,17 +165,17 @@ fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, n
 fn define(state: &mut State, definition: &Definition) -> Result<Outcome> {
     match definition {
         Definition::AddPartitions { db, table, partitions, now_ms } => {
-            partition::add(state, (*db, *table), partitions, *now_ms)
+            partition::add(state, *db, *table, partitions, *now_ms)
         }
         Definition::DropPartition { db, table, partition, recycle_ms } => {
-            partition::drop(state, (*db, *table), *partition, *recycle_ms)
+            partition::drop(state, *db, *table, *partition, *recycle_ms)
         }
-        Definition::RenameTable { db, table, name } => partition::rename_table(state, (*db, *table), name),
+        Definition::RenameTable { db, table, name } => partition::rename_table(state, *db, *table, name),
         Definition::SetReplicas { db, table, partitions, replication_num } => {
-            partition::set_replicas(state, (*db, *table), partitions, *replication_num)
+            partition::set_replicas(state, *db, *table, partitions, *replication_num)
         }
         Definition::RenamePartition { db, table, partition, name } => {
-            partition::rename(state, (*db, *table), *partition, name)
+            partition::rename(state, *db, *table, *partition, name)
         }
         Definition::RenameDatabase { db, name, views } => partition::rename_database(state, *db, name, views.as_ref()),
         Definition::CreateDatabase { name, properties } => {
@@ -187,12 +189,12 @@ fn define(state: &mut State, definition: &Definition) -> Result<Outcome> {
         Definition::AlterDatabaseIf { db, expected, change } => standby::alter_if(state, *db, expected, change),
         Definition::ChangeTable(change) => columns::change(state, change),
         Definition::ReplaceTable { db, table, with, swap, now_ms } => {
-            columns::replace(state, *db, (*table, *with), (*swap, *now_ms))
+            columns::replace(state, *db, *table, *with, *swap, *now_ms)
         }
-        Definition::RecycleTable { db, table, now_ms } => recycle_bin::recycle_table(state, (*db, *table), *now_ms),
+        Definition::RecycleTable { db, table, now_ms } => recycle_bin::recycle_table(state, *db, *table, *now_ms),
         Definition::RecycleDatabase { db, now_ms } => recycle_bin::recycle_database(state, *db, *now_ms),
         Definition::Recover { entry, name, now_ms, views } => {
-            recover::recover(state, *entry, (name.as_deref(), views.as_ref()), *now_ms)
+            recover::recover(state, *entry, name.as_deref(), views.as_ref(), *now_ms)
         }
         Definition::Erase { entries, upto_ms } => recycle_bin::erase(state, entries, *upto_ms),
         Definition::CreateView(new) => view::create(state, new),

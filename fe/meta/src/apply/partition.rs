@@ -16,7 +16,8 @@ use coffer_proto::ids::{DbId, PartitionId, TableId};
 
 pub(super) fn add(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     partitions: &[NewPartition],
     now_ms: u64,
 ) -> Result<Outcome> {
@@ -68,7 +69,8 @@ pub(super) fn duplicate(name: &str) -> Error {
 
 pub(super) fn drop(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     partition: PartitionId,
     recycle_ms: Option<u64>,
 ) -> Result<Outcome> {
@@ -81,7 +83,7 @@ pub(super) fn drop(
         return Err(error::unknown_partition(&partition.to_string(), &known.name));
     };
     if recycle_ms.is_some() && found.committed_version > found.visible_version {
-        return Err(recycle_bin::not_yet("partition", &found.name));
+        return Err(recycle_bin::unpublished_loads_error("partition", &found.name));
     }
     let gone = known_table_mut(state, db, table)?.partitions.remove(&partition);
     if let (Some(now_ms), Some(partition)) = (recycle_ms, gone) {
@@ -90,7 +92,7 @@ pub(super) fn drop(
     Ok(Outcome::Done)
 }
 
-pub(super) fn rename_table(state: &mut State, (db, table): (DbId, TableId), name: &str) -> Result<Outcome> {
+pub(super) fn rename_table(state: &mut State, db: DbId, table: TableId, name: &str) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
     free_of_restore(state, known)?;
     if known.name == name {
@@ -114,7 +116,8 @@ pub(super) fn take_name(table: &mut Table, name: &str) {
 
 pub(super) fn rename(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     partition: PartitionId,
     name: &str,
 ) -> Result<Outcome> {
@@ -145,7 +148,8 @@ pub(super) fn rename(
 /// Set the replica count. The leader then creates the missing replicas; see `replica::decommission`.
 pub(super) fn set_replicas(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     partitions: &[PartitionId],
     replicas: u32,
 ) -> Result<Outcome> {

@@ -19,7 +19,8 @@ use coffer_proto::ids::{DbId, TableId};
 pub(super) fn recover(
     state: &mut State,
     id: u64,
-    (name, views): (Option<&str>, Option<&NewTexts>),
+    name: Option<&str>,
+    views: Option<&NewTexts>,
     now_ms: u64,
 ) -> Result<Outcome> {
     views.map_or(Ok(()), |views| view::check_texts(state, views))?;
@@ -32,15 +33,15 @@ pub(super) fn recover(
         Dropped::Partition { db, table, partition } => {
             // Log entries from earlier builds have no time, and never exchanged partitions.
             if now_ms > 0 && known_table(state, db, table)?.partition_columns.is_empty() {
-                exchange(state, (db, table), partition, name, now_ms)?;
+                exchange(state, db, table, partition, name, now_ms)?;
             } else {
-                recover_partition(state, (db, table), partition, name)?;
+                recover_partition(state, db, table, partition, name)?;
             }
         }
         Dropped::View { db, view } => recover_view(state, db, view, name)?,
     }
     state.bin.remove(&id);
-    transaction::wait_again(state, &behind);
+    transaction::reopen_for_recovered(state, &behind);
     views.into_iter().for_each(|views| view::write_texts(state, views));
     Ok(Outcome::Done)
 }
@@ -100,7 +101,8 @@ fn has_room(database: &Database) -> Result<()> {
 /// the bin, and the one that a restore replaced comes back.
 fn exchange(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     mut partition: Partition,
     name: Option<&str>,
     now_ms: u64,
@@ -130,7 +132,8 @@ fn exchange(
 
 fn recover_partition(
     state: &mut State,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     mut partition: Partition,
     name: Option<&str>,
 ) -> Result<()> {

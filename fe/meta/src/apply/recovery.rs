@@ -42,7 +42,7 @@ pub fn begin_epoch(state: &mut State, now_ms: u64) {
         epoch,
         started_ms: now_ms,
         waiting: state.backends.keys().copied().collect(),
-        lineages: state.lots().map(|lot| branch(lot.partition)).collect(),
+        lineages: state.all_partitions().map(|placed| branch(placed.partition)).collect(),
         ..Recovery::default()
     };
 }
@@ -78,7 +78,7 @@ pub(super) fn settle(state: &mut State, settlement: &Settlement) -> Result<Outco
         let forward = wanted.get(&partition.id).filter(|forward| forward.version > partition.committed_version)?;
         state.recovery.is_undecided(partition).then_some((partition.id, *forward))
     };
-    let moves: BTreeMap<_, _> = state.lots().filter_map(|lot| may_move(lot.partition)).collect();
+    let moves: BTreeMap<_, _> = state.all_partitions().filter_map(|placed| may_move(placed.partition)).collect();
     if !moves.is_empty() || !settlement.loaded.is_empty() {
         update_tables(state, &moves, settlement);
     }

@@ -48,7 +48,7 @@ pub(super) fn continue_ids(state: &State, db: DbId, table: &mut Table) {
 }
 
 /// The error for dropping an object with unpublished loads, whose versions would be missing after a RECOVER.
-pub(super) fn not_yet(what: &str, name: &str) -> Error {
+pub(super) fn unpublished_loads_error(what: &str, name: &str) -> Error {
     Error::conflict(format!(
         "There are still some transactions in the COMMITTED state waiting to be completed. The {what} [{name}] cannot be \
          dropped. If you want to forcibly drop(cannot be recovered), please use \"DROP {what} FORCE\""
@@ -60,11 +60,11 @@ pub(super) fn is_settled(what: &Dropped) -> bool {
     what.partitions().all(Partition::is_settled)
 }
 
-pub(super) fn recycle_table(state: &mut State, (db, table): (DbId, TableId), now_ms: u64) -> Result<Outcome> {
+pub(super) fn recycle_table(state: &mut State, db: DbId, table: TableId, now_ms: u64) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
     free_to_drop(state, known)?;
     if !known.partitions.values().all(Partition::is_settled) {
-        return Err(not_yet("table", &known.name));
+        return Err(unpublished_loads_error("table", &known.name));
     }
     if let Some(table) = known_database_mut(state, db)?.tables.remove(&table) {
         put(state, Dropped::Table { db, table }, now_ms);
@@ -76,7 +76,7 @@ pub(super) fn recycle_database(state: &mut State, db: DbId, now_ms: u64) -> Resu
     let database = known_database(state, db)?;
     super::catalog::free_of_jobs(state, database)?;
     if !database.tables.values().all(|table| table.partitions.values().all(Partition::is_settled)) {
-        return Err(not_yet("database", &database.name));
+        return Err(unpublished_loads_error("database", &database.name));
     }
     if let Some(database) = state.databases.remove(&db) {
         put(state, Dropped::Database(database), now_ms);

@@ -22,7 +22,7 @@ pub(super) fn alter(state: &mut State, change: &AlteredRepository) -> Result<Out
     }
     repository.properties = properties;
     if !change.limits.is_empty() {
-        repository.limits = Some(change.limits.of(repository.limits.unwrap_or_default()));
+        repository.limits = Some(change.limits.applied_to(repository.limits.unwrap_or_default()));
     }
     Ok(Outcome::Done)
 }
@@ -41,7 +41,7 @@ pub(super) fn alter_brokers(
     let all = if addresses.is_empty() { group.addresses.clone() } else { addresses.to_vec() };
     for address in all {
         let limits = group.limits.entry(address).or_default();
-        *limits = change.of(*limits);
+        *limits = change.applied_to(*limits);
     }
     Ok(Outcome::Done)
 }

@@ -1,7 +1,7 @@
 //! Restore jobs: assigns ids to the plan, and switches all restored tables atomically in one log entry.
 
 use super::catalog::known_database;
-use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
+use super::job::{check_tablets, forget_old_jobs, in_state, invalid_transition, unknown};
 use super::recycle_bin;
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
@@ -13,7 +13,7 @@ use crate::catalog::view::View;
 use crate::command::{NewRestore, Outcome, RestoreStep};
 use crate::error::{self, Error, Result};
 use crate::feature_version;
-use crate::lookup::job_in_the_way;
+use crate::lookup::job_conflict;
 use crate::state::State;
 use coffer_proto::ids::{BackendId, JobId, PartitionId, TableId, TabletId};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
         .get(&new.repository)
         .ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
     if let Some(job) = state.running_job(new.db) {
-        return Err(job_in_the_way(&job, &new.label));
+        return Err(job_conflict(&job, &new.label));
     }
     for (at, target) in new.targets.iter().enumerate() {
         if !new.options.mirror {
@@ -145,7 +145,7 @@ fn with_ids(state: &mut State, target: &RestoreTarget) -> RestoreTarget {
     RestoreTarget { table, into: target.into, sources, replaces: target.replaces }
 }
 
-pub(super) fn advance(state: &mut State, id: JobId, (from, to): (&str, RestoreStep), now_ms: u64) -> Result<Outcome> {
+pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep, now_ms: u64) -> Result<Outcome> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     in_state(id, job.state.name(), from)?;
     let next = match to {
@@ -157,7 +157,7 @@ pub(super) fn advance(state: &mut State, id: JobId, (from, to): (&str, RestoreSt
         RestoreStep::Finished => RestoreState::Finished,
     };
     if job.state.is_over() || next.step() != job.state.step() + 1 {
-        return Err(no_way(id, job.state.name(), next.name()));
+        return Err(invalid_transition(id, job.state.name(), next.name()));
     }
     if next == RestoreState::Committing {
         switch(state, id, now_ms)?;
@@ -265,7 +265,7 @@ fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Res
     if state.rules < feature_version::WHOLE_BIN {
         warnings.extend(recycle_bin::legacy_recycle(state, gone, now_ms).into_iter().filter(|_| settles));
     } else {
-        warnings.extend(gone.iter().filter(|one| !recycle_bin::is_settled(one)).map(comes_back_behind));
+        warnings.extend(gone.iter().filter(|one| !recycle_bin::is_settled(one)).map(unpublished_load_warning));
         gone.into_iter().for_each(|one| recycle_bin::put(state, one, now_ms));
     }
     if let Some(job) = state.restores.get_mut(&id) {
@@ -292,7 +292,7 @@ fn prepare_for(existing: &mut Table, restored: &Table, rules: u32) {
         existing.properties.insert(coffer_ddl::properties::NEXT_ID.to_owned(), here.max(there).to_string());
     }
     // If the stored columns differ, the backends have already rewritten the files for this table.
-    if rules < feature_version::COLUMN_HISTORY || existing.schema.stored_otherwise(&restored.schema).is_none() {
+    if rules < feature_version::COLUMN_HISTORY || existing.schema.first_storage_mismatch(&restored.schema).is_none() {
         existing.schema.take_files_of(&restored.schema);
     }
 }
@@ -305,7 +305,7 @@ fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[Restore
             None => error,
         })?;
         if let Some(existing) = target.into.and_then(|into| database.tables.get(&into)) {
-            fits_still(existing, target, alone)?;
+            check_still_compatible(existing, target, alone)?;
         }
     }
     views.iter().try_for_each(|target| free_for_view(database, target))
@@ -335,7 +335,7 @@ fn purge(state: &mut State, id: JobId, gone: Vec<Dropped>) {
 }
 
 /// The warning for a replaced object whose load stayed unpublished while the leader waited (see `job::restore`).
-fn comes_back_behind(gone: &Dropped) -> String {
+fn unpublished_load_warning(gone: &Dropped) -> String {
     format!(
         "{} '{}', which the restore replaced or dropped, is in the recycle bin with a load that too few of its \
          replicas have published; after a RECOVER, that load becomes visible once they have",
@@ -360,7 +360,7 @@ fn is_among(partitions: &Map<PartitionId, Partition>, name: &str) -> bool {
 }
 
 /// Check a table that may have changed since the submit: same columns, and no overlapping partitions.
-fn fits_still(existing: &Table, target: &RestoreTarget, alone: bool) -> Result<()> {
+fn check_still_compatible(existing: &Table, target: &RestoreTarget, alone: bool) -> Result<()> {
     let changed = |what: &str| {
         let name = &existing.name;
         Err(Error::conflict(format!("table '{name}' was changed during its restore: {what}; run the restore again")))

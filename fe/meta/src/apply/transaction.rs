@@ -18,8 +18,10 @@ use std::collections::BTreeMap;
 pub(super) fn begin(
     state: &mut State,
     label: &str,
-    (db, table): (DbId, TableId),
-    (now_ms, deadline_ms): (u64, u64),
+    db: DbId,
+    table: TableId,
+    now_ms: u64,
+    deadline_ms: u64,
 ) -> Result<Outcome> {
     let Some((_, known_table)) = state.table_by_id(db, table) else {
         return Err(error::unknown_table(&table.to_string()));
@@ -31,7 +33,7 @@ pub(super) fn begin(
             known.state.name()
         )));
     }
-    if let Some(job) = kept_out(state, known_table) {
+    if let Some(job) = blocking_restore(state, known_table) {
         return Err(Error::conflict(format!(
             "the table is being restored by job {} with label {}; load when it has ended",
             job.id, job.label
@@ -69,22 +71,27 @@ pub(super) fn begin(
 }
 
 /// The restore that blocks loads into every partition of a table. Partly blocked loads are checked at commit.
-fn kept_out<'a>(state: &'a State, table: &Table) -> Option<&'a crate::catalog::job::RestoreJob> {
+fn blocking_restore<'a>(state: &'a State, table: &Table) -> Option<&'a crate::catalog::job::RestoreJob> {
     let mut jobs = table.partitions.values().map(|partition| state.restore_over(table.id, partition));
     let first = jobs.next()??;
     jobs.all(|job| job.is_some()).then_some(first)
 }
 
 /// The partitions and tablets that received rows, and the backends that missed theirs.
-type Where<'a> = (&'a [PartitionId], &'a [TabletId], &'a [BackendId]);
+pub(super) struct LoadTargets<'a> {
+    pub partitions: &'a [PartitionId],
+    pub tablets: &'a [TabletId],
+    pub missed: &'a [BackendId],
+}
 
 /// Phase one of a two-phase commit: records the partitions, rows and tablets that the commit will use.
 pub(super) fn precommit(
     state: &mut State,
     id: TransactionId,
-    (touched, tablets, missed): Where<'_>,
+    LoadTargets { partitions: touched, tablets, missed }: LoadTargets<'_>,
     rows: u64,
-    (now_ms, deadline_ms): (u64, u64),
+    now_ms: u64,
+    deadline_ms: u64,
 ) -> Result<Outcome> {
     let transaction = known(state, id)?;
     match &transaction.state {
@@ -95,7 +102,7 @@ pub(super) fn precommit(
         | TransactionState::Visible { .. } => return Ok(Outcome::Done),
     }
     let (db, table) = (transaction.db, transaction.table);
-    next_versions(state, id, (db, table), touched)?;
+    next_versions(state, id, db, table, touched)?;
     let transaction = known_mut(state, id)?;
     transaction.tablets = tablets.to_vec();
     transaction.missed = missed.to_vec();
@@ -113,7 +120,8 @@ fn was_aborted(id: TransactionId, reason: &str) -> Error {
 fn next_versions(
     state: &State,
     id: TransactionId,
-    (db, table): (DbId, TableId),
+    db: DbId,
+    table: TableId,
     touched: &[PartitionId],
 ) -> Result<Vec<(PartitionId, u64)>> {
     let (_, known_table) = state
@@ -151,8 +159,9 @@ fn next_versions(
 pub(super) fn commit(
     state: &mut State,
     id: TransactionId,
-    (touched, tablets, missed): Where<'_>,
-    (rows, now_ms): (u64, u64),
+    LoadTargets { partitions: touched, tablets, missed }: LoadTargets<'_>,
+    rows: u64,
+    now_ms: u64,
 ) -> Result<Outcome> {
     let transaction = known(state, id)?;
     let (touched, tablets, missed, rows) = match &transaction.state {
@@ -166,9 +175,9 @@ pub(super) fn commit(
         TransactionState::Aborted { reason, .. } => return Err(was_aborted(id, reason)),
     };
     let (db, table) = (transaction.db, transaction.table);
-    let versions = next_versions(state, id, (db, table), &touched)?;
+    let versions = next_versions(state, id, db, table, &touched)?;
     for (partition, version) in &versions {
-        if let Some(partition) = partition_mut(state, (db, table), *partition) {
+        if let Some(partition) = partition_mut(state, db, table, *partition) {
             partition.committed_version = *version;
         }
     }
@@ -191,7 +200,9 @@ pub(super) fn commit(
 pub(super) fn commit_delete(
     state: &mut State,
     id: TransactionId,
-    (touched, predicate, seen): (&[PartitionId], &Predicate, Option<(u32, u64)>),
+    touched: &[PartitionId],
+    predicate: &Predicate,
+    seen: Option<(u32, u64)>,
     now_ms: u64,
 ) -> Result<Outcome> {
     let transaction = known(state, id)?;
@@ -203,7 +214,7 @@ pub(super) fn commit_delete(
         let text = format!("the columns of table '{}' were changed meanwhile; send the DELETE again", table.name);
         return Err(Error::conflict(text));
     }
-    let done = commit(state, id, (touched, &[], &[]), (0, now_ms))?;
+    let done = commit(state, id, LoadTargets { partitions: touched, tablets: &[], missed: &[] }, 0, now_ms)?;
     if first {
         let transaction = known_mut(state, id)?;
         transaction.delete = Some(predicate.clone());
@@ -238,7 +249,7 @@ pub(super) fn make_visible(state: &mut State, id: TransactionId, now_ms: u64) ->
         }
     }
     for (partition, version) in &versions {
-        if let Some(partition) = partition_mut(state, (db, table), *partition)
+        if let Some(partition) = partition_mut(state, db, table, *partition)
             && partition.visible_version < *version
         {
             partition.visible_version = *version;
@@ -280,25 +291,27 @@ pub(super) fn purge(state: &mut State, before_ms: u64) -> Result<Outcome> {
     let behind = recycle_bin::all_behind(state);
     state.transactions.retain(|_, transaction| match &transaction.state {
         TransactionState::Prepared | TransactionState::Precommitted { .. } | TransactionState::Committed { .. } => true,
-        TransactionState::Visible { versions, at_ms, .. } => *at_ms >= before_ms || is_lacked(versions, &behind),
+        TransactionState::Visible { versions, at_ms, .. } => {
+            *at_ms >= before_ms || has_unpublished_version(versions, &behind)
+        }
         TransactionState::Aborted { at_ms, .. } => *at_ms >= before_ms,
     });
     Ok(Outcome::Done)
 }
 
 /// Whether any of `versions` is above its partition's visible version in `behind`.
-fn is_lacked(versions: &[(PartitionId, u64)], behind: &BTreeMap<PartitionId, u64>) -> bool {
+fn has_unpublished_version(versions: &[(PartitionId, u64)], behind: &BTreeMap<PartitionId, u64>) -> bool {
     versions.iter().any(|(partition, version)| behind.get(partition).is_some_and(|visible| visible < version))
 }
 
 /// Reopens the loads that became visible while these partitions were in the recycle bin, so that the recovered
 /// partitions publish them too.
-pub(super) fn wait_again(state: &mut State, behind: &BTreeMap<PartitionId, u64>) {
+pub(super) fn reopen_for_recovered(state: &mut State, behind: &BTreeMap<PartitionId, u64>) {
     if behind.is_empty() {
         return;
     }
     let lacked = state.transactions.values().filter(
-        |transaction| matches!(&transaction.state, TransactionState::Visible { versions, .. } if is_lacked(versions, behind)),
+        |transaction| matches!(&transaction.state, TransactionState::Visible { versions, .. } if has_unpublished_version(versions, behind)),
     );
     let lacked: Vec<TransactionId> = lacked.map(|transaction| transaction.id).collect();
     for id in lacked {
@@ -321,7 +334,7 @@ fn unknown(id: TransactionId) -> Error {
     Error::not_found(format!("transaction {id} does not exist"))
 }
 
-fn partition_mut(state: &mut State, (db, table): (DbId, TableId), id: PartitionId) -> Option<&mut Partition> {
+fn partition_mut(state: &mut State, db: DbId, table: TableId, id: PartitionId) -> Option<&mut Partition> {
     state.databases.get_mut(&db)?.tables.get_mut(&table)?.partitions.get_mut(&id)
 }
 

@@ -23,7 +23,7 @@ pub(super) fn change(state: &mut State, write: &Write) -> Result<Outcome> {
 fn create_table_as(state: &mut State, new: &NewTable, label: &str, deadline_ms: u64) -> Result<Outcome> {
     let mut next = state.clone();
     let table = TableId(created(create_table(&mut next, new)?)?);
-    let id = created(transaction::begin(&mut next, label, (new.db, table), (new.now_ms, deadline_ms))?)?;
+    let id = created(transaction::begin(&mut next, label, new.db, table, new.now_ms, deadline_ms)?)?;
     known_mut(&mut next, TransactionId(id))?.creates_table = true;
     *state = next;
     Ok(Outcome::Created(id))
@@ -44,8 +44,8 @@ fn commit_rewrite(state: &mut State, rewrite: &Rewrite) -> Result<Outcome> {
         check_unchanged(table, rewrite)?;
     }
     let touched: Vec<PartitionId> = rewrite.partitions.iter().map(|(partition, _)| *partition).collect();
-    let written = (&touched[..], &rewrite.tablets[..], &rewrite.missed[..]);
-    let outcome = transaction::commit(state, id, written, (rewrite.rows, rewrite.now_ms))?;
+    let written = transaction::LoadTargets { partitions: &touched, tablets: &rewrite.tablets, missed: &rewrite.missed };
+    let outcome = transaction::commit(state, id, written, rewrite.rows, rewrite.now_ms)?;
     if let Some(remove) = rewrite.remove.as_ref().filter(|_| first) {
         known_mut(state, id)?.delete = Some(remove.clone());
         known_table_mut(state, db, table)?.had_deletes |= *remove != Predicate::ALL;

@@ -432,7 +432,7 @@ impl RestoreTarget {
 
 impl RestoreJob {
     /// Whether the catalog switch overwrites or drops a partition, alone or with its table.
-    pub fn takes(&self, table: TableId, partition: &Partition) -> bool {
+    pub fn removes_partition(&self, table: TableId, partition: &Partition) -> bool {
         let taken = |target: &RestoreTarget| {
             let mut restored = target.table.partitions.values();
             target.replaces == Some(table)
@@ -448,7 +448,7 @@ impl RestoreJob {
     pub fn keeps_loads_out(&self, table: TableId, partition: &Partition) -> bool {
         let closing = self.options.settles && self.state == RestoreState::Commit;
         let overwrites = || !self.options.allow_load && self.targets.iter().any(|target| target.into == Some(table));
-        !self.state.is_over() && (closing || overwrites()) && self.takes(table, partition)
+        !self.state.is_over() && (closing || overwrites()) && self.removes_partition(table, partition)
     }
 
     /// The backends that hold a tablet after all moves.

@@ -31,7 +31,7 @@ impl RateChange {
     }
 
     /// The limits that result from applying this change to `before`.
-    pub fn of(self, before: RateLimits) -> RateLimits {
+    pub fn applied_to(self, before: RateLimits) -> RateLimits {
         RateLimits { upload: self.upload.unwrap_or(before.upload), download: self.download.unwrap_or(before.download) }
     }
 }
@@ -53,7 +53,7 @@ mod tests {
         let before = RateLimits { upload: 10, download: 20 };
         let change = RateChange { upload: Some(0), download: None };
         assert!(!change.is_empty() && RateChange::default().is_empty());
-        assert_eq!(change.of(before), RateLimits { upload: 0, download: 20 });
+        assert_eq!(change.applied_to(before), RateLimits { upload: 0, download: 20 });
         assert_eq!(before.share(3), RateLimits { upload: 4, download: 7 });
         assert_eq!(RateLimits { upload: 1, download: 0 }.share(9), RateLimits { upload: 1, download: 0 });
         assert_eq!(before.share(0), before);

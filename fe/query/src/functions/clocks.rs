@@ -55,12 +55,12 @@ fn time(args: &[ArrayRef]) -> Result<ArrayRef> {
 
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let signature = || Signature::user_defined(Volatility::Immutable);
-    let all = [What::ConvertTz, What::TimeDiff, What::TimeToSec];
+    let all = [Operation::ConvertTz, Operation::TimeDiff, Operation::TimeToSec];
     all.into_iter().map(move |what| ScalarUDF::from(Clock { what, signature: signature() }))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum What {
+enum Operation {
     ConvertTz,
     TimeDiff,
     TimeToSec,
@@ -68,16 +68,16 @@ enum What {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Clock {
-    what: What,
+    what: Operation,
     signature: Signature,
 }
 
 impl ScalarUDFImpl for Clock {
     fn name(&self) -> &'static str {
         match self.what {
-            What::ConvertTz => "convert_tz",
-            What::TimeDiff => "timediff",
-            What::TimeToSec => "time_to_sec",
+            Operation::ConvertTz => "convert_tz",
+            Operation::TimeDiff => "timediff",
+            Operation::TimeToSec => "time_to_sec",
         }
     }
 
@@ -87,9 +87,9 @@ impl ScalarUDFImpl for Clock {
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
         Ok(match self.what {
-            What::ConvertTz => DATETIME,
-            What::TimeDiff => SPAN,
-            What::TimeToSec => DataType::Int64,
+            Operation::ConvertTz => DATETIME,
+            Operation::TimeDiff => SPAN,
+            Operation::TimeToSec => DataType::Int64,
         })
     }
 
@@ -103,12 +103,12 @@ impl ScalarUDFImpl for Clock {
             _ => plan_err!("{name}() of {kind}: no time"),
         };
         match (self.what, types) {
-            (What::ConvertTz, [time, _, _]) => match moment(time)? {
+            (Operation::ConvertTz, [time, _, _]) => match moment(time)? {
                 DataType::Utf8 | DATETIME => Ok(vec![moment(time)?, DataType::Utf8, DataType::Utf8]),
                 _ => plan_err!("{name}() of {time}: no date"),
             },
-            (What::TimeDiff, [one, other]) => Ok(vec![moment(one)?, moment(other)?]),
-            (What::TimeToSec, [one]) => Ok(vec![moment(one)?]),
+            (Operation::TimeDiff, [one, other]) => Ok(vec![moment(one)?, moment(other)?]),
+            (Operation::TimeToSec, [one]) => Ok(vec![moment(one)?]),
             _ => plan_err!("{name}() does not take {} arguments", types.len()),
         }
     }
@@ -116,7 +116,7 @@ impl ScalarUDFImpl for Clock {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let array: ArrayRef = match (self.what, &arrays[..]) {
-            (What::ConvertTz, [times, from, to]) => {
+            (Operation::ConvertTz, [times, from, to]) => {
                 let zones = from.as_string::<i32>().iter().zip(to.as_string::<i32>());
                 let rows = moments(times)?.into_iter().zip(zones);
                 let local = rows.map(|(time, (from, to))| match time? {
@@ -125,11 +125,11 @@ impl ScalarUDFImpl for Clock {
                 });
                 Arc::new(local.collect::<TimestampMicrosecondArray>())
             }
-            (What::TimeDiff, [one, other]) => {
+            (Operation::TimeDiff, [one, other]) => {
                 let rows = moments(one)?.into_iter().zip(moments(other)?);
                 Arc::new(rows.map(|(one, other)| between(one?, other?)).collect::<DurationMicrosecondArray>())
             }
-            (What::TimeToSec, [one]) => {
+            (Operation::TimeToSec, [one]) => {
                 let seconds = moments(one)?.into_iter().map(|moment| {
                     Some(match moment? {
                         Moment::Date(micros) => micros.rem_euclid(DAY_US) / SECOND_US,

@@ -17,26 +17,28 @@ const INVALID_PATH: u16 = 3143;
 
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let signature = Signature::user_defined(Volatility::Immutable);
-    [What::Extract, What::Unquote].map(|what| ScalarUDF::from(Json { what, signature: signature.clone() })).into_iter()
+    [Operation::Extract, Operation::Unquote]
+        .map(|what| ScalarUDF::from(Json { what, signature: signature.clone() }))
+        .into_iter()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum What {
+enum Operation {
     Extract,
     Unquote,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Json {
-    what: What,
+    what: Operation,
     signature: Signature,
 }
 
 impl ScalarUDFImpl for Json {
     fn name(&self) -> &'static str {
         match self.what {
-            What::Extract => "json_extract",
-            What::Unquote => "json_unquote",
+            Operation::Extract => "json_extract",
+            Operation::Unquote => "json_unquote",
         }
     }
 
@@ -50,7 +52,7 @@ impl ScalarUDFImpl for Json {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.what, types.len()) {
-            (What::Extract, 2) | (What::Unquote, 1) => Ok(vec![DataType::Utf8; types.len()]),
+            (Operation::Extract, 2) | (Operation::Unquote, 1) => Ok(vec![DataType::Utf8; types.len()]),
             (_, given) => plan_err!("{}() does not take {given} arguments", self.name()),
         }
     }

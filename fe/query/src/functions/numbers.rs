@@ -9,32 +9,34 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use std::sync::Arc;
 
 /// Maximum decimal places of `format`.
-const MOST_PLACES: i64 = 30;
+const MAX_PLACES: i64 = 30;
 /// Digits between two commas.
 const GROUP: usize = 3;
 
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let signature = || Signature::user_defined(Volatility::Immutable);
-    [What::Format, What::Conv].into_iter().map(move |what| ScalarUDF::from(Written { what, signature: signature() }))
+    [Operation::Format, Operation::Conv]
+        .into_iter()
+        .map(move |what| ScalarUDF::from(NumberText { what, signature: signature() }))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum What {
+enum Operation {
     Format,
     Conv,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Written {
-    what: What,
+struct NumberText {
+    what: Operation,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Written {
+impl ScalarUDFImpl for NumberText {
     fn name(&self) -> &'static str {
         match self.what {
-            What::Format => "format",
-            What::Conv => "conv",
+            Operation::Format => "format",
+            Operation::Conv => "conv",
         }
     }
 
@@ -54,8 +56,8 @@ impl ScalarUDFImpl for Written {
             _ => DataType::Utf8,
         };
         match (self.what, types.len()) {
-            (What::Format, 2) => Ok(vec![first, DataType::Int64]),
-            (What::Conv, 3) => Ok(vec![first, DataType::Int64, DataType::Int64]),
+            (Operation::Format, 2) => Ok(vec![first, DataType::Int64]),
+            (Operation::Conv, 3) => Ok(vec![first, DataType::Int64, DataType::Int64]),
             (_, given) => plan_err!("{}() does not take {given} arguments", self.name()),
         }
     }
@@ -63,8 +65,8 @@ impl ScalarUDFImpl for Written {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let answers: StringArray = match (self.what, &arrays[..]) {
-            (What::Format, [numbers, places]) => formatted(numbers, places)?,
-            (What::Conv, [numbers, from, to]) => {
+            (Operation::Format, [numbers, places]) => formatted(numbers, places)?,
+            (Operation::Conv, [numbers, from, to]) => {
                 let bases = from.as_primitive::<Int64Type>().iter().zip(to.as_primitive::<Int64Type>());
                 let rows = to_text(numbers, None)?;
                 rows.iter().zip(bases).map(|(text, (from, to))| converted(text?, from?, to?)).collect()
@@ -77,7 +79,7 @@ impl ScalarUDFImpl for Written {
 
 fn formatted(numbers: &ArrayRef, places: &ArrayRef) -> Result<StringArray> {
     let places = places.as_primitive::<Int64Type>().iter();
-    let places = places.map(|places| places.map(|places| places.clamp(0, MOST_PLACES) as usize));
+    let places = places.map(|places| places.map(|places| places.clamp(0, MAX_PLACES) as usize));
     Ok(match numbers.data_type() {
         DataType::Float64 => {
             let rows = numbers.as_primitive::<Float64Type>().iter().zip(places);

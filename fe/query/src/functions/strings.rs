@@ -10,33 +10,33 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use std::sync::Arc;
 
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
-    [What::Substr, What::Hex, What::Replacement].into_iter().map(function)
+    [Operation::Substr, Operation::Hex, Operation::Replacement].into_iter().map(function)
 }
 
-fn function(what: What) -> ScalarUDF {
+fn function(what: Operation) -> ScalarUDF {
     let signature = Signature::user_defined(Volatility::Immutable);
     ScalarUDF::from(Text { what, aliases: what.aliases(), signature })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum What {
+enum Operation {
     Substr,
     Hex,
     Replacement,
 }
 
-impl What {
+impl Operation {
     fn aliases(self) -> Vec<String> {
         match self {
-            What::Substr => vec!["substring".to_owned()],
-            What::Hex | What::Replacement => Vec::new(),
+            Operation::Substr => vec!["substring".to_owned()],
+            Operation::Hex | Operation::Replacement => Vec::new(),
         }
     }
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Text {
-    what: What,
+    what: Operation,
     aliases: Vec<String>,
     signature: Signature,
 }
@@ -44,9 +44,9 @@ struct Text {
 impl ScalarUDFImpl for Text {
     fn name(&self) -> &'static str {
         match self.what {
-            What::Substr => "substr",
-            What::Hex => "hex",
-            What::Replacement => "regexp_replacement",
+            Operation::Substr => "substr",
+            Operation::Hex => "hex",
+            Operation::Replacement => "regexp_replacement",
         }
     }
 
@@ -64,11 +64,11 @@ impl ScalarUDFImpl for Text {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.what, types) {
-            (What::Substr, [_, _]) => Ok(vec![types[0].clone(), DataType::Int64]),
-            (What::Substr, [_, _, _]) => Ok(vec![types[0].clone(), DataType::Int64, DataType::Int64]),
-            (What::Hex, [one]) if one.is_numeric() || *one == DataType::Boolean => Ok(vec![DataType::Int64]),
-            (What::Hex, [DataType::Binary]) => Ok(vec![DataType::Binary]),
-            (What::Hex | What::Replacement, [_]) => Ok(vec![DataType::Utf8]),
+            (Operation::Substr, [_, _]) => Ok(vec![types[0].clone(), DataType::Int64]),
+            (Operation::Substr, [_, _, _]) => Ok(vec![types[0].clone(), DataType::Int64, DataType::Int64]),
+            (Operation::Hex, [one]) if one.is_numeric() || *one == DataType::Boolean => Ok(vec![DataType::Int64]),
+            (Operation::Hex, [DataType::Binary]) => Ok(vec![DataType::Binary]),
+            (Operation::Hex | Operation::Replacement, [_]) => Ok(vec![DataType::Utf8]),
             _ => plan_err!("{}() does not take {} arguments", self.name(), types.len()),
         }
     }
@@ -76,8 +76,10 @@ impl ScalarUDFImpl for Text {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let texts: StringArray = match (self.what, &arrays[..]) {
-            (What::Replacement, [text]) => text.as_string::<i32>().iter().map(|text| text.map(replacement)).collect(),
-            (What::Substr, [text, start, rest @ ..]) => {
+            (Operation::Replacement, [text]) => {
+                text.as_string::<i32>().iter().map(|text| text.map(replacement)).collect()
+            }
+            (Operation::Substr, [text, start, rest @ ..]) => {
                 let text = to_text(text, None)?;
                 let starts = start.as_primitive::<Int64Type>();
                 let lengths = rest.first().map(|lengths| lengths.as_primitive::<Int64Type>());
@@ -92,7 +94,7 @@ impl ScalarUDFImpl for Text {
                 };
                 (0..text.len()).map(piece).collect()
             }
-            (What::Hex, [one]) => match one.data_type() {
+            (Operation::Hex, [one]) => match one.data_type() {
                 DataType::Int64 => {
                     let numbers = one.as_primitive::<Int64Type>().iter();
                     numbers.map(|number| number.map(|number| format!("{number:X}"))).collect()

@@ -20,14 +20,14 @@ const MONDAY_US: i64 = 3 * DAY_US;
 /// The date and time functions for a session in `zone`.
 pub(crate) fn functions(zone: &str) -> impl Iterator<Item = ScalarUDF> {
     let all = [
-        What::Date,
-        What::DateDiff,
-        What::DateTrunc,
-        What::DateAdd,
-        What::TimeAdd,
-        What::TimestampDiff,
-        What::UnixTimestamp,
-        What::FromUnixTime,
+        Operation::Date,
+        Operation::DateDiff,
+        Operation::DateTrunc,
+        Operation::DateAdd,
+        Operation::TimeAdd,
+        Operation::TimestampDiff,
+        Operation::UnixTimestamp,
+        Operation::FromUnixTime,
     ];
     let zone = zone.to_owned();
     all.into_iter().map(move |what| {
@@ -37,7 +37,7 @@ pub(crate) fn functions(zone: &str) -> impl Iterator<Item = ScalarUDF> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum What {
+enum Operation {
     Date,
     DateDiff,
     DateTrunc,
@@ -53,7 +53,7 @@ enum What {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Time {
-    what: What,
+    what: Operation,
     zone: String,
     signature: Signature,
 }
@@ -65,14 +65,14 @@ fn is_text(kind: &DataType) -> bool {
 impl ScalarUDFImpl for Time {
     fn name(&self) -> &'static str {
         match self.what {
-            What::Date => "date",
-            What::DateDiff => "datediff",
-            What::DateTrunc => "date_trunc",
-            What::DateAdd => "date_add",
-            What::TimeAdd => "time_add",
-            What::TimestampDiff => "timestampdiff",
-            What::UnixTimestamp => "unix_timestamp",
-            What::FromUnixTime => "from_unixtime",
+            Operation::Date => "date",
+            Operation::DateDiff => "datediff",
+            Operation::DateTrunc => "date_trunc",
+            Operation::DateAdd => "date_add",
+            Operation::TimeAdd => "time_add",
+            Operation::TimestampDiff => "timestampdiff",
+            Operation::UnixTimestamp => "unix_timestamp",
+            Operation::FromUnixTime => "from_unixtime",
         }
     }
 
@@ -82,10 +82,10 @@ impl ScalarUDFImpl for Time {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         Ok(match self.what {
-            What::Date => DataType::Date32,
-            What::DateDiff | What::TimestampDiff | What::UnixTimestamp => DataType::Int64,
-            What::DateAdd if types.first() == Some(&DataType::Date32) => DataType::Date32,
-            What::DateTrunc | What::DateAdd | What::TimeAdd | What::FromUnixTime => DATETIME,
+            Operation::Date => DataType::Date32,
+            Operation::DateDiff | Operation::TimestampDiff | Operation::UnixTimestamp => DataType::Int64,
+            Operation::DateAdd if types.first() == Some(&DataType::Date32) => DataType::Date32,
+            Operation::DateTrunc | Operation::DateAdd | Operation::TimeAdd | Operation::FromUnixTime => DATETIME,
         })
     }
 
@@ -95,17 +95,21 @@ impl ScalarUDFImpl for Time {
             if is_text(kind) || kind.is_primitive() { Ok(DATETIME) } else { plan_err!("{name}() of {kind}: no time") }
         };
         match (self.what, types) {
-            (What::Date | What::UnixTimestamp, [one]) => Ok(vec![time(one)?]),
-            (What::DateDiff, [one, two]) => Ok(vec![time(one)?, time(two)?]),
+            (Operation::Date | Operation::UnixTimestamp, [one]) => Ok(vec![time(one)?]),
+            (Operation::DateDiff, [one, two]) => Ok(vec![time(one)?, time(two)?]),
             // Accept the unit as either argument, because SQL dialects differ.
-            (What::DateTrunc, [one, unit]) if one.is_temporal() && is_text(unit) => Ok(vec![DATETIME, DataType::Utf8]),
-            (What::DateTrunc, [unit, one]) if is_text(unit) => Ok(vec![DataType::Utf8, time(one)?]),
-            (What::DateAdd, [DataType::Date32, _, _]) => Ok(vec![DataType::Date32, DataType::Int64, DataType::Utf8]),
-            (What::DateAdd, [one, _, _]) => Ok(vec![time(one)?, DataType::Int64, DataType::Utf8]),
-            (What::TimeAdd, [one, _, _]) => Ok(vec![time(one)?, DataType::Float64, DataType::Utf8]),
-            (What::TimestampDiff, [_, one, two]) => Ok(vec![DataType::Utf8, time(one)?, time(two)?]),
-            (What::FromUnixTime, [seconds]) if seconds.is_decimal() => Ok(vec![seconds.clone()]),
-            (What::FromUnixTime, [_]) => Ok(vec![DataType::Int64]),
+            (Operation::DateTrunc, [one, unit]) if one.is_temporal() && is_text(unit) => {
+                Ok(vec![DATETIME, DataType::Utf8])
+            }
+            (Operation::DateTrunc, [unit, one]) if is_text(unit) => Ok(vec![DataType::Utf8, time(one)?]),
+            (Operation::DateAdd, [DataType::Date32, _, _]) => {
+                Ok(vec![DataType::Date32, DataType::Int64, DataType::Utf8])
+            }
+            (Operation::DateAdd, [one, _, _]) => Ok(vec![time(one)?, DataType::Int64, DataType::Utf8]),
+            (Operation::TimeAdd, [one, _, _]) => Ok(vec![time(one)?, DataType::Float64, DataType::Utf8]),
+            (Operation::TimestampDiff, [_, one, two]) => Ok(vec![DataType::Utf8, time(one)?, time(two)?]),
+            (Operation::FromUnixTime, [seconds]) if seconds.is_decimal() => Ok(vec![seconds.clone()]),
+            (Operation::FromUnixTime, [_]) => Ok(vec![DataType::Int64]),
             _ => plan_err!("{name}() does not take these {} arguments", types.len()),
         }
     }
@@ -114,28 +118,28 @@ impl ScalarUDFImpl for Time {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let zone = zone(&self.zone).map_err(to_engine)?;
         let array: ArrayRef = match (self.what, &arrays[..]) {
-            (What::Date, [times]) => Arc::new(micros(times).map(|time| days(time?)).collect::<Date32Array>()),
-            (What::DateDiff, [left, right]) => {
+            (Operation::Date, [times]) => Arc::new(micros(times).map(|time| days(time?)).collect::<Date32Array>()),
+            (Operation::DateDiff, [left, right]) => {
                 let pairs = micros(left).zip(micros(right));
                 Arc::new(
                     pairs.map(|(left, right)| Some(i64::from(days(left?)? - days(right?)?))).collect::<Int64Array>(),
                 )
             }
-            (What::UnixTimestamp, [times]) => {
+            (Operation::UnixTimestamp, [times]) => {
                 Arc::new(micros(times).map(|time| to_utc_seconds(time?, zone)).collect::<Int64Array>())
             }
-            (What::FromUnixTime, [seconds]) => {
+            (Operation::FromUnixTime, [seconds]) => {
                 let micros = cast(seconds, &DataType::Decimal128(18, 6))?;
                 let micros = micros.as_primitive::<Decimal128Type>().iter();
                 let local =
                     micros.map(|micros| to_local(i64::try_from(micros?).ok().filter(|micros| *micros >= 0)?, zone));
                 Arc::new(local.map(|time| valid(time?)).collect::<TimestampMicrosecondArray>())
             }
-            (What::DateTrunc, [one, two]) => {
+            (Operation::DateTrunc, [one, two]) => {
                 let (units, times) = if is_text(one.data_type()) { (one, two) } else { (two, one) };
                 truncated(units, times)?
             }
-            (What::TimestampDiff, [units, from, to]) => {
+            (Operation::TimestampDiff, [units, from, to]) => {
                 let rows = units.as_string::<i32>().iter().zip(micros(from)).zip(micros(to));
                 let between = rows.map(|((unit, from), to)| match (unit, from, to) {
                     (Some(unit), Some(from), Some(to)) => Ok(Unit::of(unit)?.between(from, to)),
@@ -143,7 +147,7 @@ impl ScalarUDFImpl for Time {
                 });
                 Arc::new(between.collect::<Result<Int64Array>>()?)
             }
-            (What::DateAdd | What::TimeAdd, [times, numbers, units]) => added(times, numbers, units)?,
+            (Operation::DateAdd | Operation::TimeAdd, [times, numbers, units]) => added(times, numbers, units)?,
             _ => return internal_err!("{}() with {} arguments", self.name(), arrays.len()),
         };
         shaped(&args.args, array)

@@ -1,7 +1,7 @@
 //! Rewrites MySQL syntax that DataFusion spells differently: function names, cast types and the table DUAL. Runs before
 //! planning, together with [`super::shapes`].
 
-use super::macros::{expand, together};
+use super::macros::{distinct_tuple, expand};
 use super::shapes::{arguments, call, datetime, number, rename, reshape, taken};
 use super::versions::Versions;
 use super::{aggregates, groups};
@@ -243,7 +243,7 @@ impl VisitorMut for Functions {
         match name.as_str() {
             "count" => {
                 let given: Option<Vec<Expr>> = given.map(|argument| argument.cloned()).collect();
-                let several = given.filter(|given| given.len() > 1).and_then(|given| together(&given));
+                let several = given.filter(|given| given.len() > 1).and_then(|given| distinct_tuple(&given));
                 if let (Some(one), Some(arguments)) = (several, arguments(function)) {
                     *arguments = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(one))];
                 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 /// Whether the session has ONLY_FULL_GROUP_BY enabled.
-pub(crate) fn are_full(variables: &BTreeMap<String, String>) -> bool {
+pub(crate) fn only_full_group_by(variables: &BTreeMap<String, String>) -> bool {
     variables.get("sql_mode").is_none_or(|mode| mode.to_ascii_uppercase().contains("ONLY_FULL_GROUP_BY"))
 }
 
@@ -107,7 +107,11 @@ mod tests {
             assert_eq!(statements[0].to_string(), expected);
         }
         let mode = |mode: &str| BTreeMap::from([("sql_mode".to_owned(), mode.to_owned())]);
-        assert!(are_full(&BTreeMap::new()) && are_full(&mode("x,only_full_group_by")) && !are_full(&mode("")));
+        assert!(
+            only_full_group_by(&BTreeMap::new())
+                && only_full_group_by(&mode("x,only_full_group_by"))
+                && !only_full_group_by(&mode(""))
+        );
     }
 
     #[test]

@@ -14,13 +14,13 @@ use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
 /// Names of the aggregate functions.
-static SUMS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+static AGGREGATES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let all = all_default_aggregate_functions();
     let names = all.iter().flat_map(|sum| std::iter::once(sum.name()).chain(sum.aliases().iter().map(String::as_str)));
     names.chain(["group_concat", Checksum::new().name()]).map(str::to_owned).collect()
 });
 /// Volatile functions. They must not be duplicated, or the condition would test a different value from the one shown.
-const FICKLE: [&str; 3] = ["rand", "random", "uuid"];
+const VOLATILE: [&str; 3] = ["rand", "random", "uuid"];
 
 /// Maximum total size of the alias expansions in one condition.
 const MAX_COPIED_BYTES: usize = 1 << 20;
@@ -33,13 +33,13 @@ impl VisitorMut for Having {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let grouped = !matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
-        if grouped || select.having.is_none() || has_sums(&select.projection) || has_sums(&select.having) {
+        if grouped || select.having.is_none() || has_aggregates(&select.projection) || has_aggregates(&select.having) {
             return ControlFlow::Continue(());
         }
         if let Some(mut condition) = select.having.take() {
             let _ = VisitMut::visit(
                 &mut condition,
-                &mut Named { selected: &select.projection, depth: 0, room: MAX_COPIED_BYTES },
+                &mut AliasExpander { selected: &select.projection, depth: 0, room: MAX_COPIED_BYTES },
             );
             select.selection = match select.selection.take() {
                 Some(first) => filled("(_1 AND _2)", &[first, condition]),
@@ -51,15 +51,15 @@ impl VisitorMut for Having {
 }
 
 /// Whether `part` calls an aggregate function, ignoring subqueries.
-fn has_sums(part: &impl Visit) -> bool {
-    part.visit(&mut Sums { depth: 0 }).is_break()
+fn has_aggregates(part: &impl Visit) -> bool {
+    part.visit(&mut AggregateFinder { depth: 0 }).is_break()
 }
 
-struct Sums {
+struct AggregateFinder {
     depth: usize,
 }
 
-impl Visitor for Sums {
+impl Visitor for AggregateFinder {
     type Break = ();
 
     fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
@@ -75,8 +75,8 @@ impl Visitor for Sums {
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         let Expr::Function(call) = expr else { return ControlFlow::Continue(()) };
         let name = call.name.to_string().to_ascii_lowercase();
-        let sums = call.over.is_none() && SUMS.contains(engine_name(&name));
-        if self.depth == 0 && (sums || FICKLE.contains(&name.as_str())) {
+        let sums = call.over.is_none() && AGGREGATES.contains(engine_name(&name));
+        if self.depth == 0 && (sums || VOLATILE.contains(&name.as_str())) {
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
@@ -84,14 +84,14 @@ impl Visitor for Sums {
 }
 
 /// Replaces aliases with their selected expressions.
-struct Named<'a> {
+struct AliasExpander<'a> {
     selected: &'a [SelectItem],
     depth: usize,
     /// Remaining expansion budget in bytes. An alias may occur often and expand to a large expression.
     room: usize,
 }
 
-impl VisitorMut for Named<'_> {
+impl VisitorMut for AliasExpander<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {

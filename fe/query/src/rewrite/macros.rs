@@ -197,7 +197,7 @@ impl VisitorMut for Arguments<'_> {
 }
 
 /// The value that `count(DISTINCT a, b)` counts: a struct of the arguments, or NULL if any of them is NULL.
-pub(crate) fn together(exprs: &[Expr]) -> Option<Expr> {
+pub(crate) fn distinct_tuple(exprs: &[Expr]) -> Option<Expr> {
     let each = |text: fn(usize) -> String| (1..=exprs.len()).map(text).collect::<Vec<String>>();
     let (there, all) = (each(|n| format!("_{n} IS NOT NULL")), each(|n| format!("_{n}")));
     filled(&format!("(CASE WHEN {} THEN struct({}) END)", there.join(" AND "), all.join(", ")), exprs)

@@ -5,7 +5,7 @@
 //! name that differs only in ASCII case is used. Database and table names are case-sensitive, as everywhere in Coffer.
 //! Result headings show aliases as written and columns as declared.
 
-use super::wildcards::{end_alike, known_as};
+use super::wildcards::{known_as, suffixes_match};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, Query, Select, SelectItem, VisitMut, VisitorMut};
 use std::collections::{HashMap, HashSet};
@@ -57,7 +57,7 @@ impl Names {
         }
         let qualifier = ObjectName::from(qualifier.to_vec());
         let mut scopes =
-            self.scopes.iter().rev().map(|tables| tables.iter().find(|table| end_alike(table, &qualifier)));
+            self.scopes.iter().rev().map(|tables| tables.iter().find(|table| suffixes_match(table, &qualifier)));
         if let (Some(None), Some(table)) = (scopes.next(), scopes.flatten().next()) {
             let padding = (table.0.len()..3).map(|_| Ident::with_quote('`', ""));
             let named = table.0.iter().filter_map(|part| part.as_ident()).chain([column]).cloned();

@@ -15,7 +15,7 @@ const DAYS: [&str; 5] = ["YEAR", "QUARTER", "MONTH", "WEEK", "DAY"];
 /// Units shorter than a day.
 const TIMES: [&str; 4] = ["HOUR", "MINUTE", "SECOND", "MICROSECOND"];
 /// Length of a date literal without a time.
-const DATE_LETTERS: usize = 10;
+const DATE_CHARS: usize = 10;
 
 /// Rewrites one expression, whose children have already been rewritten.
 pub(crate) fn reshape(expr: &mut Expr) {
@@ -136,7 +136,7 @@ fn add(time: &Expr, interval: &Interval, negative: bool) -> Option<Expr> {
 
 fn added(time: &Expr, count: Expr, unit: &str) -> Expr {
     let days = DAYS.contains(&unit);
-    let dated = text_of(time).is_some_and(|text| text.len() <= DATE_LETTERS && !text.contains(':'));
+    let dated = text_of(time).is_some_and(|text| text.len() <= DATE_CHARS && !text.contains(':'));
     let numbered = matches!(time, Expr::Value(value) if matches!(&value.value, Value::Number(digits, _) if digits.len() <= "YYYYMMDD".len()));
     let time = if days && (dated || numbered) { cast(time.clone(), DataType::Date) } else { time.clone() };
     let unit = Expr::Value(Value::SingleQuotedString(unit.to_owned()).into());

@@ -14,7 +14,7 @@ impl VisitorMut for Wildcards {
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let tables: Vec<ObjectName> = select.from.iter().flat_map(known_as).collect();
         for qualifier in qualifiers(select) {
-            let meant: Vec<&ObjectName> = tables.iter().filter(|table| end_alike(table, qualifier)).collect();
+            let meant: Vec<&ObjectName> = tables.iter().filter(|table| suffixes_match(table, qualifier)).collect();
             if let [table] = meant[..] {
                 qualifier.clone_from(table);
             }
@@ -38,7 +38,7 @@ pub(crate) fn known_as(from: &TableWithJoins) -> Vec<ObjectName> {
 }
 
 /// Whether two qualified names match in their common trailing parts.
-pub(crate) fn end_alike(one: &ObjectName, other: &ObjectName) -> bool {
+pub(crate) fn suffixes_match(one: &ObjectName, other: &ObjectName) -> bool {
     let mut parts = one.0.iter().rev().zip(other.0.iter().rev());
     parts.all(|(one, other)| one.as_ident().map(|it| &it.value) == other.as_ident().map(|it| &it.value))
 }

@@ -12,7 +12,7 @@ const MAX_STREAMS: usize = 32;
 
 /// Replica preference, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Standing {
+pub(crate) enum ReplicaRank {
     /// Alive and not known to lag.
     Good,
     /// Last reported at an older version.
@@ -23,7 +23,7 @@ pub(crate) enum Standing {
 /// Order the replicas of every tablet and group tablets into at most `streams` (and [`MAX_STREAMS`]) lists.
 pub(crate) fn assign(
     tablets: Vec<TabletRead>,
-    standing: impl Fn(&TabletRead, BackendId) -> Standing,
+    standing: impl Fn(&TabletRead, BackendId) -> ReplicaRank,
     streams: usize,
 ) -> Vec<Vec<TabletRead>> {
     let mut load: BTreeMap<BackendId, usize> = BTreeMap::new();
@@ -80,16 +80,16 @@ mod tests {
 
     #[test]
     fn work_spreads_over_living_backends() {
-        let groups = assign(tablets(12, &[1, 2, 3]), |_, _| Standing::Good, 4);
+        let groups = assign(tablets(12, &[1, 2, 3]), |_, _| ReplicaRank::Good, 4);
         assert_eq!(firsts(&groups), BTreeMap::from([(1, 4), (2, 4), (3, 4)]));
         let second = |standing| {
             move |_: &TabletRead, backend: BackendId| {
-                if backend.0 == 2 { standing } else { Standing::Good }
+                if backend.0 == 2 { standing } else { ReplicaRank::Good }
             }
         };
-        let groups = assign(tablets(12, &[1, 2, 3]), second(Standing::Behind), 4);
+        let groups = assign(tablets(12, &[1, 2, 3]), second(ReplicaRank::Behind), 4);
         assert_eq!(firsts(&groups), BTreeMap::from([(1, 6), (3, 6)]));
-        let groups = assign(tablets(12, &[1, 2, 3]), second(Standing::Dead), 4);
+        let groups = assign(tablets(12, &[1, 2, 3]), second(ReplicaRank::Dead), 4);
         assert_eq!(firsts(&groups), BTreeMap::from([(1, 6), (3, 6)]));
         assert_eq!(groups.len(), 4);
         assert!(groups.iter().flatten().all(|tablet| tablet.replicas.last() == Some(&BackendId(2))));
@@ -98,11 +98,11 @@ mod tests {
     #[test]
     fn streams_are_bounded_and_nothing_is_lost() {
         for (count, streams) in [(0, 4), (1, 4), (3, 4), (1_000, 4), (1_000, 1_000)] {
-            let groups = assign(tablets(count, &[1]), |_, _| Standing::Good, streams);
+            let groups = assign(tablets(count, &[1]), |_, _| ReplicaRank::Good, streams);
             assert!(groups.len() <= streams.min(MAX_STREAMS) && groups.iter().all(|group| !group.is_empty()));
             assert_eq!(groups.iter().map(Vec::len).sum::<usize>(), count as usize);
         }
         let many: Vec<TabletRead> = (0..100).flat_map(|backend| tablets(1, &[backend])).collect();
-        assert_eq!(assign(many, |_, _| Standing::Good, 4).len(), MAX_STREAMS);
+        assert_eq!(assign(many, |_, _| ReplicaRank::Good, 4).len(), MAX_STREAMS);
     }
 }

@@ -43,13 +43,13 @@ pub(crate) struct ScanSpec {
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
     /// Unreachable backends, which are tried last. Detecting a dead machine takes seconds, which must not be repeated
     /// for each tablet.
-    pub(crate) away: Away,
+    pub(crate) away: UnreachableBackends,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Away(Arc<Mutex<BTreeSet<BackendId>>>);
+pub(crate) struct UnreachableBackends(Arc<Mutex<BTreeSet<BackendId>>>);
 
-impl Away {
+impl UnreachableBackends {
     fn add(&self, backend: BackendId) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(backend);
     }
@@ -301,7 +301,7 @@ mod tests {
             condition: None,
             hints: Vec::new(),
             addresses: Arc::new(addresses),
-            away: Away::default(),
+            away: UnreachableBackends::default(),
         })
     }
 

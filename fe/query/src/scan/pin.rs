@@ -65,11 +65,11 @@ mod grants {
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<S: Serializer>(grants: &[Granted], to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(grants.iter().map(|grant| (&grant.to, &grant.on, grant.privilege, grant.passed_on)))
+        to.collect_seq(grants.iter().map(|grant| (&grant.to, &grant.on, grant.privilege, grant.grantable)))
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Granted>, D::Error> {
-        let grant = |(to, on, privilege, passed_on)| Granted { to, on, privilege, passed_on };
+        let grant = |(to, on, privilege, passed_on)| Granted { to, on, privilege, grantable: passed_on };
         Ok(Vec::deserialize(from)?.into_iter().map(grant).collect())
     }
 }
@@ -81,12 +81,13 @@ impl Pinned {
         state: &State,
         names: &[ObjectName],
         parts: &BTreeMap<String, Part>,
-        (current, who): (Option<&str>, &Who),
+        current: Option<&str>,
+        who: &Who,
     ) -> Result<Pinned> {
         let rights = state.rights(who)?;
         let mut pinned = Pinned::default();
         names.iter().try_for_each(|name| not_of_mysql(state, name))?;
-        names.iter().try_for_each(|name| may_read(&rights, &real(name, parts), (current, who)))?;
+        names.iter().try_for_each(|name| may_read(&rights, &real(name, parts), current, who))?;
         pinned.add(state, names, parts, current)?;
         if let Some(current) = current.and_then(|name| state.find_database(name)) {
             pinned.databases.entry(current.name.clone()).or_default();
@@ -133,14 +134,10 @@ impl Pinned {
 
     /// Pins everything that `who` sees, for statements about the catalog. Tables named in the statement must be
     /// readable.
-    pub(crate) fn everything(
-        state: &State,
-        names: &[ObjectName],
-        (current, who): (Option<&str>, &Who),
-    ) -> Result<Pinned> {
+    pub(crate) fn everything(state: &State, names: &[ObjectName], current: Option<&str>, who: &Who) -> Result<Pinned> {
         let rights = state.rights(who)?;
         names.iter().try_for_each(|name| not_of_mysql(state, name))?;
-        names.iter().try_for_each(|name| may_read(&rights, name, (current, who)))?;
+        names.iter().try_for_each(|name| may_read(&rights, name, current, who))?;
         let named: BTreeSet<&String> = names.iter().map(|name| &name.name).collect();
         let unfinished: Vec<_> = state.unfinished_tables().collect();
         let tables_of = |database: &Database| {
@@ -177,7 +174,7 @@ fn not_of_mysql(state: &State, name: &ObjectName) -> Result<()> {
     }
 }
 
-fn may_read(rights: &Rights<'_>, name: &ObjectName, (current, who): (Option<&str>, &Who)) -> Result<()> {
+fn may_read(rights: &Rights<'_>, name: &ObjectName, current: Option<&str>, who: &Who) -> Result<()> {
     match name.database.as_deref().or(current) {
         Some(database) if !rights.holds_on_table(Privilege::Select, database, &name.name) => {
             Err(table_denied("SELECT", &who.name(), &name.name))

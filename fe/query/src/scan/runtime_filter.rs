@@ -32,11 +32,11 @@ const MAX_KEYS: usize = 1 << 20;
 /// The keys of a join's build side.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    noted: Mutex<Noted>,
+    noted: Mutex<Collected>,
 }
 
 #[derive(Debug)]
-struct Noted {
+struct Collected {
     /// Build side partitions that are not fully read yet.
     parts: usize,
     /// Key hashes per column; `None` if there are too many or they are not numbers.
@@ -47,11 +47,11 @@ struct Noted {
 
 impl Keys {
     pub(crate) fn new(parts: usize, columns: usize) -> Arc<Keys> {
-        let noted = Noted { parts, hashes: vec![Some(Vec::new()); columns], sketches: None };
+        let noted = Collected { parts, hashes: vec![Some(Vec::new()); columns], sketches: None };
         Arc::new(Keys { noted: Mutex::new(noted) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Noted> {
+    fn lock(&self) -> MutexGuard<'_, Collected> {
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -20,20 +20,20 @@ use std::time::Duration;
 /// Maximum tablets per scan to fetch statistics for. Larger scans are planned from the regular tablet reports.
 const MAX_TABLETS: usize = 512;
 /// Maximum cached tablets, at a few kilobytes each.
-const MAX_KNOWN: usize = 8_192;
-const PATIENCE: Duration = Duration::from_millis(500);
+const MAX_CACHED: usize = 8_192;
+const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Tablet id, version and number of ALTER TABLE column changes.
-type Place = (TabletId, u64, u32);
+type CacheKey = (TabletId, u64, u32);
 
 /// Cache of tablet statistics.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
-    tablets: Mutex<HashMap<Place, Arc<TabletFacts>>>,
+pub(crate) struct StatisticsCache {
+    tablets: Mutex<HashMap<CacheKey, Arc<TabletFacts>>>,
 }
 
-impl Known {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Place, Arc<TabletFacts>>> {
+impl StatisticsCache {
+    fn lock(&self) -> MutexGuard<'_, HashMap<CacheKey, Arc<TabletFacts>>> {
         self.tablets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -49,12 +49,12 @@ impl Known {
             return None;
         }
         let changes = table.table.schema.past.changes;
-        let places: Vec<Place> = tablets.iter().map(|tablet| (tablet.tablet, tablet.version, changes)).collect();
-        let mut found: HashMap<Place, Arc<TabletFacts>> = {
+        let places: Vec<CacheKey> = tablets.iter().map(|tablet| (tablet.tablet, tablet.version, changes)).collect();
+        let mut found: HashMap<CacheKey, Arc<TabletFacts>> = {
             let known = self.lock();
             places.iter().filter_map(|place| Some((*place, Arc::clone(known.get(place)?)))).collect()
         };
-        let mut missing: BTreeMap<BackendId, Vec<Place>> = BTreeMap::new();
+        let mut missing: BTreeMap<BackendId, Vec<CacheKey>> = BTreeMap::new();
         for (tablet, place) in tablets.iter().zip(&places).filter(|(_, place)| !found.contains_key(place)) {
             missing.entry(*tablet.replicas.first()?).or_default().push(*place);
         }
@@ -63,7 +63,7 @@ impl Known {
         // Do not cache statistics of files whose checksums are not verified yet; a later request may return more.
         let last = |facts: &TabletFacts| facts.columns_exact || !facts.rows_exact;
         let mut known = self.lock();
-        if known.len() > MAX_KNOWN {
+        if known.len() > MAX_CACHED {
             known.clear();
         }
         known.extend(new.iter().filter(|(_, facts)| last(facts)).cloned());
@@ -77,8 +77,8 @@ async fn ask(
     source: &Arc<dyn Source>,
     table: &PinnedTable,
     backend: BackendId,
-    places: Vec<Place>,
-) -> Option<Vec<(Place, Arc<TabletFacts>)>> {
+    places: Vec<CacheKey>,
+) -> Option<Vec<(CacheKey, Arc<TabletFacts>)>> {
     let wanted = places.iter().map(|(tablet, version, _)| TabletVersion { tablet_id: tablet.0, version: *version });
     let schema = &table.table.schema;
     // After ALTER TABLE changed the columns, the files' column statistics no longer apply, so request only row counts.
@@ -89,7 +89,7 @@ async fn ask(
         columns: told.map(|column| column.name.clone()).collect(),
         ..ScanTicket::default()
     };
-    let answer = tokio::time::timeout(PATIENCE, source.facts(table.addresses.get(&backend)?, ticket));
+    let answer = tokio::time::timeout(FETCH_TIMEOUT, source.facts(table.addresses.get(&backend)?, ticket));
     let tablets = answer.await.ok()?.ok()?.tablets;
     // The reply must list the tablets in request order.
     let fits =

@@ -1,16 +1,16 @@
 //! DataFusion's table provider for a pinned table: pushes down conditions and projections, and selects the tablets to
 //! read.
 
-use super::assign::{Standing, assign};
+use super::assign::{ReplicaRank, assign};
 use super::buckets::Buckets;
 use super::conditions::{all, exact, physical};
 use super::exec::{Facts, ScanExec};
-use super::fetch::{Away, ScanSpec};
+use super::fetch::{ScanSpec, UnreachableBackends};
 use super::key_columns::KeyColumn;
 use super::pin::{PinnedTable, TabletRead};
 use super::prune::{Allowed, is_useful};
 use super::source::Source;
-use super::statistics::{Known, statistics};
+use super::statistics::{StatisticsCache, statistics};
 use crate::encode::FRACTION;
 use async_trait::async_trait;
 use coffer_fe_meta::catalog::table::{Partition, Table};
@@ -37,14 +37,20 @@ pub(crate) struct CofferTable {
     pinned: PinnedTable,
     schema: SchemaRef,
     source: Arc<dyn Source>,
-    known: Arc<Known>,
+    known: Arc<StatisticsCache>,
     /// Unreachable backends, shared by the statement's scans of this table.
-    away: Away,
+    away: UnreachableBackends,
 }
 
 impl CofferTable {
-    pub(crate) fn new(pinned: PinnedTable, source: Arc<dyn Source>, known: Arc<Known>) -> CofferTable {
-        CofferTable { schema: declared(&pinned.table.schema), pinned, source, known, away: Away::default() }
+    pub(crate) fn new(pinned: PinnedTable, source: Arc<dyn Source>, known: Arc<StatisticsCache>) -> CofferTable {
+        CofferTable {
+            schema: declared(&pinned.table.schema),
+            pinned,
+            source,
+            known,
+            away: UnreachableBackends::default(),
+        }
     }
 
     pub(crate) fn definition(&self) -> &coffer_table::Schema {
@@ -209,9 +215,9 @@ impl TableProvider for CofferTable {
         let standing = |tablet: &TabletRead, backend| {
             let reported = source.reported(tablet.tablet, backend);
             match reported {
-                _ if !source.alive(backend) => Standing::Dead,
-                Some(seen) if seen.version < tablet.version => Standing::Behind,
-                _ => Standing::Good,
+                _ if !source.alive(backend) => ReplicaRank::Dead,
+                Some(seen) if seen.version < tablet.version => ReplicaRank::Behind,
+                _ => ReplicaRank::Good,
             }
         };
         let streams = assign(tablets, standing, state.config().target_partitions());

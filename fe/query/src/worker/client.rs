@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How often the CPU time of a planning worker is read.
-const CPU_CHECK_EVERY: Duration = Duration::from_millis(100);
+const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs statements in worker processes.
 #[derive(Clone)]
@@ -108,7 +108,7 @@ impl Workers {
 async fn planning_limit(process: &Process) -> Error {
     let allowed = process.cpu_time() + MAX_PLANNING_CPU;
     loop {
-        tokio::time::sleep(CPU_CHECK_EVERY).await;
+        tokio::time::sleep(CPU_CHECK_INTERVAL).await;
         if process.cpu_time() > allowed {
             return Error::limit(format!(
                 "the query exceeds the planning time limit of {} s; simplify its expressions or split it into several statements",

@@ -11,11 +11,11 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 /// How often memory is measured while statements run.
-const MEASURE_EVERY: Duration = Duration::from_millis(20);
+const MEASURE_INTERVAL: Duration = Duration::from_millis(20);
 /// An idle worker is stopped after one to two times this interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A worker that is still busy this long after its statement ended is killed.
-const READY_WITHIN: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Pool {
     setup: Setup,
@@ -107,7 +107,7 @@ impl Lease {
     pub(super) fn release(self) {
         let Lease { mut worker, pool, slot } = self;
         tokio::spawn(async move {
-            let ready = matches!(timeout(READY_WITHIN, worker.reply()).await, Ok(Ok(Reply::Ready)));
+            let ready = matches!(timeout(READY_TIMEOUT, worker.reply()).await, Ok(Ok(Reply::Ready)));
             if ready && budget::charged(worker.process.memory()) == 0 {
                 lock(&pool.idle).push((worker, Instant::now()));
             }
@@ -121,7 +121,7 @@ async fn supervise(pool: Weak<Pool>, leased: Arc<Notify>) {
         if !busy {
             let _ = timeout(IDLE_TIMEOUT, leased.notified()).await;
         }
-        sleep(MEASURE_EVERY).await;
+        sleep(MEASURE_INTERVAL).await;
     }
 }
 

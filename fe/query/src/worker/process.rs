@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long a worker has to exit after its socket was closed, before it is killed.
-const EXIT_WITHIN: Duration = Duration::from_millis(200);
+const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longer lines of a worker's standard error are logged in pieces.
 const LOG_LINE_BYTES: u64 = 4 << 10;
 
@@ -154,7 +154,7 @@ pub(super) fn unexpected() -> Error {
 async fn reap(mut child: Child, process: Arc<Process>, dropped: CancellationToken, spill_dir: PathBuf) {
     let overdue = async {
         dropped.cancelled().await;
-        tokio::time::sleep(EXIT_WITHIN).await;
+        tokio::time::sleep(EXIT_TIMEOUT).await;
     };
     tokio::select! {
         () = relay_log(child.stderr.take(), &process) => {}

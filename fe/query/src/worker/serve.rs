@@ -8,7 +8,7 @@ use super::protocol::{self, Action, Command, MAX_COMMAND_BYTES, Reply, Setup, re
 use crate::lookup::{Lookup, Metadata};
 use crate::scan::pin::Pinned;
 use crate::scan::source::{Flight, Relayed};
-use crate::thread_pool::Lane;
+use crate::thread_pool::QueryRuntime;
 use crate::{Executor, PLAN_STACK_BYTES, Request};
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
@@ -50,7 +50,7 @@ pub fn run_worker(version: &'static str) -> Result<()> {
 /// Sets resource limits. They only back up the frontend's measurements, so failing to set them is not fatal.
 fn confine(memory_bytes: usize) {
     // RLIMIT_DATA counts untouched pages too: thread stacks and the spare capacity of buffers.
-    let data = memory_bytes.saturating_mul(2).saturating_add(Lane::stack_bytes() + 2 * PLAN_STACK_BYTES);
+    let data = memory_bytes.saturating_mul(2).saturating_add(QueryRuntime::stack_bytes() + 2 * PLAN_STACK_BYTES);
     for (resource, limit) in [(Resource::Data, data as u64), (Resource::Core, 0)] {
         let inherited = getrlimit(resource);
         let current = Some(inherited.current.map_or(limit, |current| current.min(limit)));

@@ -381,7 +381,7 @@ fn sample_of_rules_10() -> State {
     coffer_fe_meta::apply::begin_epoch(&mut state, 1_800_000_000_000);
     let id = state.schedules.keys().next().unwrap().clone();
     let change = ScheduleChange::Ledger(LedgerChange::Adopt(vec![("adopted".to_owned(), 7)]));
-    let partition = state.lots().next().unwrap().partition.id;
+    let partition = state.all_partitions().next().unwrap().partition.id;
     let forward = vec![RollForward { partition, version: 9, lineage: Default::default() }];
     let settlement = Settlement { forward, now_ms: 30, ..Settlement::default() };
     for command in [Command::Schedule { id, change, now_ms: 20 }, Command::Settle(settlement)] {

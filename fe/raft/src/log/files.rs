@@ -5,7 +5,7 @@
 //! crash leaves at most a `*.tmp` file and a torn batch at the end of the newest segment; the next start removes both.
 
 use super::frame::{self, Batch, Damage, HEAD_BYTES, Head, Kind, MARK_BYTES};
-use super::index::Book;
+use super::index::LogContents;
 use coffer_fe_meta::error::{Context, Error, Result};
 use coffer_fe_meta::limits;
 use coffer_stdx::fsx;
@@ -27,13 +27,13 @@ pub(crate) struct Segment {
 
 /// The location of a record in a segment.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct RecordLocation {
     segment: Arc<Segment>,
     offset: u64,
     length: usize,
 }
 
-impl Place {
+impl RecordLocation {
     /// Reads the payload and verifies its checksum.
     pub(crate) fn read(&self) -> Result<Vec<u8>> {
         let mut bytes = vec![0; self.length];
@@ -82,18 +82,18 @@ pub(super) struct Files {
 }
 
 /// Reads all segments without modifying them, ignoring a torn tail.
-pub(super) fn read(dir: &Path) -> Result<Book<Place>> {
+pub(super) fn read(dir: &Path) -> Result<LogContents<RecordLocation>> {
     match dir.try_exists().context(|| format!("look at {}", dir.display()))? {
         true => load(dir, false).map(|(book, _)| book),
-        false => Ok(Book::default()),
+        false => Ok(LogContents::default()),
     }
 }
 
-type Loaded = (Book<Place>, Option<Files>);
+type Loaded = (LogContents<RecordLocation>, Option<Files>);
 
 /// Reads all segments. With `cut`, truncates a torn tail.
 fn load(dir: &Path, cut: bool) -> Result<Loaded> {
-    let mut book = Book::default();
+    let mut book = LogContents::default();
     let mut files: Option<Files> = None;
     let paths = list(dir, cut)?;
     for (at, path) in paths.iter().enumerate() {
@@ -105,13 +105,13 @@ fn load(dir: &Path, cut: bool) -> Result<Loaded> {
         check_number(path, head, files.as_ref())?;
         let scanned = frame::scan(&bytes, head, last).map_err(|Damage { offset, why }| damaged(path, offset, why))?;
         if scanned.torn && cut {
-            cut_tail(&file, path, (scanned.end, bytes.len()))?;
+            cut_tail(&file, path, scanned.end, bytes.len())?;
         }
         let segment = Arc::new(Segment { path: path.clone(), file });
         let mut last_entry = 0;
         for record in &scanned.records {
             let length = frame::RECORD_HEAD_BYTES + record.payload.len();
-            let place = Place { segment: Arc::clone(&segment), offset: record.offset, length };
+            let place = RecordLocation { segment: Arc::clone(&segment), offset: record.offset, length };
             if record.kind == Kind::Entry {
                 last_entry = last_entry.max(frame::numbered(record.payload).map_or(0, |(index, _)| index));
             }
@@ -164,7 +164,7 @@ fn check_number(path: &Path, head: Head, before: Option<&Files>) -> Result<()> {
     }
 }
 
-fn cut_tail(file: &File, path: &Path, (end, length): (u64, usize)) -> Result<()> {
+fn cut_tail(file: &File, path: &Path, end: u64, length: usize) -> Result<()> {
     tracing::warn!(path = %path.display(), from = end, bytes = length as u64 - end, "truncated an incomplete write \
          at the end of the metadata log");
     let cut = file.set_len(end).and_then(|()| file.sync_all());
@@ -173,7 +173,7 @@ fn cut_tail(file: &File, path: &Path, (end, length): (u64, usize)) -> Result<()>
 
 impl Files {
     /// Opens the segments in a directory, creating the first if there is none.
-    pub(super) fn open(dir: &Path) -> Result<(Book<Place>, Files)> {
+    pub(super) fn open(dir: &Path) -> Result<(LogContents<RecordLocation>, Files)> {
         match load(dir, true)? {
             (book, Some(files)) => Ok((book, files)),
             (book, None) => {
@@ -250,8 +250,8 @@ impl Files {
     }
 
     /// The location of a record in a batch that was written at `start`.
-    pub(super) fn place(&self, start: u64, (offset, length): (usize, usize)) -> Place {
-        Place { segment: Arc::clone(&self.newest), offset: start + offset as u64, length }
+    pub(super) fn place(&self, start: u64, (offset, length): (usize, usize)) -> RecordLocation {
+        RecordLocation { segment: Arc::clone(&self.newest), offset: start + offset as u64, length }
     }
 
     /// Deletes the oldest segments whose entries are all purged.

@@ -142,7 +142,7 @@ impl Batch {
     /// Fills in the mark and returns the encoded batch.
     pub(crate) fn seal(mut self, salt: u64, number: u64) -> Vec<u8> {
         let body = self.bytes.get(MARK_BYTES..).unwrap_or_default();
-        let mark = mark(BATCH, salt, (number, body));
+        let mark = mark(BATCH, salt, number, body);
         self.bytes.splice(..MARK_BYTES.min(self.bytes.len()), mark);
         self.bytes
     }
@@ -150,10 +150,10 @@ impl Batch {
 
 /// The mark that is written once a batch is durable.
 pub(crate) fn acknowledgement(salt: u64, number: u64) -> [u8; MARK_BYTES] {
-    mark(ACKNOWLEDGED, salt, (number, &[]))
+    mark(ACKNOWLEDGED, salt, number, &[])
 }
 
-fn mark(magic: &[u8; 4], salt: u64, (number, body): (u64, &[u8])) -> [u8; MARK_BYTES] {
+fn mark(magic: &[u8; 4], salt: u64, number: u64, body: &[u8]) -> [u8; MARK_BYTES] {
     let mut out = [0; MARK_BYTES];
     out[..4].copy_from_slice(magic);
     out[4..12].copy_from_slice(&number.to_le_bytes());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// A log's entries, vote, purge point and commit point.
 #[derive(Debug)]
-pub(crate) struct Book<P> {
+pub(crate) struct LogContents<P> {
     slots: BTreeMap<u64, Slot<P>>,
     pub(crate) vote: Option<Vote>,
     /// The last entry purged because a snapshot covers it.
@@ -32,9 +32,9 @@ pub(crate) struct Slot<P> {
     pub(crate) bytes: usize,
 }
 
-impl<P> Default for Book<P> {
-    fn default() -> Book<P> {
-        Book {
+impl<P> Default for LogContents<P> {
+    fn default() -> LogContents<P> {
+        LogContents {
             slots: BTreeMap::new(),
             vote: None,
             purged: None,
@@ -46,7 +46,7 @@ impl<P> Default for Book<P> {
     }
 }
 
-impl<P: Clone> Book<P> {
+impl<P: Clone> LogContents<P> {
     /// Applies a record read from disk. `place` is the location of its payload.
     pub(crate) fn replay(&mut self, kind: Kind, payload: &[u8], place: P) -> Result<(), &'static str> {
         match kind {
@@ -172,13 +172,13 @@ mod tests {
         Arc::new(Entry { log_id: id(index), payload: EntryPayload::Blank })
     }
 
-    fn indexes(book: &Book<u64>) -> Vec<u64> {
+    fn indexes(book: &LogContents<u64>) -> Vec<u64> {
         book.range(0, u64::MAX).iter().map(|(index, _)| *index).collect()
     }
 
     #[test]
     fn replaying_records_rebuilds_the_log() {
-        let mut book = Book::default();
+        let mut book = LogContents::default();
         for index in 0..6_u64 {
             let payload = [&index.to_le_bytes()[..], b"{}"].concat();
             book.replay(Kind::Entry, &payload, index).unwrap();
@@ -198,10 +198,10 @@ mod tests {
 
     #[test]
     fn the_cache_is_bounded_and_keeps_unsynced_entries() {
-        let mut book = Book::default();
+        let mut book = LogContents::default();
         let (half, all) = (limits::LOG_CACHE_BYTES / 2 + 1, [entry(1), entry(2), entry(3)]);
         all.iter().for_each(|entry| book.append(Arc::clone(entry), half));
-        let in_memory = |book: &Book<u64>| -> Vec<u64> {
+        let in_memory = |book: &LogContents<u64>| -> Vec<u64> {
             book.range(0, 9).into_iter().filter(|(_, slot)| slot.entry.is_some()).map(|(index, _)| index).collect()
         };
         assert_eq!(in_memory(&book), [1, 2, 3]);

@@ -18,11 +18,11 @@ use coffer_fe_meta::error::{Context, Error, Result};
 use coffer_fe_meta::limits;
 use coffer_stdx::fsx;
 use files::Files;
-pub(super) use files::Place;
+pub(super) use files::RecordLocation;
 pub(super) use frame::{Batch, Kind};
 #[cfg(test)]
 pub(super) use frame::{HEAD_BYTES, Head, acknowledgement, head, numbered, read_head, scan};
-pub(super) use index::Book;
+pub(super) use index::LogContents;
 use openraft::storage::{LogFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{ErrorSubject, ErrorVerb, OptionalSend};
 use std::fmt::Debug;
@@ -47,7 +47,7 @@ pub(super) struct LogStore {
 
 struct Shared {
     dir: PathBuf,
-    book: Mutex<Book<Place>>,
+    book: Mutex<LogContents<RecordLocation>>,
     counters: Arc<LogCounters>,
     /// The directory lock, held while any handle or the writer exists.
     _lock: File,
@@ -136,7 +136,7 @@ impl LogStore {
 }
 
 /// Reads a log without modifying it, ignoring a torn tail.
-pub(super) fn read(dir: &Path) -> Result<Book<Place>> {
+pub(super) fn read(dir: &Path) -> Result<LogContents<RecordLocation>> {
     files::read(dir)
 }
 
@@ -153,7 +153,7 @@ fn lock(dir: &Path) -> Result<File> {
 }
 
 /// Gets an entry from the cache or from disk.
-pub(super) fn entry_of(index: u64, slot: index::Slot<Place>) -> Result<Entry> {
+pub(super) fn entry_of(index: u64, slot: index::Slot<RecordLocation>) -> Result<Entry> {
     match (slot.entry, slot.place) {
         (Some(entry), _) => Ok(Arc::unwrap_or_clone(entry)),
         (None, Some(place)) => {
@@ -169,7 +169,7 @@ pub(super) fn entry_of(index: u64, slot: index::Slot<Place>) -> Result<Entry> {
 }
 
 impl Shared {
-    fn book(&self) -> MutexGuard<'_, Book<Place>> {
+    fn book(&self) -> MutexGuard<'_, LogContents<RecordLocation>> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -25,10 +25,10 @@ pub(super) fn any(state: &State, rng: &mut StdRng) -> Command {
     match rng.random_range(0..16) {
         0 | 1 => Command::CreateDatabase { name },
         2 => Command::DropDatabase { db: database },
-        3..6 => Command::CreateTable(new_table(state, (database, name), now_ms)),
+        3..6 => Command::CreateTable(new_table(state, database, name, now_ms)),
         6 => Command::DropTable { db: database, table },
         7 | 8 => Command::BeginTransaction { label: name, db: database, table, now_ms, deadline_ms: now_ms + 9 },
-        9..12 => transaction(state, (database, table), now_ms, rng),
+        9..12 => transaction(state, database, table, now_ms, rng),
         12 => Command::CreateRepository(NewRepository {
             name: name.clone(),
             remote_name: name,
@@ -49,7 +49,7 @@ fn pick<'a, T: Copy + 'a>(items: impl Iterator<Item = &'a T>, rng: &mut StdRng) 
     (!items.is_empty()).then(|| items[rng.random_range(0..items.len())])
 }
 
-fn new_table(state: &State, (db, name): (DbId, String), now_ms: u64) -> NewTable {
+fn new_table(state: &State, db: DbId, name: String, now_ms: u64) -> NewTable {
     let column = Column {
         name: "k".to_owned(),
         kind: ColumnType::Int,
@@ -84,7 +84,7 @@ fn new_table(state: &State, (db, name): (DbId, String), now_ms: u64) -> NewTable
     }
 }
 
-fn transaction(state: &State, (db, table): (DbId, TableId), now_ms: u64, rng: &mut StdRng) -> Command {
+fn transaction(state: &State, db: DbId, table: TableId, now_ms: u64, rng: &mut StdRng) -> Command {
     let Some(transaction) = pick(state.transactions.keys(), rng) else {
         return Command::DropTable { db, table: TableId(1) };
     };

@@ -1,7 +1,7 @@
 //! A simulated disk with log segments and a snapshot. A crash tears the current write.
 
 use crate::image;
-use crate::log::{Batch, Book, HEAD_BYTES, Head, Kind, acknowledgement, head, numbered, read_head, scan};
+use crate::log::{Batch, HEAD_BYTES, Head, Kind, LogContents, acknowledgement, head, numbered, read_head, scan};
 use crate::types::{Entry, LogId, SnapshotMeta, Vote};
 use coffer_fe_meta::state::State;
 use rand::Rng;
@@ -41,7 +41,8 @@ impl Disk {
     /// Writes a batch. With `crash`, tears the write at a random point and returns false.
     pub(super) fn write(
         &mut self,
-        (vote, purged): (Vote, Option<LogId>),
+        vote: Vote,
+        purged: Option<LogId>,
         writes: &[Write],
         crash: Option<&mut StdRng>,
     ) -> bool {
@@ -109,7 +110,7 @@ impl Disk {
         if let Some(snapshot) = &self.snapshot {
             (found.meta, found.state) = image::read(&snapshot[..], Path::new("snapshot")).unwrap();
         }
-        let mut book: Book<Vec<u8>> = Book::default();
+        let mut book: LogContents<Vec<u8>> = LogContents::default();
         let count = self.files.len();
         for (at, (bytes, last)) in self.files.iter_mut().enumerate() {
             let head = read_head(bytes, "f").unwrap();

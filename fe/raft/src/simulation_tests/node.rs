@@ -122,7 +122,7 @@ impl Node {
             found.meta.last_log_id.filter(|last| self.log.last().is_none_or(|l| l.log_id.index < last.index))
         {
             // A snapshot was installed and the log before it not yet purged.
-            self.disk.write((self.vote, self.purged), &[Write::Purge(last)], None);
+            self.disk.write(self.vote, self.purged, &[Write::Purge(last)], None);
             self.purged = Some(last);
             self.log.clear();
         }
@@ -135,7 +135,7 @@ impl Node {
     /// Writes records to disk. Returns false if the node crashed during the write.
     fn persist(&mut self, writes: &[Write], rng: &mut StdRng) -> bool {
         let crash = rng.random_bool(CRASH) && self.faults;
-        self.up = self.disk.write((self.vote, self.purged), writes, crash.then_some(rng));
+        self.up = self.disk.write(self.vote, self.purged, writes, crash.then_some(rng));
         self.up
     }
 
@@ -232,7 +232,7 @@ impl Node {
         match message {
             Message::AskVote { last, .. } => self.asked_for_vote(from, last, rng),
             Message::Vote { .. } => self.elected(from, rng),
-            Message::Append { before, entries, commit, .. } => self.follow(from, (before, entries, commit), rng),
+            Message::Append { before, entries, commit, .. } => self.follow(from, before, entries, commit, rng),
             Message::Appended { upto, .. } => {
                 let at = from as usize - 1;
                 self.matched[at] = self.matched[at].max(upto);
@@ -275,12 +275,7 @@ impl Node {
         if self.append(blank, rng) { self.tick() } else { Vec::new() }
     }
 
-    fn follow(
-        &mut self,
-        from: u64,
-        (before, entries, commit): ((u64, u64), Vec<Entry>, u64),
-        rng: &mut StdRng,
-    ) -> Sends {
+    fn follow(&mut self, from: u64, before: (u64, u64), entries: Vec<Entry>, commit: u64, rng: &mut StdRng) -> Sends {
         self.role = Role::Follower;
         let known = before.0 <= self.base.0 || self.term_at(before.0) == Some(before.1);
         if !known {

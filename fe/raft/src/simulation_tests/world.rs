@@ -23,7 +23,7 @@ pub(super) struct World {
     network: BTreeMap<(u64, u64), (u64, u64, Message)>,
     sent: u64,
     /// Each node's election deadline.
-    patience: Vec<u64>,
+    election_deadlines: Vec<u64>,
     faults: bool,
     /// The entry applied at each index, and the state after it.
     truth: Vec<(Entry, State)>,
@@ -45,7 +45,7 @@ impl World {
         let count = if rng.random_bool(0.3) { 5 } else { 3 };
         World {
             nodes: (1..=count).map(|id| Node::new(id, count)).collect(),
-            patience: (0..count).map(|_| rng.random_range(10..40)).collect(),
+            election_deadlines: (0..count).map(|_| rng.random_range(10..40)).collect(),
             rng,
             now: 0,
             network: BTreeMap::new(),
@@ -90,7 +90,7 @@ impl World {
             }
             // A stale leader must not reset the election timer, or the node would never start an election.
             if self.nodes[at].hears_leader(&message) {
-                self.patience[at] = self.now + self.rng.random_range(15..45);
+                self.election_deadlines[at] = self.now + self.rng.random_range(15..45);
             }
             let sends = self.nodes[at].receive(from, message, &mut self.rng);
             self.after(at, sends);
@@ -100,8 +100,8 @@ impl World {
             if node.leads() {
                 let sends = if self.now.is_multiple_of(3) { node.tick() } else { Vec::new() };
                 self.after(at, sends);
-            } else if node.up && self.now >= self.patience[at] {
-                self.patience[at] = self.now + self.rng.random_range(15..45);
+            } else if node.up && self.now >= self.election_deadlines[at] {
+                self.election_deadlines[at] = self.now + self.rng.random_range(15..45);
                 let sends = node.stand(&mut self.rng);
                 self.after(at, sends);
             }
@@ -132,7 +132,7 @@ impl World {
 
     fn start(&mut self, at: usize) {
         self.nodes[at].restart();
-        self.patience[at] = self.now + self.rng.random_range(15..45);
+        self.election_deadlines[at] = self.now + self.rng.random_range(15..45);
         let (applied, state) = (self.nodes[at].applied as usize, &self.nodes[at].state);
         // A state loaded from a snapshot must equal the state applied up to that index.
         assert!(applied == 0 || self.truth[applied - 1].1 == *state, "snapshot of {applied}");

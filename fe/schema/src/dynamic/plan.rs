@@ -1,6 +1,7 @@
 //! Plans which dynamic partitions of a table to create and drop at a given time. Pure.
 
 use super::spec::Spec;
+pub use crate::compat::in_plan::*;
 use crate::periods::{Moment, weekday};
 use coffer_fe_meta::catalog::table::Partition;
 use coffer_fe_meta::error::{Error, Result};
@@ -56,11 +57,12 @@ pub fn check_number(spec: &Spec, most: u64) -> Result<()> {
 }
 
 /// Plans a table's partitions at `now`, in its time zone. Adds nothing if it requires more than `most`.
-pub fn plan<'a>(
+pub fn plan_changes<'a>(
     spec: &Spec,
     kind: ColumnType,
     partitions: impl Iterator<Item = &'a Partition> + Clone,
-    (now, most): (Moment, u64),
+    now: Moment,
+    most: u64,
 ) -> Plan {
     let mut plan = Plan::default();
     if let Err(error) = check_number(spec, most) {
@@ -144,8 +146,8 @@ mod tests {
     }
 
     /// The `(now, most)` argument of `plan` for a time given as text.
-    fn at(text: &str) -> (Moment, u64) {
-        (Moment::at(calendar::parse_datetime(text.as_bytes(), 0).unwrap()), 500)
+    fn at(text: &str) -> Moment {
+        Moment::at(calendar::parse_datetime(text.as_bytes(), 0).unwrap())
     }
 
     fn names(plan: &Plan) -> Vec<&str> {
@@ -153,7 +155,7 @@ mod tests {
     }
 
     fn planned(spec: &Spec, kind: ColumnType, now: &str) -> Vec<String> {
-        let plan = plan(spec, kind, std::iter::empty(), at(now));
+        let plan = plan_changes(spec, kind, std::iter::empty(), at(now), 500);
         plan.add.iter().map(|(name, range)| format!("{name} {}", range.upper[0].format(kind))).collect()
     }
 
@@ -218,10 +220,10 @@ mod tests {
             partition(2, "wide", "2024-03-01", "2024-03-05"),
             partition(3, "P20240228", "2023-01-01", "2023-01-02"),
         ];
-        let made = plan(&spec, ColumnType::Date, there.iter(), at("2024-02-29"));
+        let made = plan_changes(&spec, ColumnType::Date, there.iter(), at("2024-02-29"), 500);
         assert!(made.add.is_empty(), "{made:?}");
         assert!(made.conflict.unwrap().contains("of partition p20240228 is intersected with partition P20240228"));
-        let made = plan(&spec, ColumnType::Date, there[..1].iter(), at("2024-02-29"));
+        let made = plan_changes(&spec, ColumnType::Date, there[..1].iter(), at("2024-02-29"), 500);
         assert_eq!((names(&made), made.conflict.clone()), (vec!["p20240228", "p20240301", "p20240302"], None));
     }
 
@@ -235,7 +237,7 @@ mod tests {
             partition(5, "e", "2024-03-03", "2024-03-04"),
         ];
         let dropped = |pairs: &[(&str, &str)]| {
-            let plan = plan(&spec(pairs), ColumnType::Date, there.iter(), at("2024-02-29 10:00:00"));
+            let plan = plan_changes(&spec(pairs), ColumnType::Date, there.iter(), at("2024-02-29 10:00:00"), 500);
             plan.drop.iter().map(|id| id.0).collect::<Vec<_>>()
         };
         assert_eq!(dropped(&[]), [0; 0]);
@@ -247,7 +249,7 @@ mod tests {
     #[test]
     fn too_many_partitions_are_refused() {
         let many = spec(&[("create_history_partition", "true"), ("start", "-99999")]);
-        let made = |spec: &Spec| plan(spec, ColumnType::Date, std::iter::empty(), at("2024-02-29"));
+        let made = |spec: &Spec| plan_changes(spec, ColumnType::Date, std::iter::empty(), at("2024-02-29"), 500);
         let plan = made(&many);
         assert!(plan.add.is_empty() && plan.conflict.unwrap().starts_with("Too many dynamic partitions: 100002"));
         assert_eq!(made(&spec(&[("end", "499")])).add.len(), 500);

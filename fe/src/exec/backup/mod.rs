@@ -8,6 +8,7 @@ pub(in crate::exec) mod show;
 mod snapshots;
 
 pub use crate::compat::in_backup::*;
+pub use crate::compat::in_exec_backup::*;
 pub(in crate::exec) use explain::explain_backup;
 pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
 
@@ -58,14 +59,15 @@ pub fn show(context: &Context, session: &Session, database: Option<&str>, filter
 }
 
 /// SHOW SNAPSHOT.
-pub async fn show_snapshot(
+pub async fn show_snapshots(
     context: &Context,
     session: &Session,
     repository: &str,
-    (label, timestamp): (Option<&str>, Option<&str>),
+    label: Option<&str>,
+    timestamp: Option<&str>,
 ) -> Result<Answer> {
     need_admin(context, session)?;
-    snapshots::rows(context, repository, (label, timestamp)).await.map(Answer::Rows)
+    snapshots::rows(context, repository, label, timestamp).await.map(Answer::Rows)
 }
 
 /// CANCEL BACKUP.
@@ -75,7 +77,7 @@ pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Resu
 
 /// CANCEL BACKUP or CANCEL RESTORE: cancels the database's running job if it is of this kind.
 pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kind: JobKind) -> Result<Answer> {
-    let job = context.meta.view(|state| meant(state, session.database.as_deref(), what, kind))?;
+    let job = context.meta.view(|state| job_to_cancel(state, session.database.as_deref(), what, kind))?;
     let message = context.meta.view(|state| cancel_text(state, job));
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message };
     context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await?;
@@ -83,7 +85,7 @@ pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kin
 }
 
 /// The running job that a CANCEL refers to.
-fn meant(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
+fn job_to_cancel(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
     let database = state.database_or_current(what.database.as_deref(), current)?;
     let word = kind.name();
     let fits =
@@ -124,7 +126,7 @@ mod tests {
                 value: value.to_owned(),
             };
             let what = Cancel { database: None, label: label.map(condition) };
-            meant(&state, Some("db"), &what, kind).map_err(|error| error.message().to_owned())
+            job_to_cancel(&state, Some("db"), &what, kind).map_err(|error| error.message().to_owned())
         };
         for good in [None, Some((RowOperator::Equal, "s1")), Some((RowOperator::Like, "s_"))] {
             assert_eq!(find(JobKind::Backup, good), Ok(job), "{good:?}");

@@ -73,9 +73,9 @@ fn row(context: &Context, job: &BackupJob) -> Vec<Option<String>> {
     let running = !job.state.is_over();
     let shown = if running {
         let alive = |backend| context.backends.alive(backend);
-        Cells::of(context, &unfinished(job, &progress, alive), &progress)
+        TaskCells::of(context, &unfinished(job, &progress, alive), &progress)
     } else {
-        Cells::default()
+        TaskCells::default()
     };
     vec![
         Some(job.id.to_string()),
@@ -212,27 +212,31 @@ pub(in crate::exec) fn status(error: Option<&JobError>) -> String {
 
 /// The three cells that list a job's unfinished tasks, their progress and their errors.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::exec) struct Cells {
+pub(in crate::exec) struct TaskCells {
     pub(in crate::exec) unfinished: String,
     pub(in crate::exec) progress: String,
     pub(in crate::exec) errors: String,
 }
 
-impl Cells {
+impl TaskCells {
     /// Builds the cells for these tasks. A task that waits for a dead backend shows that as its error.
-    pub(in crate::exec) fn of(context: &Context, open: &[(Key, Option<BackendId>)], progress: &JobProgress) -> Cells {
+    pub(in crate::exec) fn of(
+        context: &Context,
+        open: &[(Key, Option<BackendId>)],
+        progress: &JobProgress,
+    ) -> TaskCells {
         let away = |backend: &BackendId| {
             let status = context.backends.status(*backend).filter(|status| !status.alive)?;
             Some(format!("backend {} is not alive: {}", status.address, status.error))
         };
-        Cells::new(open, progress, away)
+        TaskCells::new(open, progress, away)
     }
 
     fn new(
         open: &[(Key, Option<BackendId>)],
         progress: &JobProgress,
         away: impl Fn(&BackendId) -> Option<String>,
-    ) -> Cells {
+    ) -> TaskCells {
         let known = |key: &Key| progress.tasks.get(key);
         let unfinished = open.iter().map(|(key, backend)| (key, backend.map_or(String::new(), |id| id.to_string())));
         let unfinished: Vec<String> =
@@ -247,7 +251,7 @@ impl Cells {
             Some((*key, error.or_else(|| backend.as_ref().and_then(&away))?))
         });
         let errors = errors.chain(others.filter_map(|(key, task)| Some((*key, task.error.clone()?))));
-        Cells {
+        TaskCells {
             unfinished: unfinished.join(", "),
             progress: list(moving.map(|(key, task)| (*key, steps(task)))),
             errors: list(errors),
@@ -331,7 +335,7 @@ mod tests {
         let failed = TaskProgress { error: Some("broken".to_owned()), ..TaskProgress::default() };
         progress.tasks.insert(Key::Snapshot(BackendId(7)), failed);
         let open = [(one, Some(BackendId(5))), (two, Some(BackendId(6)))];
-        let cells = Cells::new(&open, &progress, |backend| (backend.0 == 6).then(|| "away".to_owned()));
+        let cells = TaskCells::new(&open, &progress, |backend| (backend.0 == 6).then(|| "away".to_owned()));
         assert_eq!(cells.unfinished, "[1=5], [2=6]");
         assert_eq!(cells.progress, "[1: 3/8]");
         assert_eq!(cells.errors, "[2: away], [snapshot-7: broken]");

@@ -21,7 +21,8 @@ const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
 pub(in crate::exec) async fn rows(
     context: &Context,
     repository: &str,
-    (label, timestamp): (Option<&str>, Option<&str>),
+    label: Option<&str>,
+    timestamp: Option<&str>,
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {

@@ -1,21 +1,21 @@
 //! DECOMMISSION BACKEND, which is refused immediately if the remaining backends cannot host the replicas. No I/O.
 
 use coffer_fe_meta::command::{Command, DrainChange};
-use coffer_fe_meta::decommission::Lot;
+use coffer_fe_meta::decommission::PartitionRef;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::BackendId;
 
 /// The command that starts decommissioning these backends, if enough live backends remain for their replicas.
 pub(super) fn decommission(state: &State, named: Vec<BackendId>, alive: impl Fn(BackendId) -> bool) -> Result<Command> {
-    match in_the_way(state, &named, alive) {
+    match decommission_blocker(state, &named, alive) {
         Some(reason) => Err(Error::invalid(format!("the backends cannot be decommissioned: {reason}"))),
         None => Ok(Command::Drain(DrainChange::Decommission { backends: named, on: true })),
     }
 }
 
 /// Why the remaining live backends cannot host the replicas of `named`; `None` if they can.
-pub(in crate::exec) fn in_the_way(
+pub(in crate::exec) fn decommission_blocker(
     state: &State,
     named: &[BackendId],
     alive: impl Fn(BackendId) -> bool,
@@ -25,27 +25,27 @@ pub(in crate::exec) fn in_the_way(
     if living == 0 {
         return Some("no live backend would be left; add another one first".to_owned());
     }
-    let wanted = |lot: &Lot<'_>| {
-        let here = lot.partition.tablets.iter().filter(|tablet| tablet.replicas.iter().any(|id| named.contains(id)));
+    let wanted = |placed: &PartitionRef<'_>| {
+        let here = placed.partition.tablets.iter().filter(|tablet| tablet.replicas.iter().any(|id| named.contains(id)));
         here.map(|tablet| tablet.replicas.len()).max().unwrap_or_default()
     };
-    let lot = state.lots().find(|lot| wanted(lot) > living)?;
-    let (name, cure) = name_of(state, &lot);
+    let placed = state.all_partitions().find(|placed| wanted(placed) > living)?;
+    let (name, cure) = name_of(state, &placed);
     Some(format!(
         "{name} has {} replicas per tablet, and {living} other live backends would be left; add one first{cure}",
-        wanted(&lot)
+        wanted(&placed)
     ))
 }
 
 /// Describes a partition for the error message. Also returns the closing words of the advice for that case.
-fn name_of(state: &State, lot: &Lot<'_>) -> (String, &'static str) {
-    let table = lot.db.and_then(|db| state.table_by_id(db, lot.table));
+fn name_of(state: &State, placed: &PartitionRef<'_>) -> (String, &'static str) {
+    let table = placed.db.and_then(|db| state.table_by_id(db, placed.table));
     match table {
         Some((database, table)) => {
             (format!("table '{}.{}'", database.name, table.name), " with ALTER SYSTEM ADD BACKEND")
         }
         None => (
-            format!("partition '{}' in the recycle bin", lot.partition.name),
+            format!("partition '{}' in the recycle bin", placed.partition.name),
             ", or wait until it expires (see SHOW CATALOG RECYCLE BIN)",
         ),
     }

@@ -37,7 +37,7 @@ pub(super) async fn drop(context: &Context, addresses: &[String], observer: bool
         return Err(Error::conflict(format!("dropping {} would lose the majority: {why}", addresses.join(", "))));
     }
     meta.propose(Command::DropFrontends { ids: ids.clone() }).await?;
-    membership::gone(meta, &ids).await?;
+    membership::wait_until_removed(meta, &ids).await?;
     Ok(Answer::ok())
 }
 
@@ -66,7 +66,7 @@ async fn alive(context: &Context, ids: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         if id == meta.node_id() {
             return Some(id);
         }
-        let status = meta.peers()?.status(&address, limits::STATUS_WITHIN).await.ok()?;
+        let status = meta.peers()?.status(&address, limits::STATUS_TIMEOUT).await.ok()?;
         (status.node_id == id).then_some(id)
     });
     join_all(ask).await.into_iter().flatten().collect()

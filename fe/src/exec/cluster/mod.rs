@@ -22,7 +22,7 @@ const DROP_WARNING: &str = "It is highly NOT RECOMMENDED to use DROP BACKEND stm
                             instead of DROP";
 
 /// How long a new leader tries to contact the backends before it treats the unreached ones as dead.
-const ACQUAINTED_WITHIN: Duration = Duration::from_secs(5);
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn alter_system(context: &Context, statement: AlterSystem) -> Result<Answer> {
     let command = match statement {
@@ -37,7 +37,7 @@ pub(super) async fn alter_system(context: &Context, statement: AlterSystem) -> R
         }
         AlterSystem::DecommissionBackend(named) => {
             let all: Vec<BackendId> = context.meta.view(|state| state.backends.keys().copied().collect());
-            context.backends.acquainted(&all, ACQUAINTED_WITHIN).await;
+            context.backends.acquainted(&all, FIRST_CONTACT_TIMEOUT).await;
             context.meta.view(|state| {
                 let backends = find_backends(state, &named)?;
                 drain::decommission(state, backends, |backend| context.backends.alive(backend))

@@ -12,7 +12,7 @@ use coffer_proto::v1::task::Work;
 use std::time::Duration;
 
 /// How long to wait for a backend. A slower one continues in the background.
-const EMPTY_WITHIN: Duration = Duration::from_secs(300);
+const CLEAN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Tells the named backends to empty their trash, or all live backends if none are named.
 pub(in crate::exec) async fn clean(context: &Context, named: &[String]) -> Result<Answer> {
@@ -32,9 +32,9 @@ pub(in crate::exec) async fn clean(context: &Context, named: &[String]) -> Resul
 async fn clean_one(context: &Context, backend: BackendId) -> std::result::Result<(), String> {
     let id = format!("trash/{backend}/{}", context.backends.unique());
     let run = context.backends.run(backend, id, Work::CleanTrash(v1::CleanTrash {}));
-    match tokio::time::timeout(EMPTY_WITHIN, run).await {
+    match tokio::time::timeout(CLEAN_TIMEOUT, run).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(format!("backend {backend}: {error}")),
-        Err(_) => Err(format!("backend {backend}: not within {} s", EMPTY_WITHIN.as_secs())),
+        Err(_) => Err(format!("backend {backend}: not within {} s", CLEAN_TIMEOUT.as_secs())),
     }
 }

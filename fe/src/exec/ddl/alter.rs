@@ -47,7 +47,7 @@ impl Altered<'_> {
         self.schema.index_of(name).ok_or_else(|| error::unknown_column(name, &self.table.name))
     }
 
-    fn free(&self, name: &str) -> Result<()> {
+    fn check_name_unused(&self, name: &str) -> Result<()> {
         match self.schema.index_of(name) {
             Some(_) => {
                 Err(Error::already_exists(format!("Can not add column which already exists in base table: {name}"))
@@ -58,7 +58,7 @@ impl Altered<'_> {
     }
 
     /// Refuses a change to a partition or distribution column, since those determine where rows are stored.
-    fn places_no_rows(&self, name: &str, what: &str) -> Result<()> {
+    fn check_not_placement_column(&self, name: &str, what: &str) -> Result<()> {
         let is = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
         let kind = match (is(&self.table.partition_columns), is(&self.table.bucket_columns)) {
             (true, _) => "Partition",
@@ -85,12 +85,12 @@ impl Altered<'_> {
             }
             _ => return Ok(()),
         };
-        self.places_no_rows(name, &format!("changed from {from} to {to}: {why}"))
+        self.check_not_placement_column(name, &format!("changed from {from} to {to}: {why}"))
     }
 
     fn add(&mut self, column: &Column, place: &Place) -> Result<()> {
         let name = &column.name;
-        self.free(name)?;
+        self.check_name_unused(name)?;
         columns::check(column)?;
         if self.schema.columns.len() >= limits::MAX_COLUMNS {
             return Err(Error::limit(format!("a table has at most {} columns", limits::MAX_COLUMNS)));
@@ -144,7 +144,7 @@ impl Altered<'_> {
 
     fn drop(&mut self, name: &str) -> Result<()> {
         let at = self.find(name)?;
-        self.places_no_rows(name, "dropped")?;
+        self.check_not_placement_column(name, "dropped")?;
         if self.schema.sequence() == Some(at) {
             return Err(Error::invalid(format!("Sequence column[{name}] cannot be dropped")));
         }
@@ -165,9 +165,9 @@ impl Altered<'_> {
             return Err(Error::invalid("Same column name"));
         }
         if !name.eq_ignore_ascii_case(to) {
-            self.free(to)?;
+            self.check_name_unused(to)?;
         }
-        self.places_no_rows(name, "renamed")?;
+        self.check_not_placement_column(name, "renamed")?;
         if self.schema.columns[at].key && self.table.had_deletes {
             return Err(Error::not_supported(format!(
                 "renaming key column '{name}' is not supported: table '{}' stores the conditions of an earlier DELETE, which name \

@@ -4,7 +4,7 @@
 //! have changed since. A crash before the command is logged has no effect.
 
 use super::alter::{changed, with_index, without_index};
-use super::{chosen_partitions, noted, partition, settled, table_not_view};
+use super::{as_warning, chosen_partitions, partition, table_not_view, wait_for_visible_loads};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::dynamic;
@@ -51,19 +51,19 @@ pub(in crate::exec) async fn alter_table(
         }
         TableChange::AddIndex { index, if_not_exists } => {
             let Some(properties) = with_index(table, index, *if_not_exists)? else {
-                return Ok(noted(&Error::already_exists(format!("Duplicate key name '{}'", index.name))));
+                return Ok(as_warning(&Error::already_exists(format!("Duplicate key name '{}'", index.name))));
             };
             note = properties::without_effect(&Properties::new(), true);
             Definition::ChangeTable(Box::new(Changing { properties, ..unchanged() }))
         }
         TableChange::DropIndex { name, if_exists } => match without_index(table, name) {
             Some(properties) => Definition::ChangeTable(Box::new(Changing { properties, ..unchanged() })),
-            None if *if_exists => return Ok(noted(&no_index(name))),
+            None if *if_exists => return Ok(as_warning(&no_index(name))),
             None => return Err(no_index(name)),
         },
         TableChange::BuildIndex(name) => {
             without_index(table, name).ok_or_else(|| no_index(name))?;
-            return Ok(told(properties::without_effect(&Properties::new(), true)));
+            return Ok(done_with_warning(properties::without_effect(&Properties::new(), true)));
         }
         TableChange::Comment(text) => {
             if text.len() > limits::MAX_TEXT_BYTES {
@@ -80,7 +80,7 @@ pub(in crate::exec) async fn alter_table(
         TableChange::Replace { with, swap } => {
             let other = database.table(with).ok_or_else(|| error::unknown_table(with))?;
             if !swap {
-                settled(context, (db, Some(id)), None).await;
+                wait_for_visible_loads(context, db, Some(id), None).await;
             }
             Definition::ReplaceTable { db, table: id, with: other.id, swap: *swap, now_ms: now_ms() }
         }
@@ -91,15 +91,15 @@ pub(in crate::exec) async fn alter_table(
         TableChange::ModifyPartitions { names, properties } => {
             let Some(replicas) = properties::for_partition(properties)? else {
                 chosen_partitions(table, names)?;
-                return Ok(told(properties::without_effect(properties, false)));
+                return Ok(done_with_warning(properties::without_effect(properties, false)));
             };
-            partition::more_replicas(context, &state, (db, table), (names, replicas))?
+            partition::more_replicas(context, &state, db, table, names, replicas)?
         }
         TableChange::Rename(to) => Definition::RenameTable { db, table: id, name: to.clone() },
         TableChange::RenamePartition { name, to } => partition::renamed(db, table, name, to)?,
     };
     context.meta.propose(Command::Define(definition)).await?;
-    Ok(told(note))
+    Ok(done_with_warning(note))
 }
 
 fn no_index(name: &str) -> Error {
@@ -116,7 +116,7 @@ pub async fn alter_table_set(
     let state = context.meta.view(State::clone);
     let (database, table) = table_not_view(&state, name, session.database.as_deref())?;
     if let Some(replicas) = properties::replicas_to_set(properties, table)? {
-        let definition = partition::more_replicas(context, &state, (database.id, table), (&[], replicas))?;
+        let definition = partition::more_replicas(context, &state, database.id, table, &[], replicas)?;
         context.meta.propose(Command::Define(definition)).await?;
         return Ok(Answer::ok());
     }
@@ -126,7 +126,7 @@ pub async fn alter_table_set(
     let (db, table) = (database.id, table.id);
     let note = properties::warning(&properties, false);
     context.meta.propose(Command::SetProperties { db, table, properties }).await?;
-    Ok(told(note))
+    Ok(done_with_warning(note))
 }
 
 /// Validates new properties together with a table's existing ones. `most` limits its number of dynamic partitions.
@@ -150,8 +150,9 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
             spec::fits(&spec, table.partitioning.list, &table.partition_kinds())?;
         }
         dynamic::check_number(&merged, most)?;
-        if let Some(like) = colocate::group_of(table).and(table.new_buckets().zip(table.new_replicas())) {
-            colocate::check_ahead(&merged, like)?;
+        if let Some((buckets, replicas)) = colocate::group_of(table).and(table.new_buckets().zip(table.new_replicas()))
+        {
+            colocate::check_dynamic_partitions(&merged, buckets, replicas)?;
         }
     }
     let Some(group) = properties.get(COLOCATE_WITH).filter(|group| !group.is_empty()) else { return Ok(()) };
@@ -159,7 +160,7 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
         return Ok(());
     }
     if let Some(shape) = colocate::Shape::of(table) {
-        colocate::check_ahead(&merged, (shape.buckets, shape.replicas))?;
+        colocate::check_dynamic_partitions(&merged, shape.buckets, shape.replicas)?;
         colocate::check(database, group, &shape)?;
     }
     let places = colocate::places(database, group).or_else(|| {
@@ -167,7 +168,7 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
         Some(first.tablets.iter().map(|tablet| tablet.replicas.clone()).collect())
     });
     match places {
-        Some(places) if !colocate::lies_as(table, &places) => Err(Error::not_supported(format!(
+        Some(places) if !colocate::matches_placement(table, &places) => Err(Error::not_supported(format!(
             "cannot add table '{}' to colocation group {group}: its replicas are on other backends, and moving them \
              is not supported; create a table with \"{COLOCATE_WITH}\" = \"{group}\" and INSERT INTO it SELECT from \
              this one",
@@ -178,6 +179,6 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
 }
 
 /// Success with an optional warning.
-fn told(note: Option<String>) -> Answer {
+fn done_with_warning(note: Option<String>) -> Answer {
     Answer::Done(Done { warnings: note.into_iter().collect(), ..Done::default() })
 }

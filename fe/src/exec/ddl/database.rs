@@ -1,6 +1,6 @@
 //! CREATE, ALTER and DROP DATABASE.
 
-use super::{noted, settled, wait_briefly};
+use super::{as_warning, wait_briefly, wait_for_visible_loads};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::names;
@@ -15,7 +15,7 @@ use coffer_fe_meta::error::{self, Error, ErrorKind, Result, number};
 use coffer_fe_meta::limits::MAX_LABELS_PER_STATEMENT;
 use coffer_fe_meta::lookup::JobKind;
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::ahead;
+use coffer_fe_raft::preparatory;
 use coffer_fe_schema::properties;
 use coffer_fe_sql::ast::Properties;
 use coffer_proto::ids::DbId;
@@ -36,17 +36,18 @@ pub async fn create_database(
     };
     match created {
         Ok(_) => Ok(Answer::affected(1, "")),
-        Err(error) if if_not_exists && error.kind() == ErrorKind::AlreadyExists => Ok(noted(&error)),
+        Err(error) if if_not_exists && error.kind() == ErrorKind::AlreadyExists => Ok(as_warning(&error)),
         Err(error) => Err(error),
     }
 }
 
 /// DROP DATABASE: moves it to the recycle bin, or with FORCE drops it permanently.
-pub async fn drop_database(
+pub async fn execute_drop_database(
     context: &Context,
     session: &mut Session,
     name: &str,
-    (if_exists, force): (bool, bool),
+    if_exists: bool,
+    force: bool,
 ) -> Result<Answer> {
     if names::is_system_database(name) {
         return Err(Error::denied(format!("Access denied for user '{}' to database '{name}'", session.user))
@@ -54,7 +55,7 @@ pub async fn drop_database(
     }
     let Some(db) = context.meta.view(|state| state.find_database(name).map(|database| database.id)) else {
         let error = error::database_not_there(name);
-        return if if_exists { Ok(noted(&error)) } else { Err(error) };
+        return if if_exists { Ok(as_warning(&error)) } else { Err(error) };
     };
     // Checked early, so that a refused drop cancels no restore.
     context.meta.view(|state| state.check_writable(db))?;
@@ -63,7 +64,7 @@ pub async fn drop_database(
         done.warnings.extend(end_job(context, db).await?);
         Command::DropDatabase { db }
     } else {
-        settled(context, (db, None), None).await;
+        wait_for_visible_loads(context, db, None, None).await;
         Command::Define(Definition::RecycleDatabase { db, now_ms: now_ms() })
     };
     context.meta.propose(command).await?;
@@ -94,7 +95,7 @@ async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
     }
     let message = "its database was dropped".to_owned();
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message };
-    ahead(context.meta.propose(Command::CancelJob { job: job.id, error, now_ms: now_ms() })).await?;
+    preparatory(context.meta.propose(Command::CancelJob { job: job.id, error, now_ms: now_ms() })).await?;
     Ok(Some(format!("restore job {} with label {} is cancelled", job.id, job.label)))
 }
 
@@ -160,7 +161,7 @@ pub(in crate::exec) async fn rename_database(
     // Skip views in a dropped database of the same name, since they refer to that database.
     let means_it =
         |db: DbId| state.databases.contains_key(&db) || state.bin.get(&db.0).is_none_or(|one| one.what.name() != name);
-    let views = Some(coffer_fe_sql::view_text::new_texts(&state, (name, to), means_it));
+    let views = Some(coffer_fe_sql::view_text::texts_after_rename(&state, name, to, means_it));
     context.meta.propose(Command::Define(Definition::RenameDatabase { db, name: to.to_owned(), views })).await?;
     if session.database.as_deref() == Some(name) {
         session.database = Some(to.to_owned());

@@ -13,13 +13,15 @@ mod ranges;
 #[cfg(test)]
 pub(crate) mod sample;
 
+pub use crate::compat::in_database::*;
+pub use crate::compat::in_ddl::*;
 pub(in crate::exec) use alter_table::alter_table;
 pub use alter_table::alter_table_set;
 pub use coffer_fe_schema::properties::{
     AUTO_BUCKET, COLOCATE_WITH, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation,
 };
 pub(in crate::exec) use database::{alter_database_if, rename_database, set_database};
-pub use database::{create_database, drop_database};
+pub use database::{create_database, execute_drop_database};
 
 use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
@@ -53,12 +55,12 @@ pub async fn create_table(context: &Context, session: &Session, statement: &Crea
     let (db, exists) = place_of(context, session, &statement.table)?;
     let known = error::table_exists(name);
     if exists {
-        return if statement.if_not_exists { Ok(noted(&known)) } else { Err(known) };
+        return if statement.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };
     }
     let (new, warnings) = new_table(context, db, statement)?;
     match context.meta.propose(Command::CreateTable(new)).await {
         Ok(_) => Ok(Answer::Done(Done { warnings, ..Done::default() })),
-        Err(error) if statement.if_not_exists && error.number() == number::TABLE_EXISTS => Ok(noted(&error)),
+        Err(error) if statement.if_not_exists && error.number() == number::TABLE_EXISTS => Ok(as_warning(&error)),
         Err(error) => Err(error),
     }
 }
@@ -154,7 +156,7 @@ fn colocated(state: &State, db: DbId, plan: &Plan, replicas: u32) -> Result<Opti
     }
     let column = |name: &String| Some((name.clone(), plan.schema.columns[plan.schema.index_of(name)?].kind));
     let columns = plan.bucket_columns.iter().filter_map(column).collect();
-    colocate::check_ahead(&plan.properties, (plan.buckets, replicas))?;
+    colocate::check_dynamic_partitions(&plan.properties, plan.buckets, replicas)?;
     colocate::check(database, group, &colocate::Shape { buckets: plan.buckets, replicas, columns })?;
     Ok(colocate::places(database, group))
 }
@@ -206,7 +208,7 @@ impl Plan {
         if statement.comment.len() > limits::MAX_TEXT_BYTES {
             return Err(Error::limit(format!("the comment of table '{table}' is too long")));
         }
-        let mut own = Own::default();
+        let mut own = PartitionOverrides::default();
         let (partition_columns, ranges) = match &statement.partition {
             None if dynamic::is_wanted(&checked.kept) => {
                 return Err(Error::invalid("Dynamic partition only support single-column range partition"));
@@ -222,7 +224,7 @@ impl Plan {
                 let mut ranges = ranges::ranges(by, &kinds)?;
                 own.read(by, &ranges)?;
                 if let Some(spec) = spec::read(&checked.kept)? {
-                    own.ahead(&spec, by.list, &kinds, &mut ranges)?;
+                    own.add_dynamic_partitions(&spec, by.list, &kinds, &mut ranges)?;
                 }
                 (columns, ranges.into_iter().map(|(name, range)| (name, Some(range))).collect())
             }
@@ -275,12 +277,12 @@ impl Plan {
 
 /// Per-partition overrides of the table's replica and bucket counts.
 #[derive(Default)]
-struct Own {
+struct PartitionOverrides {
     replicas: BTreeMap<String, u32>,
     buckets: BTreeMap<String, u32>,
 }
 
-impl Own {
+impl PartitionOverrides {
     fn read(&mut self, by: &coffer_fe_sql::ast::PartitionBy, ranges: &[(String, KeyRange)]) -> Result<()> {
         for def in by.partitions.iter().filter(|def| !def.properties.is_empty()) {
             let Some(replicas) = properties::for_partition(&def.properties)? else { continue };
@@ -293,7 +295,7 @@ impl Own {
     }
 
     /// Adds the dynamic partitions that the scheduler would create immediately.
-    fn ahead(
+    fn add_dynamic_partitions(
         &mut self,
         spec: &spec::Spec,
         list: bool,
@@ -344,11 +346,12 @@ fn bucket_columns(named: &[String], schema: &Schema, table: &str) -> Result<Vec<
 
 /// DROP TABLE: moves it to the recycle bin, or with FORCE drops it permanently. Backends delete the files once nothing
 /// refers to them.
-pub async fn drop_table(
+pub async fn execute_drop_table(
     context: &Context,
     session: &Session,
     name: &ObjectName,
-    (if_exists, force): (bool, bool),
+    if_exists: bool,
+    force: bool,
 ) -> Result<Answer> {
     let current = session.database.as_deref();
     let found = context
@@ -359,7 +362,7 @@ pub async fn drop_table(
             let command = if force {
                 Command::DropTable { db, table }
             } else {
-                settled(context, (db, Some(table)), None).await;
+                wait_for_visible_loads(context, db, Some(table), None).await;
                 Command::Define(Definition::RecycleTable { db, table, now_ms: now_ms() })
             };
             context.meta.propose(command).await?;
@@ -367,7 +370,7 @@ pub async fn drop_table(
         }
         // A view of that name counts as a missing table, because dump programs follow with DROP VIEW.
         Err(error) if if_exists && [number::UNKNOWN_TABLE, number::NOT_OF_THAT_KIND].contains(&error.number()) => {
-            Ok(noted(&error))
+            Ok(as_warning(&error))
         }
         Err(error) => Err(error),
     }
@@ -394,9 +397,10 @@ pub(in crate::exec) fn table_not_view<'a>(
 }
 
 /// Waits briefly for the loads of an object about to be dropped to become visible. `apply` handles any that remain.
-pub(in crate::exec) async fn settled(
+pub(in crate::exec) async fn wait_for_visible_loads(
     context: &Context,
-    (db, table): (DbId, Option<TableId>),
+    db: DbId,
+    table: Option<TableId>,
     partition: Option<PartitionId>,
 ) {
     let is_settled = |state: &State| {
@@ -465,7 +469,7 @@ pub(crate) fn chosen_partitions<'a>(
 }
 
 /// Turns an error into a warning, for IF [NOT] EXISTS.
-pub(in crate::exec) fn noted(error: &Error) -> Answer {
+pub(in crate::exec) fn as_warning(error: &Error) -> Answer {
     Answer::Done(Done { affected: 0, warnings: vec![error.message().to_owned()], info: String::new() })
 }
 

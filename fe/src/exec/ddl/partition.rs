@@ -1,6 +1,6 @@
 //! Partitions of an existing table: add, drop, rename, and place their replicas.
 
-use super::noted;
+use super::as_warning;
 use super::ranges;
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -29,9 +29,9 @@ pub(super) async fn add(
     refuse_dynamic(table)?;
     let existing = table.partition(&add.partition.name).filter(|_| add.if_not_exists);
     if let Some(existing) = existing {
-        return Ok(noted(&same_name(&existing.name)));
+        return Ok(as_warning(&same_name(&existing.name)));
     }
-    let partitions = planned(context, state, (database, table), add)?;
+    let partitions = planned(context, state, database, table, add)?;
     let definition = Definition::AddPartitions { db, table: id, partitions, now_ms: now_ms() };
     context.meta.propose(Command::Define(definition)).await?;
     Ok(Answer::ok())
@@ -54,11 +54,11 @@ pub(super) async fn drop(
     let Some(found) = table.partition(name) else {
         let error = Error::not_found(format!("Error in list of partitions to {name}"));
         let error = error.numbered(number::NO_PARTITION);
-        return if if_exists { Ok(noted(&error)) } else { Err(error) };
+        return if if_exists { Ok(as_warning(&error)) } else { Err(error) };
     };
     let partition = found.id;
     if !force {
-        super::settled(context, (db, Some(id)), Some(partition)).await;
+        super::wait_for_visible_loads(context, db, Some(id), Some(partition)).await;
     }
     let definition = Definition::DropPartition { db, table: id, partition, recycle_ms: (!force).then(now_ms) };
     context.meta.propose(Command::Define(definition)).await?;
@@ -78,8 +78,10 @@ pub(super) fn renamed(db: DbId, table: &Table, name: &str, to: &str) -> Result<D
 pub(super) fn more_replicas(
     context: &Context,
     state: &State,
-    (db, table): (DbId, &Table),
-    (names, replicas): (&[String], u32),
+    db: DbId,
+    table: &Table,
+    names: &[String],
+    replicas: u32,
 ) -> Result<Definition> {
     let alive = living(&context.backends, state).len();
     if replicas as usize > alive {
@@ -107,7 +109,8 @@ fn refuse_dynamic(table: &Table) -> Result<()> {
 fn planned(
     context: &Context,
     state: &State,
-    (database, table): (&Database, &Table),
+    database: &Database,
+    table: &Table,
     add: &AddPartitions,
 ) -> Result<Vec<NewPartition>> {
     if table.partition_columns.is_empty() {
@@ -128,7 +131,7 @@ fn planned(
     let own = properties::for_partition(&add.partition.properties)?;
     let mut places = living(&context.backends, state);
     let replicas = own.or(table.new_replicas()).unwrap_or(1);
-    place(database, table, made, (buckets, replicas), &mut places)
+    place(database, table, made, buckets, replicas, &mut places)
 }
 
 fn buckets(table: &Table, add: &AddPartitions, default: u32) -> Result<u32> {

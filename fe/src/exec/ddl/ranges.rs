@@ -70,7 +70,7 @@ pub(super) fn added(
             (PartitionValues::Steps { from, to, every, unit }, false) => match kinds {
                 [kind] => {
                     let prefix = if def.name.is_empty() { periods::STEP_PREFIX } else { &def.name };
-                    let steps = periods::steps((from, to), (*every, *unit), *kind)?.into_iter();
+                    let steps = periods::step_ranges(from, to, *every, *unit, *kind)?.into_iter();
                     ranges.extend(steps.map(|(name, range)| (name.replacen(periods::STEP_PREFIX, prefix, 1), range)));
                 }
                 _ => {

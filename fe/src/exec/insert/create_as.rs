@@ -3,7 +3,7 @@
 use super::{Guard, Source, append, new_label, timeout_s};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
-use crate::exec::ddl::{new_table, noted, place_of};
+use crate::exec::ddl::{as_warning, new_table, place_of};
 use crate::exec::query::caller;
 use crate::exec::session::Session;
 use coffer_fe_meta::error::{self, Error, Result};
@@ -23,7 +23,7 @@ pub(super) async fn create_as(
     let (db, exists) = place_of(context, session, &create.table)?;
     if exists {
         let known = error::table_exists(&name);
-        return if create.if_not_exists { Ok(noted(&known)) } else { Err(known) };
+        return if create.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };
     }
     create.columns = named(context.engine.describe(&caller(session), &query).await?, names)?;
     let (table, warnings) = new_table(context, db, &create)?;

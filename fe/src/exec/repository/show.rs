@@ -5,7 +5,7 @@ use crate::exec::context::Context;
 use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
 use coffer_fe_backup::repository::hide_master_key;
-use coffer_fe_backup::repository::properties::{REMOTE_NAME, written};
+use coffer_fe_backup::repository::properties::{REMOTE_NAME, limit_properties};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{self, Result};
 use coffer_fe_schema::text;
@@ -30,7 +30,7 @@ pub fn show(context: &Context) -> Answer {
     let mut set = RowSet::new(COLUMNS);
     context.meta.view(|state| {
         for repository in state.repositories.values() {
-            let way = context.backends.storage(state, repository, (&context.config.host, 0));
+            let way = context.backends.storage_spec(state, repository, &context.config.host, 0);
             let fault = match way {
                 Err(error) => Some(error.message().to_owned()),
                 Ok(_) => context
@@ -94,7 +94,7 @@ fn statement(repository: &Repository) -> String {
     );
     let mut properties = masked(&repository.properties);
     hide_master_key(&mut properties);
-    properties.extend(written(repository.limits));
+    properties.extend(limit_properties(repository.limits));
     if repository.remote_name != repository.name {
         properties.insert(REMOTE_NAME.to_owned(), repository.remote_name.clone());
     }

@@ -6,6 +6,7 @@
 mod explain;
 pub(in crate::exec) mod show;
 
+pub use crate::compat::in_restore::*;
 use crate::exec::answer::{Answer, Done};
 use crate::exec::backup::cancel_job;
 use crate::exec::context::Context;
@@ -60,14 +61,15 @@ fn zone(session: &Session) -> &str {
 }
 
 /// SHOW [BRIEF] RESTORE.
-pub fn show(
+pub fn show_restores(
     context: &Context,
     session: &Session,
     database: Option<&str>,
-    (brief, filter): (bool, &RowFilter),
+    brief: bool,
+    filter: &RowFilter,
 ) -> Result<Answer> {
     need_admin(context, session)?;
-    show::rows(context, session, database, (brief, filter)).map(Answer::Rows)
+    show::rows(context, session, database, brief, filter).map(Answer::Rows)
 }
 
 /// CANCEL RESTORE.

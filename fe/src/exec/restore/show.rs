@@ -1,7 +1,7 @@
 //! SHOW [BRIEF] RESTORE.
 
 use crate::exec::answer::RowSet;
-use crate::exec::backup::show::{Cells, Transfer, is_wanted, status, time};
+use crate::exec::backup::show::{TaskCells, Transfer, is_wanted, status, time};
 use crate::exec::context::Context;
 use crate::exec::session::Session;
 use coffer_fe_backup::JobProgress;
@@ -68,7 +68,8 @@ pub(in crate::exec) fn rows(
     context: &Context,
     session: &Session,
     database: Option<&str>,
-    (brief, wanted): (bool, &RowFilter),
+    brief: bool,
+    wanted: &RowFilter,
 ) -> Result<RowSet> {
     let mut set = RowSet::new(COLUMNS);
     context.meta.view(|state| {
@@ -93,7 +94,7 @@ fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
     let progress = context.jobs.progress(job.id).unwrap_or_default();
     let running = !job.state.is_over();
     let open = if running { unfinished(job, &progress) } else { Vec::new() };
-    let shown = if running { Cells::of(context, &open, &progress) } else { Cells::default() };
+    let shown = if running { TaskCells::of(context, &open, &progress) } else { TaskCells::default() };
     let transfer = Transfer::new(done(job, &open, &progress), job.bytes, &progress);
     let property = |name: &str| {
         let found = job.properties.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));

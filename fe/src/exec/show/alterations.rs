@@ -25,12 +25,13 @@ const INDEX_COLUMNS: [&str; 13] = [
     "Properties",
 ];
 /// Index type shown when the definition gives none.
-const USUAL_KIND: &str = "INVERTED";
+const DEFAULT_INDEX_KIND: &str = "INVERTED";
 
 /// SHOW INDEX. The result is empty for views and for the tables that client tools probe in every database.
 pub(in crate::exec) fn indexes(
     state: &State,
-    (name, current): (&ObjectName, Option<&str>),
+    name: &ObjectName,
+    current: Option<&str>,
     wanted: &RowFilter,
 ) -> Result<RowSet> {
     let mut set = RowSet::new(INDEX_COLUMNS);
@@ -57,7 +58,7 @@ fn index_rows(table: &Table) -> Vec<[String; 13]> {
             none(),
             none(),
             none(),
-            index.kind.unwrap_or(USUAL_KIND).to_owned(),
+            index.kind.unwrap_or(DEFAULT_INDEX_KIND).to_owned(),
             index.comment,
             if pairs.is_empty() { none() } else { format!("({})", pairs.join(", ")) },
         ]
@@ -70,7 +71,7 @@ pub(super) fn index_ids(table: &Table) -> RowSet {
     let mut set = RowSet::new(["TableName", "IndexId", "KeyName", "ColumnName", "IndexType", "Comment"]);
     for (number, (_, index)) in (1..).zip(read_indexes(&table.properties)) {
         let id = format!("{}{number:03}", table.id);
-        let kind = index.kind.unwrap_or(USUAL_KIND).to_owned();
+        let kind = index.kind.unwrap_or(DEFAULT_INDEX_KIND).to_owned();
         set.push([table.name.clone(), id, index.name, index.columns.join(","), kind, index.comment]);
     }
     set
@@ -79,7 +80,8 @@ pub(super) fn index_ids(table: &Table) -> RowSet {
 /// SHOW ALTER TABLE COLUMN: the last change of each table.
 pub(in crate::exec) fn column_changes(
     state: &State,
-    (given, current): (Option<&str>, Option<&str>),
+    given: Option<&str>,
+    current: Option<&str>,
     sees: impl Fn(&str, &str) -> bool,
     wanted: &RowFilter,
 ) -> Result<RowSet> {
@@ -144,16 +146,16 @@ mod tests {
         table.properties.insert("index:000".to_owned(), written.to_owned());
         table.schema.past.changed_ms = 1_709_168_523_999;
         let id = table.id;
-        let set = indexes(&state, (&name("t"), None), &all()).unwrap();
+        let set = indexes(&state, &name("t"), None, &all()).unwrap();
         let cell = |at: usize| set.rows[0][at].clone().unwrap();
         assert_eq!((set.rows.len(), cell(2), cell(4), cell(10)), (1, "i".into(), "v".into(), "NGRAM_BF".into()));
         assert_eq!(cell(12), "(\"gram_size\" = \"3\")");
         for other in ["plain", "x"] {
-            assert!(indexes(&state, (&name(other), None), &all()).unwrap().rows.is_empty());
+            assert!(indexes(&state, &name(other), None, &all()).unwrap().rows.is_empty());
         }
-        let set = column_changes(&state, (None, Some("db")), |_, _| true, &all()).unwrap();
+        let set = column_changes(&state, None, Some("db"), |_, _| true, &all()).unwrap();
         assert_eq!((set.rows.len(), set.rows[0][9].as_deref()), (1, Some("FINISHED")));
-        assert!(column_changes(&state, (None, Some("db")), |_, _| false, &all()).unwrap().rows.is_empty());
+        assert!(column_changes(&state, None, Some("db"), |_, _| false, &all()).unwrap().rows.is_empty());
         let (_, table) = state.table(&name("t"), None).unwrap();
         assert_eq!(index_ids(table).rows[0][1], Some(format!("{id}001")));
     }

@@ -12,7 +12,8 @@ use coffer_fe_schema::text::{NONE, time};
 pub(in crate::exec) fn show(
     state: &State,
     dynamics: &Dynamics,
-    (given, current): (Option<&str>, Option<&str>),
+    given: Option<&str>,
+    current: Option<&str>,
     sees: impl Fn(&str, &str) -> bool,
 ) -> Result<RowSet> {
     let database = state.database_or_current(given, current)?;
@@ -54,7 +55,7 @@ pub(in crate::exec) fn show(
             show_allocation(replicas),
             spec.start_of(),
             time(seen.updated_ms),
-            time(seen.looked_ms),
+            time(seen.checked_ms),
             if good { "NORMAL" } else { "ERROR" }.to_owned(),
             or_none(&seen.create_error),
             or_none(&seen.drop_error),

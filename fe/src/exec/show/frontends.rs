@@ -12,7 +12,7 @@ use coffer_stdx::{Error, Result};
 use futures::future::join_all;
 
 /// How long SHOW FRONTENDS waits for the read barrier.
-const NEWEST_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+const BARRIER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 const COLUMNS: [&str; 22] = [
     "Name",
@@ -40,7 +40,7 @@ const COLUMNS: [&str; 22] = [
 ];
 
 /// A frontend's catalog record and its status reply.
-struct Seen {
+struct FrontendReport {
     frontend: Frontend,
     status: Result<FrontendStatus>,
     votes: bool,
@@ -51,25 +51,25 @@ struct Seen {
 pub(in crate::exec) async fn show(context: &Context) -> RowSet {
     let meta = &context.meta;
     // Without a leader, use the local metadata, which may be stale.
-    let _ = tokio::time::timeout(NEWEST_WITHIN, meta.barrier()).await;
+    let _ = tokio::time::timeout(BARRIER_TIMEOUT, meta.barrier()).await;
     let (cluster_id, known) =
         meta.view(|state| (state.cluster_id.clone(), state.frontends.values().cloned().collect::<Vec<_>>()));
     let voters = membership::voters(meta);
     let asked = known.into_iter().map(|frontend| async {
         let own = frontend.id == meta.node_id();
         let status = match meta.peers() {
-            Some(peers) if own => peers.status(&context.config.grpc_address(), limits::STATUS_WITHIN).await,
-            Some(peers) => peers.status(&frontend.address(), limits::STATUS_WITHIN).await,
+            Some(peers) if own => peers.status(&context.config.grpc_address(), limits::STATUS_TIMEOUT).await,
+            Some(peers) => peers.status(&frontend.address(), limits::STATUS_TIMEOUT).await,
             None => Err(Error::not_supported("no log")),
         };
-        let status = status.and_then(|status| same(&frontend, &cluster_id, status));
-        Seen { votes: voters.contains(&frontend.id), own, frontend, status }
+        let status = status.and_then(|status| check_identity(&frontend, &cluster_id, status));
+        FrontendReport { votes: voters.contains(&frontend.id), own, frontend, status }
     });
     table(&join_all(asked).await, &cluster_id)
 }
 
 /// Fails if the process at the frontend's address reports another cluster or node id.
-fn same(frontend: &Frontend, cluster_id: &str, status: FrontendStatus) -> Result<FrontendStatus> {
+fn check_identity(frontend: &Frontend, cluster_id: &str, status: FrontendStatus) -> Result<FrontendStatus> {
     if status.cluster_id == cluster_id && status.node_id == frontend.id {
         return Ok(status);
     }
@@ -77,7 +77,7 @@ fn same(frontend: &Frontend, cluster_id: &str, status: FrontendStatus) -> Result
     Err(Error::conflict(format!("{} is frontend {node} of cluster {cluster}", frontend.address())))
 }
 
-fn table(seen: &[Seen], cluster_id: &str) -> RowSet {
+fn table(seen: &[FrontendReport], cluster_id: &str) -> RowSet {
     let newest = seen.iter().filter_map(|one| one.status.as_ref().ok()).map(|status| status.applied).max();
     let mut set = RowSet::new(COLUMNS);
     for one in seen {
@@ -86,7 +86,7 @@ fn table(seen: &[Seen], cluster_id: &str) -> RowSet {
     set
 }
 
-fn row(seen: &Seen, cluster_id: &str, newest: u64) -> Vec<String> {
+fn row(seen: &FrontendReport, cluster_id: &str, newest: u64) -> Vec<String> {
     let (frontend, status) = (&seen.frontend, seen.status.as_ref().ok());
     let number =
         |of: fn(&FrontendStatus) -> u64| status.map_or_else(|| "0".to_owned(), |status| of(status).to_string());
@@ -148,20 +148,30 @@ mod tests {
     #[test]
     fn each_frontend_shows_role_leader_progress_and_error() {
         let seen = [
-            Seen { frontend: frontend(1, false, Some("")), status: Ok(status(1, 90, true)), votes: true, own: false },
-            Seen {
+            FrontendReport {
+                frontend: frontend(1, false, Some("")),
+                status: Ok(status(1, 90, true)),
+                votes: true,
+                own: false,
+            },
+            FrontendReport {
                 frontend: frontend(2, true, Some("t")),
                 status: Ok(FrontendStatus { complaint: "no key".to_owned(), ..status(2, 80, false) }),
                 votes: false,
                 own: true,
             },
-            Seen {
+            FrontendReport {
                 frontend: frontend(3, false, Some("t")),
                 status: Err(Error::unavailable("refused")),
                 votes: true,
                 own: false,
             },
-            Seen { frontend: frontend(4, false, None), status: Err(Error::timeout("x")), votes: false, own: false },
+            FrontendReport {
+                frontend: frontend(4, false, None),
+                status: Err(Error::timeout("x")),
+                votes: false,
+                own: false,
+            },
         ];
         let set = table(&seen, "c");
         let cell = |row: usize, name: &str| {
@@ -180,8 +190,8 @@ mod tests {
 
     #[test]
     fn another_process_at_the_address_is_named() {
-        assert!(same(&frontend(1, false, None), "c", status(1, 1, false)).is_ok());
-        let error = same(&frontend(2, false, None), "c", status(1, 1, false)).unwrap_err();
+        assert!(check_identity(&frontend(1, false, None), "c", status(1, 1, false)).is_ok());
+        let error = check_identity(&frontend(2, false, None), "c", status(1, 1, false)).unwrap_err();
         assert_eq!(error.message(), "h2:9010 is frontend 1 of cluster c");
     }
 }

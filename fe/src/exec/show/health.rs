@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 
 /// Health of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Seen {
-    Whole,
+enum ReplicaHealth {
+    Healthy,
     Behind,
     Gone,
 }
@@ -31,12 +31,12 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&mut self, replicas: impl Iterator<Item = Seen>) {
+    fn add(&mut self, replicas: impl Iterator<Item = ReplicaHealth>) {
         let (mut whole, mut behind, mut gone) = (0, 0, 0);
         replicas.for_each(|seen| match seen {
-            Seen::Whole => whole += 1,
-            Seen::Behind => behind += 1,
-            Seen::Gone => gone += 1,
+            ReplicaHealth::Healthy => whole += 1,
+            ReplicaHealth::Behind => behind += 1,
+            ReplicaHealth::Gone => gone += 1,
         });
         self.tablets += 1;
         match (whole, behind, gone) {
@@ -70,15 +70,15 @@ fn rows(state: &State, alive: &BTreeSet<BackendId>, replica: &dyn Fn(TabletId, B
     ]);
     let seen = |partition: &Partition, tablet: &Tablet, backend: BackendId| {
         if !alive.contains(&backend) {
-            return Seen::Gone;
+            return ReplicaHealth::Gone;
         }
         match replica(tablet.id, backend) {
-            _ if partition.visible_version <= FIRST_VERSION => Seen::Whole,
-            Replica::At(version) if version >= partition.visible_version => Seen::Whole,
+            _ if partition.visible_version <= FIRST_VERSION => ReplicaHealth::Healthy,
+            Replica::At(version) if version >= partition.visible_version => ReplicaHealth::Healthy,
             // The backend has not reported yet, so assume that the replica is healthy.
-            Replica::Unknown => Seen::Whole,
-            Replica::At(_) => Seen::Behind,
-            Replica::Missing | Replica::Bad => Seen::Gone,
+            Replica::Unknown => ReplicaHealth::Healthy,
+            Replica::At(_) => ReplicaHealth::Behind,
+            Replica::Missing | Replica::Bad => ReplicaHealth::Gone,
         }
     };
     let count = |database: &Database| {
@@ -86,7 +86,7 @@ fn rows(state: &State, alive: &BTreeSet<BackendId>, replica: &dyn Fn(TabletId, B
         for (partition, tablet) in database.tables.values().flat_map(Table::tablets) {
             let to_come = (partition.replication_num as usize).saturating_sub(tablet.replicas.len());
             let there = tablet.replicas.iter().map(|backend| seen(partition, tablet, *backend));
-            counts.add(there.chain(std::iter::repeat_n(Seen::Gone, to_come)));
+            counts.add(there.chain(std::iter::repeat_n(ReplicaHealth::Gone, to_come)));
         }
         counts
     };
@@ -111,15 +111,15 @@ mod tests {
 
     #[test]
     fn a_tablet_is_as_healthy_as_its_replicas() {
-        use Seen::{Behind, Gone, Whole};
-        let of = |seen: &[Seen]| {
+        use ReplicaHealth::{Behind, Gone, Healthy};
+        let of = |seen: &[ReplicaHealth]| {
             let mut counts = Counts::default();
             counts.add(seen.iter().copied());
             (counts.healthy, counts.missing, counts.incomplete, counts.unrecoverable)
         };
-        assert_eq!(of(&[Whole, Whole]), (1, 0, 0, 0));
-        assert_eq!(of(&[Whole, Gone, Behind]), (0, 1, 0, 0));
-        assert_eq!(of(&[Whole, Behind]), (0, 0, 1, 0));
+        assert_eq!(of(&[Healthy, Healthy]), (1, 0, 0, 0));
+        assert_eq!(of(&[Healthy, Gone, Behind]), (0, 1, 0, 0));
+        assert_eq!(of(&[Healthy, Behind]), (0, 0, 1, 0));
         assert_eq!(of(&[Behind, Gone]), (0, 0, 0, 1));
     }
 

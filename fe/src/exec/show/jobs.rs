@@ -19,7 +19,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
         [db, name] => match JobKind::IN_DATABASE.into_iter().find(|kind| kind.name() == *name)? {
             JobKind::Backup => backup::show::rows(context, session, Some(&database(db)?.name), &RowFilter::default()),
             JobKind::Restore => {
-                restore::show::rows(context, session, Some(&database(db)?.name), (false, &RowFilter::default()))
+                restore::show::rows(context, session, Some(&database(db)?.name), false, &RowFilter::default())
             }
             JobKind::Verify => return None,
         },

@@ -27,7 +27,7 @@ use coffer_fe_sql::ast::{CreateTable, ObjectName, Statement, TableStatement};
 /// DESC table.
 pub fn describe(context: &Context, session: &Session, table: &ObjectName) -> Result<Answer> {
     let current = session.database.as_deref();
-    context.meta.view(|state| tables::columns(state, (table, current), None, false)).map(Answer::Rows)
+    context.meta.view(|state| tables::columns(state, table, current, None, false)).map(Answer::Rows)
 }
 
 pub(in crate::exec) fn create_table(context: &Context, session: &Session, name: &ObjectName) -> Result<Answer> {

@@ -1,7 +1,7 @@
 //! SHOW BACKENDS and BROKER.
 
 use crate::exec::answer::RowSet;
-use crate::exec::cluster::drain::in_the_way;
+use crate::exec::cluster::drain::decommission_blocker;
 use crate::exec::context::Context;
 use coffer_fe_cluster::backends::{BackendStatus, BrokerStatus};
 use coffer_fe_meta::catalog::cluster::Backend;
@@ -66,7 +66,7 @@ pub(in crate::exec) fn backends(context: &Context) -> RowSet {
     let (mut known, placed, leaving) = context.meta.view(|state| {
         let leaving = state.backends.values().filter(|backend| backend.decommissioned);
         let leaving: BTreeMap<BackendId, String> =
-            leaving.map(|backend| (backend.id, departure(state, backend.id, alive))).collect();
+            leaving.map(|backend| (backend.id, decommission_status(state, backend.id, alive))).collect();
         (state.backends.values().cloned().collect::<Vec<_>>(), placed_replicas(state), leaving)
     });
     known.sort_by(|left, right| (&left.host, left.port).cmp(&(&right.host, right.port)));
@@ -116,11 +116,11 @@ pub(super) fn disks(status: &BackendStatus) -> RowSet {
 }
 
 /// Describes what a backend being decommissioned still has to move, and what blocks it.
-fn departure(state: &State, backend: BackendId, alive: impl Fn(BackendId) -> bool) -> String {
+fn decommission_status(state: &State, backend: BackendId, alive: impl Fn(BackendId) -> bool) -> String {
     let left = state.leftovers(backend);
     let waits = left.describe().unwrap_or_else(|| "nothing".to_owned());
     let moves = left.replicas + left.in_bin > 0;
-    match in_the_way(state, &[backend], alive).filter(|_| moves) {
+    match decommission_blocker(state, &[backend], alive).filter(|_| moves) {
         Some(reason) => format!("decommissioned, left to move: {waits}; {reason}"),
         None => format!("decommissioned, left to move: {waits}"),
     }
@@ -277,12 +277,12 @@ mod tests {
         let mut state = sample::state();
         let plain = BackendId(10_001);
         state.backends.get_mut(&plain).unwrap().decommissioned = true;
-        let text = departure(&state, plain, |_| true);
+        let text = decommission_status(&state, plain, |_| true);
         assert!(text.starts_with("decommissioned, left to move: 7 tablets of tables; table 'db.t' has 2"), "{text}");
         let row = backend_row(&state.backends[&plain], &BackendStatus::default(), 7);
         assert_eq!(row[BACKEND_COLUMNS.iter().position(|column| *column == "SystemDecommissioned").unwrap()], "true");
         state.databases.clear();
-        assert_eq!(departure(&state, plain, |_| true), "decommissioned, left to move: nothing");
+        assert_eq!(decommission_status(&state, plain, |_| true), "decommissioned, left to move: nothing");
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub(super) fn show(state: &State, backends: &Backends, path: &str) -> Result<Row
                 [table, rest @ ..] => {
                     let id: u64 = table.parse().map_err(|_| wrong())?;
                     let table = database.tables.get(&TableId(id)).ok_or_else(wrong)?;
-                    in_table(state, backends, (database, table), rest).unwrap_or_else(|| Err(wrong()))
+                    in_table(state, backends, database, table, rest).unwrap_or_else(|| Err(wrong()))
                 }
             }
         }
@@ -137,7 +137,8 @@ fn tables(database: &Database) -> RowSet {
 fn in_table(
     state: &State,
     backends: &Backends,
-    (database, table): (&Database, &Table),
+    database: &Database,
+    table: &Table,
     rest: &[&str],
 ) -> Option<Result<RowSet>> {
     let name = ObjectName { database: Some(database.name.clone()), name: table.name.clone() };
@@ -165,8 +166,7 @@ fn in_table(
                     Ok(set)
                 }
                 [_index, tablet @ ..] => {
-                    let all =
-                        super::tablets::tablets(state, backends, (&name, None), std::slice::from_ref(&found.name));
+                    let all = super::tablets::tablets(state, backends, &name, None, std::slice::from_ref(&found.name));
                     match tablet {
                         [] => all,
                         [tablet] => all.map(|mut set| {
@@ -239,8 +239,9 @@ fn groups(state: &State) -> RowSet {
                 Some(first.schema.columns[at].kind.to_string())
             });
             let places = coffer_fe_schema::colocate::places(database, group);
-            let stable = places
-                .is_none_or(|places| tables.iter().all(|table| coffer_fe_schema::colocate::lies_as(table, &places)));
+            let stable = places.is_none_or(|places| {
+                tables.iter().all(|table| coffer_fe_schema::colocate::matches_placement(table, &places))
+            });
             set.push([
                 format!("{}.{}", database.id, first.id),
                 format!("{}_{group}", database.id),

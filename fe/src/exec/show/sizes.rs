@@ -45,8 +45,10 @@ fn sums(table: &Table, backends: &Backends) -> Sums {
 pub(in crate::exec) fn data(
     state: &State,
     backends: &Backends,
-    (rights, current): (&Rights<'_>, Option<&str>),
-    (table, wanted): (Option<&ObjectName>, &RowFilter),
+    rights: &Rights<'_>,
+    current: Option<&str>,
+    table: Option<&ObjectName>,
+    wanted: &RowFilter,
 ) -> Result<RowSet> {
     if let Some(name) = table {
         let (_, table) = state.table(name, current)?;
@@ -103,11 +105,13 @@ const STATUS_COLUMNS: [&str; 18] = [
 pub(in crate::exec) fn table_status(
     state: &State,
     backends: &Backends,
-    (rights, current): (&Rights<'_>, Option<&str>),
-    (given, pattern, conditions): (Option<&str>, Option<&str>, &[RowCondition]),
+    rights: &Rights<'_>,
+    database: Option<&str>,
+    pattern: Option<&str>,
+    conditions: &[RowCondition],
 ) -> Result<RowSet> {
     let mut set = RowSet::new(STATUS_COLUMNS);
-    let name = given.or(current).ok_or_else(coffer_fe_meta::error::no_database)?;
+    let name = database.ok_or_else(coffer_fe_meta::error::no_database)?;
     if crate::exec::names::is_system_database(name) {
         return Ok(set);
     }
@@ -141,8 +145,10 @@ pub(in crate::exec) fn table_status(
 pub(in crate::exec) fn replica_status(
     state: &State,
     backends: &Backends,
-    (name, current): (&ObjectName, Option<&str>),
-    (partitions, wanted): (&[String], &RowFilter),
+    name: &ObjectName,
+    current: Option<&str>,
+    partitions: &[String],
+    wanted: &RowFilter,
 ) -> Result<RowSet> {
     let (_, table) = state.table(name, current)?;
     let mut set = RowSet::new([
@@ -163,7 +169,7 @@ pub(in crate::exec) fn replica_status(
         for tablet in &partition.tablets {
             for backend in &tablet.replicas {
                 let known = state.backends.contains_key(backend);
-                set.push(status_row((backends, known), partition, tablet, *backend));
+                set.push(status_row(backends, known, partition, tablet, *backend));
             }
         }
     }
@@ -171,7 +177,8 @@ pub(in crate::exec) fn replica_status(
 }
 
 fn status_row(
-    (backends, known): (&Backends, bool),
+    backends: &Backends,
+    known: bool,
     partition: &Partition,
     tablet: &Tablet,
     backend: BackendId,
@@ -210,7 +217,8 @@ fn status_row(
 pub(in crate::exec) fn replica_distribution(
     state: &State,
     backends: &Backends,
-    (name, current): (&ObjectName, Option<&str>),
+    name: &ObjectName,
+    current: Option<&str>,
     partitions: &[String],
 ) -> Result<RowSet> {
     let (_, table) = state.table(name, current)?;
@@ -257,17 +265,17 @@ mod tests {
         let rights = state.rights(&root).unwrap();
         let t = ObjectName { database: None, name: "t".to_owned() };
         let all = RowFilter::default();
-        let set = data(&state, &backends, (&rights, Some("db")), (None, &all)).unwrap();
+        let set = data(&state, &backends, &rights, Some("db"), None, &all).unwrap();
         let names: Vec<&str> = set.rows.iter().map(|row| row[0].as_deref().unwrap()).collect();
         assert_eq!(names, ["plain", "t", "Total", "Quota", "Left"]);
         assert_eq!(set.rows[2][2].as_deref(), Some("13"));
-        let set = data(&state, &backends, (&rights, Some("db")), (Some(&t), &all)).unwrap();
+        let set = data(&state, &backends, &rights, Some("db"), Some(&t), &all).unwrap();
         assert_eq!((set.rows.len(), set.rows[0][3].as_deref()), (2, Some("12")));
-        let set = table_status(&state, &backends, (&rights, None), (Some("db"), Some("t%"), &[])).unwrap();
+        let set = table_status(&state, &backends, &rights, Some("db"), Some("t%"), &[]).unwrap();
         assert_eq!((set.rows.len(), set.rows[0].len()), (1, 18));
-        let set = replica_status(&state, &backends, (&t, Some("db")), (&["p1".to_owned()], &all)).unwrap();
+        let set = replica_status(&state, &backends, &t, Some("db"), &["p1".to_owned()], &all).unwrap();
         assert!(set.rows.len() == 4 && set.rows.iter().all(|row| row[11].as_deref() == Some("DEAD")));
-        let set = replica_distribution(&state, &backends, (&t, Some("db")), &[]).unwrap();
+        let set = replica_distribution(&state, &backends, &t, Some("db"), &[]).unwrap();
         assert_eq!(set.rows.len(), 2);
         assert_eq!((set.rows[0][1].as_deref(), set.rows[0][4].as_deref()), (Some("6"), Some("50.00 %")));
     }

@@ -32,10 +32,10 @@ pub(in crate::exec) fn databases(state: &State, rights: &Rights<'_>, pattern: Op
 pub(in crate::exec) fn tables(
     state: &State,
     rights: &Rights<'_>,
-    (given, current): (Option<&str>, Option<&str>),
+    database: Option<&str>,
     pattern: Option<&str>,
 ) -> Result<RowSet> {
-    let name = given.or(current).ok_or_else(error::no_database)?;
+    let name = database.ok_or_else(error::no_database)?;
     let mut tables: Vec<(&str, &str)> = if is_system_database(name) {
         system_tables().into_iter().map(|table| (table, "SYSTEM VIEW")).collect()
     } else {
@@ -55,7 +55,7 @@ pub(in crate::exec) fn tables(
 }
 
 /// Filters the SHOW TABLES rows, keeping only the names unless `full`. `Tables_in_` matches with any suffix.
-pub(in crate::exec) fn chosen(mut set: RowSet, mut conditions: Vec<RowCondition>, full: bool) -> Result<RowSet> {
+pub(in crate::exec) fn filter_tables(mut set: RowSet, mut conditions: Vec<RowCondition>, full: bool) -> Result<RowSet> {
     for condition in conditions.iter_mut().filter(|condition| !condition.column.eq_ignore_ascii_case("Table_type")) {
         condition.column.clone_from(&set.columns[0]);
     }
@@ -82,7 +82,8 @@ pub(in crate::exec) fn create_database(state: &State, name: &str) -> Result<RowS
 /// SHOW [FULL] COLUMNS and DESC.
 pub(in crate::exec) fn columns(
     state: &State,
-    (name, current): (&ObjectName, Option<&str>),
+    name: &ObjectName,
+    current: Option<&str>,
     pattern: Option<&str>,
     full: bool,
 ) -> Result<RowSet> {
@@ -177,10 +178,10 @@ mod tests {
         let state = sample::state();
         let (all, nothing) = (state.rights(&root()).unwrap(), Rights::none());
         assert_eq!(column(&databases(&state, &nothing, None), 0), ["information_schema"]);
-        assert!(tables(&state, &nothing, (Some("db"), None), None).unwrap().rows.is_empty());
+        assert!(tables(&state, &nothing, Some("db"), None).unwrap().rows.is_empty());
         assert_eq!(column(&databases(&state, &all, None), 0), ["db", "empty", "information_schema"]);
         assert_eq!(column(&databases(&state, &all, Some("d%")), 0), ["db"]);
-        let set = tables(&state, &all, (Some("db"), None), None).unwrap();
+        let set = tables(&state, &all, Some("db"), None).unwrap();
         assert_eq!(set.columns, ["Tables_in_db", "Table_type"]);
         let condition = |column: &str, operator, value: &str| RowCondition {
             column: column.to_owned(),
@@ -201,34 +202,31 @@ mod tests {
                 vec!["t"],
             ),
         ] {
-            let found = chosen(set.clone(), conditions, full).unwrap();
+            let found = filter_tables(set.clone(), conditions, full).unwrap();
             assert_eq!((column(&found, 0), found.columns.len()), (expected, 1 + usize::from(full)));
         }
         assert_eq!(column(&set, 0), ["plain", "t"]);
-        assert_eq!(column(&tables(&state, &all, (None, Some("db")), Some("T")).unwrap(), 0), ["t"]);
-        assert_eq!(tables(&state, &all, (None, None), None).unwrap_err().number(), 1046);
-        assert_eq!(tables(&state, &all, (Some("x"), None), None).unwrap_err().number(), 1049);
-        assert_eq!(
-            tables(&state, &all, (Some("Information_schema"), None), None).unwrap().rows.len(),
-            system_tables().len()
-        );
+        assert_eq!(column(&tables(&state, &all, Some("db"), Some("T")).unwrap(), 0), ["t"]);
+        assert_eq!(tables(&state, &all, None, None).unwrap_err().number(), 1046);
+        assert_eq!(tables(&state, &all, Some("x"), None).unwrap_err().number(), 1049);
+        assert_eq!(tables(&state, &all, Some("Information_schema"), None).unwrap().rows.len(), system_tables().len());
         assert!(create_database(&state, "db").unwrap().rows[0][1].as_deref().unwrap().contains("`db`"));
     }
 
     #[test]
     fn columns_are_described() {
         let state = sample::state();
-        let set = columns(&state, (&name("t"), Some("db")), None, false).unwrap();
+        let set = columns(&state, &name("t"), Some("db"), None, false).unwrap();
         assert_eq!(column(&set, 0), ["d", "k", "v"]);
         assert_eq!(column(&set, 1), ["date", "int", "varchar(10)"]);
         assert_eq!(column(&set, 2), ["No", "No", "Yes"]);
         assert_eq!(column(&set, 3), ["true", "true", "false"]);
         assert_eq!(column(&set, 4), ["NULL", "NULL", "x\"y"]);
-        let full = columns(&state, (&name("t"), Some("db")), Some("v"), true).unwrap();
+        let full = columns(&state, &name("t"), Some("db"), Some("v"), true).unwrap();
         assert_eq!(full.rows.len(), 1);
         assert_eq!(full.columns.len(), full.rows[0].len());
         assert_eq!(full.rows[0][8].as_deref(), Some("a comment"));
-        assert_eq!(columns(&state, (&name("x"), Some("db")), None, false).unwrap_err().number(), 1051);
+        assert_eq!(columns(&state, &name("x"), Some("db"), None, false).unwrap_err().number(), 1051);
     }
 
     #[test]

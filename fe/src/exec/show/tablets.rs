@@ -147,7 +147,8 @@ fn partition_row(table: &Table, partition: &Partition, restoring: bool, backends
 pub(in crate::exec) fn tablets(
     state: &State,
     backends: &Backends,
-    (name, current): (&ObjectName, Option<&str>),
+    name: &ObjectName,
+    current: Option<&str>,
     names: &[String],
 ) -> Result<RowSet> {
     let (_, table) = state.table(name, current)?;
@@ -160,13 +161,13 @@ pub(in crate::exec) fn tablets(
     replicas.sort_by_key(|(_, tablet, backend)| (tablet.id, *backend));
     let mut set = RowSet::new(TABLET_COLUMNS);
     for (partition, tablet, backend) in replicas {
-        set.push(replica_row(backends, partition, (tablet.id, backend)));
+        set.push(replica_row(backends, partition, tablet.id, backend));
     }
     Ok(set)
 }
 
 /// A replica is identified by tablet and backend and has no id of its own, so the tablet id is shown.
-fn replica_row(backends: &Backends, partition: &Partition, (tablet, backend): (TabletId, BackendId)) -> Vec<String> {
+fn replica_row(backends: &Backends, partition: &Partition, tablet: TabletId, backend: BackendId) -> Vec<String> {
     let fixed = |text: &str| text.to_owned();
     let stat = backends.tablet_stat(tablet, backend);
     // Before the first load nothing is on disk, and the replica counts as version 1.
@@ -278,11 +279,11 @@ mod tests {
     #[test]
     fn tablets_have_25_columns_and_a_row_per_replica() {
         let state = sample::state();
-        let set = tablets(&state, &backends(), (&name("t"), None), &[]).unwrap();
+        let set = tablets(&state, &backends(), &name("t"), None, &[]).unwrap();
         assert!(set.rows.len() == 12 && set.rows.iter().all(|row| row.len() == 25));
-        let one = tablets(&state, &backends(), (&name("t"), None), &["P2".to_owned()]).unwrap();
+        let one = tablets(&state, &backends(), &name("t"), None, &["P2".to_owned()]).unwrap();
         assert_eq!(one.rows.len(), 4);
-        let error = tablets(&state, &backends(), (&name("t"), None), &["p9".to_owned()]).unwrap_err();
+        let error = tablets(&state, &backends(), &name("t"), None, &["p9".to_owned()]).unwrap_err();
         assert_eq!(error.message(), "Unknown partition p9 in table t");
         assert_eq!(cell(&one, 0, "Version"), "1");
     }

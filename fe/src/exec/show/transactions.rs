@@ -17,8 +17,10 @@ const SEQUENCE: &str = "VisibleSequence";
 /// One row per load that is open or whose label is still retained, newest first.
 pub(in crate::exec) fn show(
     state: &State,
-    (rights, current): (&Rights<'_>, Option<&str>),
-    (given, wanted): (Option<&str>, &RowFilter),
+    rights: &Rights<'_>,
+    current: Option<&str>,
+    given: Option<&str>,
+    wanted: &RowFilter,
 ) -> Result<RowSet> {
     let database = state.database_or_current(given, current)?;
     let mut set = RowSet::new([
@@ -143,9 +145,9 @@ mod tests {
             let (column, value) = (column.to_owned(), value.to_owned());
             let conditions = vec![RowCondition { column, operator: RowOperator::Equal, value }];
             let wanted = RowFilter { conditions, ..RowFilter::default() };
-            show(&state, (&rights, Some("db")), (None, &wanted)).map(|set| set.rows)
+            show(&state, &rights, Some("db"), None, &wanted).map(|set| set.rows)
         };
-        let all = show(&state, (&rights, None), (Some("db"), &RowFilter::default())).unwrap();
+        let all = show(&state, &rights, None, Some("db"), &RowFilter::default()).unwrap();
         assert_eq!((all.columns.len(), all.rows.len()), (17, 2));
         assert_eq!(all.rows[0][1].as_deref(), Some("b"), "the newest first");
         let rows = find("status", "PRECOMMITTED").unwrap();
@@ -164,7 +166,7 @@ mod tests {
         };
         apply(&mut state, &commit);
         let rights = state.rights(&root).unwrap();
-        let visible = show(&state, (&rights, Some("db")), (None, &RowFilter::default())).unwrap().rows.remove(1);
+        let visible = show(&state, &rights, Some("db"), None, &RowFilter::default()).unwrap().rows.remove(1);
         assert_eq!(visible[3].as_deref(), Some("VISIBLE"));
         assert_eq!(visible[7].as_deref(), Some("1970-01-01 00:00:04"), "it keeps the time of its commit");
         assert_eq!((visible[14].as_deref(), visible[15].as_deref()), (Some(name.as_str()), Some("1")));

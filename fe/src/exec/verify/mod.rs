@@ -11,7 +11,7 @@ use coffer_fe_meta::catalog::verify::VerifyJob;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::ahead;
+use coffer_fe_raft::preparatory;
 use coffer_fe_sql::ast::Verify;
 use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
@@ -34,7 +34,9 @@ pub(super) async fn cancel(context: &Context, repository: Option<&str>, job: Opt
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message: "user cancelled".to_owned() };
     let mut cancelled = 0;
     for job in running {
-        match ahead(context.meta.propose(Command::CancelJob { job, error: error.clone(), now_ms: now_ms() })).await {
+        match preparatory(context.meta.propose(Command::CancelJob { job, error: error.clone(), now_ms: now_ms() }))
+            .await
+        {
             Ok(_) => cancelled += 1,
             // The job has already ended.
             Err(error) if error.kind() == ErrorKind::Conflict => {}

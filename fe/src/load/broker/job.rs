@@ -29,9 +29,9 @@ const MAX_READERS: usize = 32;
 /// Maximum total length of a job's file names.
 const MAX_NAME_BYTES: usize = 16 << 20;
 /// How often progress is written to the metadata log.
-const SAVE_EVERY: Duration = Duration::from_secs(2);
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for the error of the reader that made the others fail.
-const CAUSE_WITHIN: Duration = Duration::from_secs(2);
+const ROOT_CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a job reads. It holds credentials, so it is neither printed nor stored.
 pub(crate) struct Spec {
@@ -115,7 +115,7 @@ impl Job {
             readers.push(Reader { backend: backend.clone(), progress: v1::LoadFilesProgress::default() });
         }
         (self.record.started_ms, self.record.readers) = (now_ms(), senders as u64);
-        self.follow(&mut readers, updates).await?;
+        self.track_progress(&mut readers, updates).await?;
         self.check_quality(&readers)?;
         if shares::ids_collide(&readers.iter().map(|reader| &reader.progress).collect::<Vec<_>>()) {
             return Err(coffer_table::auto_increment::collision());
@@ -146,7 +146,7 @@ impl Job {
             for pattern in patterns {
                 let location = &pattern.location;
                 let spec = v1::StorageSpec { location: location.clone(), ..storage.clone() };
-                let listing = async { pattern.files(&*coffer_store::open_aside(&spec, &access).await?).await };
+                let listing = async { pattern.files(&*coffer_store::open_nonblocking(&spec, &access).await?).await };
                 for (path, bytes) in listing.await.context(|| format!("path {location}{}", pattern.relative))? {
                     if bytes > 0 && seen.insert(format!("{location}{path}")) {
                         name_bytes += location.len() + path.len();
@@ -165,7 +165,7 @@ impl Job {
     }
 
     /// Record the readers' progress until all have finished or one fails.
-    async fn follow(
+    async fn track_progress(
         &mut self,
         readers: &mut [Reader],
         mut updates: impl Stream<Item = Result<(usize, v1::LoadFilesProgress)>> + Unpin,
@@ -183,7 +183,7 @@ impl Job {
             }
             if Instant::now() >= next_save {
                 self.save().await;
-                next_save = Instant::now() + SAVE_EVERY;
+                next_save = Instant::now() + SAVE_INTERVAL;
             }
         }
         Ok(())
@@ -241,7 +241,7 @@ async fn root_cause<T>(first: Error, mut updates: impl Stream<Item = Result<T>> 
             }
         }
     };
-    tokio::time::timeout(CAUSE_WITHIN, cause).await.ok().flatten().unwrap_or(first)
+    tokio::time::timeout(ROOT_CAUSE_TIMEOUT, cause).await.ok().flatten().unwrap_or(first)
 }
 
 /// Returns when the job must stop: it was cancelled or timed out, or this frontend lost leadership.

@@ -17,7 +17,7 @@ use super::{Begin, Loads};
 use coffer_fe_meta::catalog::broker_load::BrokerLoadJob;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
-use coffer_fe_raft::ahead;
+use coffer_fe_raft::preparatory;
 use coffer_proto::ids::TransactionId;
 use coffer_proto::v1;
 use coffer_stdx::{Error, Result};
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// Maximum concurrent jobs; the others stay pending.
 pub(super) const RUNNING_JOBS: usize = 4;
-const CHECK_WITHIN: Duration = Duration::from_secs(15);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Loads {
     /// Check a job, open its transaction and start it in the background.
@@ -35,7 +35,7 @@ impl Loads {
         self.meta().view(|state| feature_version::check(state, &describe(TransactionId(0))))?;
         self.check_on_backend(schema, &spec).await?;
         // If the leader fails between the two steps, the retried statement finds the transaction and continues.
-        let plan = ahead(self.begin(&begin)).await?;
+        let plan = preparatory(self.begin(&begin)).await?;
         let id = TransactionId(plan.transaction_id);
         let coordinated = self.coordinate(id);
         self.meta().propose(describe(id)).await?;
@@ -62,7 +62,7 @@ impl Loads {
         let request = v1::CheckFilesRequest { schema, groups: groups.collect() };
         // Probing the HTTP port also skips a backend that hangs.
         let address = self.next_backend(|backend| &backend.http).await?.grpc;
-        match tokio::time::timeout(CHECK_WITHIN, job::client(&address)?.check(request)).await {
+        match tokio::time::timeout(CHECK_TIMEOUT, job::client(&address)?.check(request)).await {
             Ok(checked) => checked.map(drop).map_err(|status| job::backend_error(&status, &address)),
             Err(_) => Err(Error::timeout(format!("backend {address} did not check the load in time; submit it again"))),
         }

@@ -17,7 +17,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) fn strike(self, node: &Node, network: &Network) -> Outcome {
+    pub(crate) fn inject(self, node: &Node, network: &Network) -> Outcome {
         match self {
             Fault::Kill => node.kill(),
             Fault::Pause => node.pause()?,

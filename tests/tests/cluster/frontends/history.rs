@@ -15,7 +15,7 @@ use std::time::Instant;
 const NAMES: u64 = 6;
 const CLIENTS: u64 = 4;
 /// Minimum number of operations for a meaningful history.
-const ENOUGH: usize = 40;
+const MIN_OPS: usize = 40;
 const EXISTS: u16 = 1007;
 const MISSING: u16 = 1008;
 
@@ -27,7 +27,8 @@ async fn client(
     number: u64,
     addresses: String,
     begun: Instant,
-    (stop, done): (Arc<AtomicBool>, Arc<AtomicUsize>),
+    stop: Arc<AtomicBool>,
+    done: Arc<AtomicUsize>,
 ) -> History {
     let mut random = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut sql = Sql::new(&addresses);
@@ -39,9 +40,9 @@ async fn client(
         let name = random % NAMES;
         let start = begun.elapsed().as_micros() as u64;
         let act = match random / NAMES % 3 {
-            0 => told(sql.query(&format!("CREATE DATABASE n{name}")).await, EXISTS)
+            0 => classify_result(sql.query(&format!("CREATE DATABASE n{name}")).await, EXISTS)
                 .map_or(Act::MaybeCreate, |done| Act::Create { done }),
-            1 => told(sql.query(&format!("DROP DATABASE n{name}")).await, MISSING)
+            1 => classify_result(sql.query(&format!("DROP DATABASE n{name}")).await, MISSING)
                 .map_or(Act::MaybeDrop, |done| Act::Drop { done }),
             _ => match sql.table("SHOW DATABASES").await {
                 Ok(rows) => Act::Look { there: rows.contains(&vec![format!("n{name}")]) },
@@ -71,7 +72,7 @@ async fn client(
 }
 
 /// `Some(true)` on success, `Some(false)` on the error `refusal`, and `None` if the outcome is unknown.
-fn told<T>(answer: anyhow::Result<T>, refusal: u16) -> Option<bool> {
+fn classify_result<T>(answer: anyhow::Result<T>, refusal: u16) -> Option<bool> {
     match answer {
         Ok(_) => Some(true),
         Err(error) => match error.downcast_ref::<mysql_async::Error>() {
@@ -90,18 +91,18 @@ async fn under(fault: Fault, frontends: usize) -> Outcome {
         .map(|number| {
             let mut own = addresses.clone();
             own.rotate_left(number as usize % addresses.len());
-            tokio::spawn(client(number + 1, own.join(","), begun, (stop.clone(), done.clone())))
+            tokio::spawn(client(number + 1, own.join(","), begun, stop.clone(), done.clone()))
         })
         .collect();
     for _ in 0..if soak() { 10 } else { 1 } {
         let leader = cluster.leader().await?;
-        fault.strike(leader, &network)?;
+        fault.inject(leader, &network)?;
         replaced(&cluster, leader).await?;
         fault.undo(&cluster, leader, &network).await?;
     }
     eventually("the clients have done enough", READY_LIMIT, || async {
         let done = done.load(Ordering::Relaxed);
-        anyhow::ensure!(done >= ENOUGH, "{done} operations");
+        anyhow::ensure!(done >= MIN_OPS, "{done} operations");
         Ok(())
     })
     .await?;
@@ -113,7 +114,7 @@ async fn under(fault: Fault, frontends: usize) -> Outcome {
         }
     }
     let count: usize = all.values().map(Vec::len).sum();
-    anyhow::ensure!(count >= ENOUGH / 2, "only {count} operations: {all:?}");
+    anyhow::ensure!(count >= MIN_OPS / 2, "only {count} operations: {all:?}");
     for (name, ops) in &mut all {
         ops.sort_by_key(|op| op.start);
         anyhow::ensure!(is_linearizable(ops), "n{name}: {ops:#?}");

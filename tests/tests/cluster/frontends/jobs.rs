@@ -45,7 +45,7 @@ impl Stage {
 
     /// Submits a job, injects a leader fault while it is held, and waits for it to end under the next leader. `hold`
     /// names the hold file: a state, or `<state>.begun`.
-    async fn lose_leader(&self, fault: Fault, hold: &str, (submit, show): (&str, &str)) -> Outcome {
+    async fn lose_leader(&self, fault: Fault, hold: &str, submit: &str, show: &str) -> Outcome {
         let begun = std::time::Instant::now();
         let (held, state) = (self.hold.join(hold), hold.trim_end_matches(BEGUN));
         std::fs::write(&held, "")?;
@@ -53,7 +53,7 @@ impl Stage {
         let mut sql = others(&self.cluster, leader);
         sql.run(submit).await?;
         let job = in_state(&mut sql, show, state).await?;
-        fault.strike(leader, &self.network)?;
+        fault.inject(leader, &self.network)?;
         replaced(&self.cluster, leader).await?;
         let mut sql = others(&self.cluster, leader);
         let now = in_state(&mut sql, show, state).await?;
@@ -74,7 +74,7 @@ impl Stage {
     async fn backup(&self, fault: Fault, state: &str) -> Outcome {
         let label = format!("b_{fault:?}_{state}").replace('.', "_").to_lowercase();
         let submit = format!("BACKUP SNAPSHOT d.{label} TO r ON (t)");
-        self.lose_leader(fault, state, (&submit, "SHOW BACKUP FROM d")).await?;
+        self.lose_leader(fault, state, &submit, "SHOW BACKUP FROM d").await?;
         let timestamp = self.cluster.sql().timestamp("r", &label).await?;
         let restore = format!(
             "RESTORE SNAPSHOT d.{label} FROM r ON (t AS {label}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
@@ -95,7 +95,7 @@ impl Stage {
         let submit = format!(
             "RESTORE SNAPSHOT d.base FROM r ON (t AS {table}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
         );
-        self.lose_leader(fault, state, (&submit, "SHOW RESTORE FROM d")).await?;
+        self.lose_leader(fault, state, &submit, "SHOW RESTORE FROM d").await?;
         self.compare(&table).await
     }
 
@@ -189,7 +189,7 @@ async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_
     let leader = cluster.leader().await?;
     sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
     in_state(&mut sql, show, "COMMIT").await?;
-    Fault::Kill.strike(leader, &stage.network)?;
+    Fault::Kill.inject(leader, &stage.network)?;
     replaced(cluster, leader).await?;
     let mut sql = others(cluster, leader);
     eventually("all but the loads is ready", READY_LIMIT, || async {

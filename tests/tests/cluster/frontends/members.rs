@@ -57,7 +57,7 @@ async fn any_frontend_accepts_any_statement() -> Outcome {
     assert_eq!(local.scalar("SELECT count(*) FROM d0.t").await?, "201");
     rights_hold_everywhere(&frontends).await?;
     connections_are_found_everywhere(&frontends).await?;
-    the_session_goes_along(frontends[2]).await
+    forwarding_preserves_session_state(frontends[2]).await
 }
 
 /// A grant or revoke on one frontend applies to the next statement on any frontend.
@@ -97,7 +97,7 @@ async fn connections_are_found_everywhere(frontends: &[&Node]) -> Outcome {
 }
 
 /// A statement forwarded to the leader updates the session as if it had run locally.
-async fn the_session_goes_along(node: &Node) -> Outcome {
+async fn forwarding_preserves_session_state(node: &Node) -> Outcome {
     let mut sql = at(node);
     sql.run("CREATE DATABASE passing").await?;
     sql.run("USE passing").await?;

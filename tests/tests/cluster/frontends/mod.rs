@@ -9,9 +9,9 @@ mod jobs;
 mod keys;
 mod linear;
 mod members;
-mod mishaps;
+mod operator_errors;
+mod partitions;
 mod proxy;
-mod reach;
 mod recovery;
 
 fn soak() -> bool {

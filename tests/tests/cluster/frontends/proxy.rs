@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// The proxy in front of one frontend.
-struct Way {
+struct Route {
     name: String,
     address: String,
     target: Target,
@@ -39,7 +39,7 @@ struct Cut {
 
 /// The proxies of one cluster.
 pub(crate) struct Network {
-    ways: Vec<Way>,
+    routes: Vec<Route>,
     cut: watch::Sender<Option<Cut>>,
     dir: Arc<Mutex<Option<PathBuf>>>,
 }
@@ -54,15 +54,15 @@ impl Network {
             let target = Target::default();
             let proxy =
                 Proxy { name: format!("fe-{n}"), target: target.clone(), cut: cut.subscribe(), dir: dir.clone() };
-            ways.push(Way { name: proxy.name.clone(), address, target });
+            ways.push(Route { name: proxy.name.clone(), address, target });
             tokio::spawn(proxy.run(listener));
         }
-        Ok(Network { ways, cut, dir })
+        Ok(Network { routes: ways, cut, dir })
     }
 
     /// Have the frontends advertise the proxies.
     pub(crate) fn configure(&self, mut builder: Builder) -> Builder {
-        for Way { name, address, .. } in &self.ways {
+        for Route { name, address, .. } in &self.routes {
             builder = builder.config(name, &format!("grpc_advertise = \"{address}\""));
         }
         builder
@@ -72,7 +72,7 @@ impl Network {
     pub(crate) async fn start(&self, builder: Builder) -> anyhow::Result<Cluster> {
         let cluster = self.configure(builder).strangers().start().await?;
         *locked(&self.dir) = Some(cluster.dir().to_owned());
-        for Way { name, target, .. } in &self.ways {
+        for Route { name, target, .. } in &self.routes {
             *locked(target) = Some(cluster.node(name).grpc.clone());
         }
         cluster.join().await?;
@@ -85,7 +85,7 @@ impl Network {
     }
 
     /// Block calls to this frontend from the others; its own calls still work.
-    pub(crate) fn cut_inwards(&self, name: &str) {
+    pub(crate) fn cut_inbound(&self, name: &str) {
         self.cut.send_replace(Some(Cut { name: name.to_owned(), both_ways: false }));
     }
 

@@ -1,6 +1,6 @@
 //! `--cutover` that waits, rolls back, is killed, and finds a difference.
 
-use super::pair::{FIRST_ROWS, LIMIT, Pair, definition, ended, is_writable, job_reaches, load};
+use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, ended, is_writable, job_reaches, load};
 use anyhow::{Context, ensure};
 use coffer_tests::data::{csv, fingerprint};
 use coffer_tests::http::end_load;
@@ -28,7 +28,7 @@ async fn commit(pair: &Pair, label: &str) -> Outcome {
 async fn paused(pair: &Pair) -> anyhow::Result<Child> {
     let before = definition(&pair.source).await?;
     let child = pair.spawn(&["--cutover"])?;
-    eventually("the source is paused", LIMIT, || async {
+    eventually("the source is paused", TIMEOUT, || async {
         let now = definition(&pair.source).await?;
         ensure!(now != before && now.contains("\"paused "), "{now}");
         Ok(())

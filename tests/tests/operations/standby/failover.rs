@@ -1,7 +1,7 @@
 //! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed; and
 //! migrations after a failure: a failback, and a source that has lost a backend.
 
-use super::pair::{FIRST_ROWS, LIMIT, Pair, definition, ended, is_writable, job_reaches, load};
+use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, ended, is_writable, job_reaches, load};
 use anyhow::{Context, ensure};
 use coffer_test_servers::Hdfs;
 use coffer_tests::data::csv;
@@ -15,7 +15,7 @@ use std::time::Duration;
 const ROWS_PER_LOAD: u64 = 5;
 const WRITERS: u64 = 2;
 /// A writer's delay after each load, which leaves CPU time for the jobs on a busy machine.
-const REST: Duration = Duration::from_millis(800);
+const WRITE_DELAY: Duration = Duration::from_millis(800);
 
 /// Clients that send each load to either cluster until one acknowledges it or reports its label as loaded.
 struct Writers<'a> {
@@ -29,7 +29,7 @@ impl Writers<'_> {
     async fn write(&self) -> Outcome {
         while !self.stop.get() {
             let number = self.started.replace(self.started.get() + 1);
-            eventually("a load is acknowledged", LIMIT, || async {
+            eventually("a load is acknowledged", TIMEOUT, || async {
                 let on_source = self.send(0, number).await;
                 if on_source.is_ok() {
                     on_source
@@ -39,7 +39,7 @@ impl Writers<'_> {
             })
             .await?;
             self.acknowledged.set(self.acknowledged.get() + 1);
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(WRITE_DELAY).await;
         }
         Ok(())
     }
@@ -55,7 +55,7 @@ impl Writers<'_> {
 
     async fn went_on(&self) -> Outcome {
         let wanted = self.acknowledged.get() + 2 * WRITERS;
-        eventually("loads go on", LIMIT, || async {
+        eventually("loads go on", TIMEOUT, || async {
             ensure!(self.acknowledged.get() >= wanted, "{} loads", self.acknowledged.get());
             Ok(())
         })
@@ -98,7 +98,7 @@ async fn migrate(create_repository: &str) -> Outcome {
         let restore = pair.hold("target", "DOWNLOADING")?;
         // The follower keeps running: it must yield to the cutover, and end with it.
         let cutover = pair.spawn(&["--cutover", "--max-pause", "180s"])?;
-        eventually("the cutover takes over", LIMIT, || async {
+        eventually("the cutover takes over", TIMEOUT, || async {
             ensure!(definition(&pair.target).await?.contains("\"cutover "), "the follower owns the standby");
             Ok(())
         })

@@ -1,6 +1,6 @@
 //! `--follow` and `--promote`.
 
-use super::pair::{FIRST_ROWS, LIMIT, Pair, READ_ONLY, definition, ended, is_writable, job_reaches, load};
+use super::pair::{FIRST_ROWS, Pair, READ_ONLY, TIMEOUT, definition, ended, is_writable, job_reaches, load};
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, csv};
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
@@ -110,7 +110,7 @@ async fn compaction_causes_no_copy(pair: &Pair) -> Outcome {
     for id in 0..LOADS {
         source.run(&format!("INSERT INTO shop.sales (id, day) VALUES (7, '2024-03-{:02}')", id + 1)).await?;
     }
-    eventually("the source compacts", LIMIT, || async {
+    eventually("the source compacts", TIMEOUT, || async {
         let tablets = pair.source.sql().query("SHOW TABLETS FROM shop.sales PARTITION (p03)").await?;
         let counts: Vec<u64> =
             tablets.iter().map(|tablet| tablet.get("VersionCount").parse()).collect::<Result<_, _>>()?;
@@ -149,7 +149,7 @@ async fn promotion_opens_the_standby_with_exactly_the_loads_of_its_recovery_poin
     let newest = async || pair.target.sql().query("SHOW RESTORE FROM shop").await?.pop().context("no job");
     let cancelled = newest().await?.get("JobId").to_owned();
     target.run("CANCEL RESTORE FROM shop").await?;
-    eventually("the next restore starts", LIMIT, || async {
+    eventually("the next restore starts", TIMEOUT, || async {
         ensure!(newest().await?.get("JobId") != cancelled, "not yet");
         Ok(())
     })
@@ -213,13 +213,13 @@ async fn a_source_database_that_is_created_again_does_not_overwrite_the_standby(
     let _follower = pair.follow(&[])?;
     pair.next_pass().await?;
     let (before, mut source) = (contents(&pair.target).await?, pair.source.sql());
-    eventually("the database is dropped between two backups", LIMIT, || async {
+    eventually("the database is dropped between two backups", TIMEOUT, || async {
         pair.source.sql().run("DROP DATABASE shop FORCE").await
     })
     .await?;
     source.run("CREATE DATABASE shop").await?;
     assert!(pair.run(&["--cutover"], 2).await?.contains("dropped since"));
-    eventually("a pass is refused", LIMIT, || async {
+    eventually("a pass is refused", TIMEOUT, || async {
         let status = pair.file("status.json")?;
         ensure!(status["error"].to_string().contains("no longer the database"), "{status}");
         Ok(())
@@ -247,7 +247,7 @@ async fn a_standby_follows_a_moved_frontend_but_not_a_rolled_back_one() -> Outco
 
     let only_copy = contents(&pair.target).await?;
     tool("import").await?;
-    eventually("a pass is refused", LIMIT, || async {
+    eventually("a pass is refused", TIMEOUT, || async {
         let status = pair.file("status.json")?;
         ensure!(status["error"].to_string().contains("went back in time"), "{status}");
         Ok(())

@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 
 /// Timeout for one step, allowing for a busy machine.
-pub(super) const LIMIT: Duration = Duration::from_secs(90);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a whole run of the tool. A cutover has up to eleven passes and a cleanup.
-const RUN_LIMIT: Duration = Duration::from_secs(480);
+const RUN_TIMEOUT: Duration = Duration::from_secs(480);
 /// The MySQL error for a write to a read-only or standby database.
 pub(super) const READ_ONLY: u16 = 1290;
 /// Rows of `shop.sales` at the start, with ids from 0.
@@ -97,7 +97,7 @@ impl Pair {
     /// Waits for a pass that started after this call, and returns its status.
     pub(super) async fn next_pass(&self) -> anyhow::Result<Value> {
         let wanted = self.file("status.json").ok().and_then(|status| status["passes"].as_u64()).unwrap_or(0) + 2;
-        eventually("a pass ends", LIMIT, || async {
+        eventually("a pass ends", TIMEOUT, || async {
             let status = self.file("status.json")?;
             ensure!(status["state"] == "passed" && status["passes"].as_u64() >= Some(wanted), "{status}");
             Ok(status)
@@ -117,7 +117,7 @@ impl Pair {
 pub(super) async fn ended(mut child: Child, code: i32) -> anyhow::Result<String> {
     let (stderr, stdout) = (read_all(child.stderr.take()), read_all(child.stdout.take()));
     let exit = async {
-        let status = tokio::time::timeout(RUN_LIMIT, child.wait()).await;
+        let status = tokio::time::timeout(RUN_TIMEOUT, child.wait()).await;
         if status.is_err() {
             child.kill().await?;
         }
@@ -125,7 +125,7 @@ pub(super) async fn ended(mut child: Child, code: i32) -> anyhow::Result<String>
     };
     let (status, stderr, stdout) = tokio::try_join!(exit, stderr, stdout)?;
     let said = format!("{stderr}{stdout}");
-    let status = status.with_context(|| format!("cofferctl still ran after {RUN_LIMIT:?}: {said}"))??;
+    let status = status.with_context(|| format!("cofferctl still ran after {RUN_TIMEOUT:?}: {said}"))??;
     ensure!(status.code() == Some(code), "{status} instead of {code}: {said}");
     Ok(said)
 }
@@ -159,7 +159,7 @@ pub(super) async fn is_writable(cluster: &Cluster) -> anyhow::Result<bool> {
 
 /// Waits until the newest BACKUP or RESTORE is in a state.
 pub(super) async fn job_reaches(cluster: &Cluster, kind: &str, state: &str) -> Outcome {
-    eventually(&format!("a {kind} reaches {state}"), LIMIT, || async {
+    eventually(&format!("a {kind} reaches {state}"), TIMEOUT, || async {
         let job = cluster.sql().query(&format!("SHOW {kind} FROM shop")).await?.pop().context("no job")?;
         ensure!(job.get("State") == state, "{}", job.get("State"));
         Ok(())

@@ -30,7 +30,7 @@ const fn function(name: &'static str, least: usize, most: usize, work: fn(&[Valu
 
 pub(super) static FUNCTIONS: &[Function] = &[
     function("abs", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.absolute()))),
-    function("ceil", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.stepped(true)))),
+    function("ceil", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.ceil_or_floor(true)))),
     function("char_length", 1, 1, |args, _| Ok(count(text(&args[0]).chars().count()))),
     function("concat", 1, usize::MAX, concat),
     function("curdate", 0, 0, |_, clock| Ok(day(clock.now()))),
@@ -41,7 +41,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         Ok(maybe(date_format::format(time(&args[0], clock)?, &text(&args[1]))))
     }),
     function("day", 1, 1, |args, clock| part(&args[0], clock, |date, _| i64::from(date.2))),
-    function("floor", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.stepped(false)))),
+    function("floor", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.ceil_or_floor(false)))),
     function("from_unixtime", 1, 2, from_unixtime),
     function("hour", 1, 1, |args, clock| part(&args[0], clock, |_, seconds| seconds / 3_600)),
     function("left", 2, 2, |args, _| Ok(Value::Text(text(&args[0]).chars().take(length(&args[1])?).collect()))),

@@ -70,7 +70,7 @@ pub struct Expression {
 }
 
 /// A comparison operator: tests the ordering of two values.
-type Holds = fn(Ordering) -> bool;
+type Comparison = fn(Ordering) -> bool;
 
 #[derive(Debug)]
 enum Part {
@@ -78,7 +78,7 @@ enum Part {
     Column(usize),
     Call(&'static Function, Vec<Part>),
     Calculate(Operation, [Box<Part>; 2]),
-    Compare(Holds, [Box<Part>; 2]),
+    Compare(Comparison, [Box<Part>; 2]),
     IsNull(Box<Part>),
     Not(Box<Part>),
     And([Box<Part>; 2]),
@@ -204,7 +204,7 @@ impl Value {
             Value::Null => None,
             Value::Text(text) => Some(text.clone()),
             // Drop trailing zeros, so that an integral result prints as an integer.
-            Value::Number(number) => Some(number.shortened().to_string()),
+            Value::Number(number) => Some(number.trim_zeros().to_string()),
         }
     }
 }

@@ -82,10 +82,10 @@ impl Number {
     }
 
     /// Remove trailing zeros from the fractional part.
-    pub(super) fn shortened(self) -> Number {
+    pub(super) fn trim_zeros(self) -> Number {
         match self {
             Number::Exact { units, scale } if scale > 0 && units % 10 == 0 => {
-                Number::Exact { units: units / 10, scale: scale - 1 }.shortened()
+                Number::Exact { units: units / 10, scale: scale - 1 }.trim_zeros()
             }
             other => other,
         }
@@ -108,7 +108,7 @@ impl Number {
     }
 
     /// The ceiling if `up`, otherwise the floor.
-    pub(super) fn stepped(self, up: bool) -> Number {
+    pub(super) fn ceil_or_floor(self, up: bool) -> Number {
         match self {
             Number::Exact { units, scale } => {
                 let unit = 10_i128.pow(scale);
@@ -238,7 +238,7 @@ mod tests {
         let rounded = |text, digits| number(text).rounded(digits).to_string();
         let found = [rounded("2.345", 2), rounded("-2.5", 0), rounded("7", 2), rounded("1.25e0", 1)];
         assert_eq!(found, ["2.35", "-3", "7", "1.3"]);
-        let stepped = |text, up| number(text).stepped(up).to_string();
+        let stepped = |text, up| number(text).ceil_or_floor(up).to_string();
         assert_eq!([stepped("-1.5", false), stepped("-1.5", true), stepped("2.0", true)], ["-2", "-1", "2"]);
         assert_eq!(number("1.10").compare(number("1.1")), Ordering::Equal);
         assert_eq!(number("1e2").compare(number("99.9")), Ordering::Greater);

@@ -2,7 +2,7 @@
 
 use super::functions::FUNCTIONS;
 use super::number::{Number, Operation};
-use super::{Holds, MAX_PARTS, Part, Value, of_truth};
+use super::{Comparison, MAX_PARTS, Part, Value, of_truth};
 use crate::load::stream::words::Words;
 use coffer_stdx::{Error, Result};
 use std::cmp::Ordering;
@@ -70,7 +70,7 @@ impl Parser<'_> {
     fn comparison(&mut self) -> Result<Part> {
         let left = self.sum()?;
         // Try longer operators first.
-        let signs: [(&str, Holds); 7] = [
+        let signs: [(&str, Comparison); 7] = [
             ("<>", Ordering::is_ne),
             ("!=", Ordering::is_ne),
             ("<=", Ordering::is_le),

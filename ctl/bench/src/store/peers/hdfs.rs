@@ -1,9 +1,9 @@
 //! Runs the Hadoop CLI and rclone against an HDFS location.
 
-use super::{Call, Peer, Place, Way, program};
+use super::{Call, Direction, Peer, PeerOptions, program};
 use coffer_stdx::{Error, Result};
 
-pub(super) fn peer(name: &str, args: &Place<'_>) -> Result<Peer> {
+pub(super) fn peer(name: &str, args: &PeerOptions<'_>) -> Result<Peer> {
     let rest = args.location.trim_start_matches("hdfs://").trim_end_matches('/');
     let (namenode, folder) = rest.split_once('/').unwrap_or((rest, ""));
     if !namenode.contains(':') {
@@ -33,8 +33,8 @@ fn hadoop(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let words = match call.way {
         // Uploads the local directory under the remote folder's name.
-        Way::Up => vec!["-put".to_owned(), "-t".to_owned(), call.streams.to_string(), local, call.remote.clone()],
-        Way::Down => vec!["-get".to_owned(), format!("{}/*", call.remote), local],
+        Direction::Up => vec!["-put".to_owned(), "-t".to_owned(), call.streams.to_string(), local, call.remote.clone()],
+        Direction::Down => vec!["-get".to_owned(), format!("{}/*", call.remote), local],
     };
     ["dfs".to_owned()].into_iter().chain(words).collect()
 }

@@ -1,9 +1,9 @@
 //! restic with a repository in a local directory.
 
-use super::{Peer, Place, program, s3};
+use super::{Peer, PeerOptions, program, s3};
 use coffer_stdx::Result;
 
-pub(super) fn restic(place: &Place<'_>) -> Result<Peer> {
+pub(super) fn restic(place: &PeerOptions<'_>) -> Result<Peer> {
     Ok(Peer {
         name: "restic".to_owned(),
         program: program("restic", place)?,

@@ -1,9 +1,9 @@
 //! Runs s5cmd, rclone, the AWS CLI and restic against an S3 location.
 
-use super::{Call, Peer, Place, Way, program};
+use super::{Call, Direction, Peer, PeerOptions, program};
 use coffer_stdx::{Error, Result};
 
-pub(super) fn peer(name: &str, args: &Place<'_>) -> Result<Peer> {
+pub(super) fn peer(name: &str, args: &PeerOptions<'_>) -> Result<Peer> {
     let property = |name: &str| {
         let found = args.properties.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
         found.ok_or_else(|| Error::invalid(format!("peers need the property {name}")))
@@ -44,8 +44,8 @@ pub(super) fn peer(name: &str, args: &Place<'_>) -> Result<Peer> {
 fn s5cmd(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display();
     let paths = match call.way {
-        Way::Up => [format!("{local}/*"), format!("{}/", call.remote)],
-        Way::Down => [format!("{}/*", call.remote), format!("{local}/")],
+        Direction::Up => [format!("{local}/*"), format!("{}/", call.remote)],
+        Direction::Down => [format!("{}/*", call.remote), format!("{local}/")],
     };
     // Keep s5cmd's default of 256 workers.
     ["--log", "error", "cp"].into_iter().map(str::to_owned).chain(paths).collect()
@@ -54,8 +54,8 @@ fn s5cmd(call: &Call<'_>) -> Vec<String> {
 fn awscli(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let paths = match call.way {
-        Way::Up => [local, call.remote.clone()],
-        Way::Down => [call.remote.clone(), local],
+        Direction::Up => [local, call.remote.clone()],
+        Direction::Down => [call.remote.clone(), local],
     };
     ["s3", "cp", "--recursive", "--only-show-errors"].into_iter().map(str::to_owned).chain(paths).collect()
 }
@@ -67,8 +67,8 @@ pub(super) fn restic_init(call: &Call<'_>) -> Vec<String> {
 pub(super) fn restic(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let what: &[&str] = match call.way {
-        Way::Up => &["backup", "--compression", "off", "."],
-        Way::Down => &["restore", "latest", "--target", &local],
+        Direction::Up => &["backup", "--compression", "off", "."],
+        Direction::Down => &["restore", "latest", "--target", &local],
     };
     ["-r", &call.remote, "--no-cache"].iter().chain(what).map(|word| (*word).to_owned()).collect()
 }

@@ -9,9 +9,9 @@ use crate::migrate::live::marks::{self, BY_CUTOVER, Change, MIGRATION, MOVED_TO,
 use coffer_stdx::{Error, ErrorKind, Result};
 
 /// Number of failed steps after which a run starts to roll back, and again after which it abandons the rollback.
-const MAX_SETBACKS: u32 = 60;
+const MAX_FAILURES: u32 = 60;
 /// A failed catch-up counts as this many failed steps.
-const CATCH_UP_SETBACKS: u32 = 12;
+const CATCH_UP_FAILURE_WEIGHT: u32 = 12;
 
 /// The state observed before a step.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub(super) struct Cutover {
     stage: Stage,
     /// Why the run rolls back.
     failure: Option<String>,
-    setbacks: u32,
+    failed_steps: u32,
     /// The error of the last step; cleared once the run has waited.
     last_error: Option<String>,
     released: bool,
@@ -73,13 +73,13 @@ pub(super) struct Cutover {
 
 impl Cutover {
     pub(super) fn new(run: String) -> Cutover {
-        Cutover { run, stage: Stage::Starting, failure: None, setbacks: 0, last_error: None, released: false }
+        Cutover { run, stage: Stage::Starting, failure: None, failed_steps: 0, last_error: None, released: false }
     }
 
     /// Starts a rollback, unless the cutover is committed.
     pub(super) fn fail(&mut self, reason: &str) {
         if self.failure.is_none() {
-            (self.failure, self.setbacks) = (Some(reason.to_owned()), 0);
+            (self.failure, self.failed_steps) = (Some(reason.to_owned()), 0);
         }
     }
 
@@ -94,7 +94,7 @@ impl Cutover {
             (Step::LastPass, Err(error)) => self.fail(error.message()),
             (Step::CatchUp, Err(error)) if is_final(error) => self.fail(error.message()),
             (_, Err(error)) => {
-                self.setbacks += if *step == Step::CatchUp { CATCH_UP_SETBACKS } else { 0 };
+                self.failed_steps += if *step == Step::CatchUp { CATCH_UP_FAILURE_WEIGHT } else { 0 };
                 self.last_error = Some(error.message().to_owned());
             }
         }
@@ -174,8 +174,8 @@ impl Cutover {
     }
 
     fn wait(&mut self, error: &str) -> Step {
-        self.setbacks += 1;
-        if self.setbacks >= MAX_SETBACKS {
+        self.failed_steps += 1;
+        if self.failed_steps >= MAX_FAILURES {
             if self.failure.is_some() {
                 return unfinished(&format!("{error}. The source may be read-only; run the same command again"));
             }

@@ -28,7 +28,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// Delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for a property change. After a timeout, the next read shows whether the change was applied.
-const ALTER_WITHIN: Duration = Duration::from_secs(10);
+const ALTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
     // If an earlier run left the source read-only, skip the checks: resolving that pause takes priority.
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
     crate::migrate::report::print(args.output, &report, &report.text())?;
     // The exit code says which side accepts writes, so a failure to save the report must not change it.
     if let Err(error) = save(dir, &report) {
-        screen::complain(&format!("warning: {error}"));
+        screen::stderr_line(&format!("warning: {error}"));
     }
     if is_moved {
         link.clean_up(true).await;
@@ -83,7 +83,7 @@ struct Driver {
 impl Driver {
     async fn drive(&mut self) -> Outcome {
         let mut machine = Cutover::new(self.link.claim.run.clone());
-        let mut stop = std::pin::pin!(interrupt::unless(std::future::pending::<Result<()>>()).fuse());
+        let mut stop = std::pin::pin!(interrupt::run_until_signal(std::future::pending::<Result<()>>()).fuse());
         loop {
             let Link { source, target, request, .. } = &mut self.link;
             let (source, target) =
@@ -101,7 +101,7 @@ impl Driver {
                 }
             };
             if let Err(error) = &result {
-                screen::complain(&format!("cutover: {error}"));
+                screen::stderr_line(&format!("cutover: {error}"));
             }
             machine.record(&step, &result);
         }
@@ -109,7 +109,7 @@ impl Driver {
 
     async fn perform(&mut self, step: &Step) -> Result<()> {
         if matches!(step, Step::Pause(_)) {
-            screen::complain("making the source read-only");
+            screen::stderr_line("making the source read-only");
             self.paused_at.get_or_insert_with(Instant::now);
         }
         let (cluster, change) = match step {
@@ -122,8 +122,8 @@ impl Driver {
                 return Ok(());
             }
         };
-        let late = format!("the {} did not answer within {} s", cluster.role, ALTER_WITHIN.as_secs());
-        timeout(ALTER_WITHIN, alter(cluster, &self.link.request.database, change))
+        let late = format!("the {} did not answer within {} s", cluster.role, ALTER_TIMEOUT.as_secs());
+        timeout(ALTER_TIMEOUT, alter(cluster, &self.link.request.database, change))
             .await
             .map_err(|_| Error::timeout(late))?
     }
@@ -181,7 +181,7 @@ impl Driver {
         let pass = self.link.pass().await?;
         let verified = self.verified.round(&mut self.link, &source, in_pause).await?;
         let pass = VerifiedPass { pass, in_pause, verified };
-        screen::complain(&pass.line(self.passes.len() + 1));
+        screen::stderr_line(&pass.line(self.passes.len() + 1));
         self.passes.push(pass);
         Ok(())
     }

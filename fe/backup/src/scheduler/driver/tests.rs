@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-struct Place {
+struct Fixture {
     meta: Meta,
     config: Arc<Config>,
     db: DbId,
@@ -36,9 +36,9 @@ async fn made(meta: &Meta, command: Command) -> u64 {
     }
 }
 
-impl Place {
+impl Fixture {
     /// A database `d` with an empty table `t`, and a repository `r`.
-    async fn new() -> Place {
+    async fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         let config = Arc::new(Config { local_roots: vec![dir.path().to_owned()], ..Config::default() });
         let meta = Meta::in_memory();
@@ -91,7 +91,7 @@ impl Place {
             limits: None,
         };
         let repository = RepositoryId(made(&meta, Command::CreateRepository(new)).await);
-        Place { meta, config, db, repository, store, _dir: dir }
+        Fixture { meta, config, db, repository, store, _dir: dir }
     }
 
     async fn submit(&self, label: &str) -> JobId {
@@ -138,7 +138,7 @@ impl Place {
 
 #[tokio::test]
 async fn an_empty_table_is_backed_up_without_any_backend() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let _shutdown = place.drive();
     let job = place.submit("s").await;
     assert_eq!(place.cleaned(job).await, "FINISHED");
@@ -151,7 +151,12 @@ async fn an_empty_table_is_backed_up_without_any_backend() {
 
 /// A mock S3 server that sets the repository's access key to `new` and then denies a request signed with `old`. Returns
 /// the job's state when the first request with the new key arrives.
-async fn renewing(place: &Place, repository: RepositoryId, job: JobId, listener: TcpListener) -> &'static str {
+async fn serve_s3_with_key_rotation(
+    place: &Fixture,
+    repository: RepositoryId,
+    job: JobId,
+    listener: TcpListener,
+) -> &'static str {
     loop {
         let (mut connection, _) = listener.accept().await.unwrap();
         let mut request = Vec::new();
@@ -173,7 +178,7 @@ async fn renewing(place: &Place, repository: RepositoryId, job: JobId, listener:
 
 #[tokio::test]
 async fn expired_credentials_do_not_fail_a_job_that_has_new_ones() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let properties = [
@@ -193,16 +198,18 @@ async fn expired_credentials_do_not_fail_a_job_that_has_new_ones() {
         limits: None,
     };
     let repository = RepositoryId(made(&place.meta, Command::CreateRepository(new)).await);
-    let place = Place { repository, ..place };
+    let place = Fixture { repository, ..place };
     let job = place.submit("s").await;
     let _shutdown = place.drive();
-    let renewed = tokio::time::timeout(Duration::from_secs(20), renewing(&place, repository, job, listener)).await;
+    let renewed =
+        tokio::time::timeout(Duration::from_secs(20), serve_s3_with_key_rotation(&place, repository, job, listener))
+            .await;
     assert_eq!(renewed.expect("nobody comes with the new key"), "SAVE_META");
 }
 
 #[tokio::test]
 async fn a_label_that_another_cluster_took_meanwhile_ends_the_job_and_leaves_the_other_snapshot() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let shutdown = place.drive();
     let first = place.submit("s").await;
     assert_eq!(place.cleaned(first).await, "FINISHED");
@@ -216,7 +223,7 @@ async fn a_label_that_another_cluster_took_meanwhile_ends_the_job_and_leaves_the
 
 #[tokio::test]
 async fn elapsed_time_is_recorded_and_resumed_by_the_next_leader() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let (table, partition) = place.meta.view(|state| {
         let table = state.databases[&place.db].tables.values().next().unwrap();
         (table.id, *table.partitions.keys().next().unwrap())
@@ -258,7 +265,7 @@ async fn elapsed_time_is_recorded_and_resumed_by_the_next_leader() {
 
 #[tokio::test]
 async fn oversized_metadata_fails_the_job_before_any_work() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let table = place.meta.view(|state| state.databases[&place.db].tables.values().next().unwrap().id);
     // The table's only partition gets the same long name.
     let name = "x".repeat(40 << 20);
@@ -282,7 +289,7 @@ async fn oversized_metadata_fails_the_job_before_any_work() {
 
 #[tokio::test]
 async fn a_cancelled_job_is_cleaned_by_the_next_leader() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let job = place.submit("s").await;
     let error = JobError { kind: "CANCELLED".to_owned(), message: "user cancelled".to_owned() };
     place.meta.propose(Command::CancelJob { job, error, now_ms: 2 }).await.unwrap();
@@ -293,7 +300,7 @@ async fn a_cancelled_job_is_cleaned_by_the_next_leader() {
 
 #[tokio::test]
 async fn the_sweep_removes_late_writes() {
-    let place = Place::new().await;
+    let place = Fixture::new().await;
     let job = place.submit("s").await;
     let error = JobError { kind: "CANCELLED".to_owned(), message: "user cancelled".to_owned() };
     let planned = Sweep::At(1);

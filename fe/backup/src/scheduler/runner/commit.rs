@@ -12,9 +12,9 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::Duration;
 
 /// Timeout for one attempt to write or remove a snapshot's metadata.
-const REPOSITORY_WITHIN: Duration = Duration::from_secs(300);
+const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a broker may still complete a write after its client is gone.
-const LAST_WRITES: Duration = Duration::from_millis(1_500);
+const LATE_WRITE_GRACE: Duration = Duration::from_millis(1_500);
 
 impl Runner {
     pub(super) async fn write_meta(&self, job: JobId) -> Result<String> {
@@ -64,7 +64,7 @@ impl Runner {
                 };
                 remove().await?;
                 // A broker may have been finishing a write when its backend was stopped.
-                tokio::time::sleep(LAST_WRITES).await;
+                tokio::time::sleep(LATE_WRITE_GRACE).await;
                 remove().await
             }
             // The repository was dropped, so skip cleanup. A registered one may be unmounted; retry that.
@@ -74,7 +74,7 @@ impl Runner {
     }
 }
 
-pub(super) async fn within<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timeout(format!("the repository took longer than {} s", REPOSITORY_WITHIN.as_secs()));
-    tokio::time::timeout(REPOSITORY_WITHIN, work).await.map_err(late)?
+pub(super) async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("the repository took longer than {} s", REPOSITORY_TIMEOUT.as_secs()));
+    tokio::time::timeout(REPOSITORY_TIMEOUT, work).await.map_err(late)?
 }

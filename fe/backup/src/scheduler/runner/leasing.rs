@@ -3,7 +3,7 @@
 //! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses
 //! writes, and the uploads of a full backup are safe for a week without one.
 
-use super::commit::within;
+use super::commit::with_timeout;
 use super::{Runner, gone};
 use crate::backup::bases::{Bases, Candidates};
 use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
@@ -36,7 +36,7 @@ impl Runner {
     /// Renews the lease for as long as the job is active.
     pub(crate) async fn keep_lease(self, job: JobId) {
         let mut outcome = match self.bases(job).await {
-            Ok(None) => within(self.write_lease(job, None)).await,
+            Ok(None) => with_timeout(self.write_lease(job, None)).await,
             leased => leased.map(drop),
         };
         self.context.lease_attempts.record(job);
@@ -47,7 +47,7 @@ impl Runner {
                 pause = pause.min(RETRY_AFTER);
             }
             tokio::time::sleep(pause).await;
-            outcome = within(self.write_lease(job, None)).await;
+            outcome = with_timeout(self.write_lease(job, None)).await;
         }
     }
 
@@ -60,7 +60,7 @@ impl Runner {
         {
             return Ok(None);
         }
-        self.shared.leasing.bases.get_or_try_init(|| within(self.secure_bases(id))).await.map(Some)
+        self.shared.leasing.bases.get_or_try_init(|| with_timeout(self.secure_bases(id))).await.map(Some)
     }
 
     async fn secure_bases(&self, id: JobId) -> Result<Bases> {
@@ -134,7 +134,7 @@ impl Runner {
         while Instant::now() < expiry {
             tokio::time::sleep(RETRY_AFTER).await;
             let release = async { self.open_for_lease(id, repository).await?.release_lease(&name).await };
-            if !self.context.meta.view(|state| is_active(state, id)) && within(release).await.is_ok() {
+            if !self.context.meta.view(|state| is_active(state, id)) && with_timeout(release).await.is_ok() {
                 break;
             }
         }

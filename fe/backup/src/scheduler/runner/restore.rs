@@ -2,8 +2,8 @@
 
 use super::{Runner, failures, gone, unexpected};
 use crate::job::action::{Fact, Task};
-use crate::job::placement::Kept;
-use crate::scheduler::manifest_index::Contents;
+use crate::job::placement::PlacementCache;
+use crate::scheduler::manifest_index::ManifestIndexes;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::state::State;
@@ -18,8 +18,8 @@ use coffer_table::schema::RestoreSchema;
 /// State shared by the tasks of one restore under one leader.
 #[derive(Default)]
 pub(super) struct Restoring {
-    pub(super) placement: Kept,
-    contents: Contents,
+    pub(super) placement: PlacementCache,
+    contents: ManifestIndexes,
 }
 
 impl Runner {
@@ -29,7 +29,7 @@ impl Runner {
         let bytes = self.restore(job, share)?;
         let work =
             Work::PrepareRestore(v1::PrepareRestore { job_id: job.0, bytes, tablets: task.tablets.len() as u64 });
-        self.send(job, (task.key, backend), format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
+        self.send(job, task.key, backend, format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
     }
 
     pub(super) async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
@@ -42,13 +42,12 @@ impl Runner {
             self.shared.restore.contents.index(record, &SnapshotId::new(&work.label, &work.timestamp)?, open).await?;
         // Drop the index on failure, so that the retry rereads a part that seemed damaged.
         index.describe(&record.manifests, &mut work).inspect_err(|_| self.shared.restore.contents.forget())?;
-        let (storage, name) = self.storage((job, task.key), record.repository, backend)?;
+        let (storage, name) = self.storage(job, task.key, record.repository, backend)?;
         (work.storage, work.repository) = (Some(storage), name);
         // A backend answers a repeated task id from its cache, so a repeated download needs a new id.
         let again = if record.repeats == 0 { String::new() } else { format!("/{}", record.repeats) };
         drop((state, index));
-        match self.send(job, (task.key, backend), format!("download/{job}/{part}{again}"), Work::Download(work)).await?
-        {
+        match self.send(job, task.key, backend, format!("download/{job}/{part}{again}"), Work::Download(work)).await? {
             Some(Output::Downloaded(v1::Downloaded { sources: Some(bytes), .. })) => {
                 Ok(Fact::Restored(RestoredBytes {
                     downloaded: bytes.downloaded,
@@ -102,7 +101,7 @@ impl Runner {
     pub(super) async fn activate(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
         let tablet_ids = task.tablets.iter().map(|(tablet, _)| tablet.0).collect();
         let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
-        match self.send(job, (task.key, backend), format!("activate/{job}/{backend}"), work).await? {
+        match self.send(job, task.key, backend, format!("activate/{job}/{backend}"), work).await? {
             Some(Output::Tablets(done)) => match failures(done.failures).into_iter().next() {
                 Some((tablet, error)) => {
                     Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")))

@@ -85,11 +85,11 @@ impl Runner {
         backend: BackendId,
         work: v1::CheckPacks,
     ) -> Result<v1::PacksChecked> {
-        let (storage, repository) = self.storage((job.id, key), job.spec.repository, backend)?;
+        let (storage, repository) = self.storage(job.id, key, job.spec.repository, backend)?;
         let work = Work::CheckPacks(v1::CheckPacks { storage: Some(storage), repository, ..work });
         // A backend would answer a repeated id from its earlier result.
         let id = format!("{}/{}", key.name_of(job.id), self.context.backends.unique());
-        match self.send(job.id, (key, backend), id, work).await? {
+        match self.send(job.id, key, backend, id, work).await? {
             Some(Output::PacksChecked(checked)) => Ok(checked),
             other => Err(unexpected(backend, "CheckPacks", other.as_ref())),
         }

@@ -14,7 +14,7 @@ const WAIT: Duration = Duration::from_secs(3);
 
 /// Waits briefly for the committed loads to become visible, and reports the tables where some did not. Later loads are
 /// not awaited.
-pub(super) async fn seen(context: &Context, db: DbId, chosen: &Chosen) -> Vec<String> {
+pub(super) async fn wait_until_visible(context: &Context, db: DbId, chosen: &Chosen) -> Vec<String> {
     let awaited = context.meta.view(|state| state.databases.get(&db).map(|database| committed(database, chosen)));
     let awaited = awaited.unwrap_or_default();
     if awaited.is_empty() {
@@ -24,13 +24,15 @@ pub(super) async fn seen(context: &Context, db: DbId, chosen: &Chosen) -> Vec<St
     let waiting = async {
         loop {
             applied.borrow_and_update();
-            if context.meta.view(|state| unseen(state, db, &awaited).is_empty()) || applied.changed().await.is_err() {
+            if context.meta.view(|state| unpublished_tables(state, db, &awaited).is_empty())
+                || applied.changed().await.is_err()
+            {
                 return;
             }
         }
     };
     let _ = tokio::time::timeout(WAIT, waiting).await;
-    let late = context.meta.view(|state| unseen(state, db, &awaited));
+    let late = context.meta.view(|state| unpublished_tables(state, db, &awaited));
     let warning = |table| {
         format!(
             "table '{table}': loads that are committed, but not visible yet, are not in this backup; check SHOW \
@@ -56,7 +58,7 @@ fn committed(database: &Database, chosen: &Chosen) -> BTreeMap<PartitionId, u64>
 }
 
 /// The tables in which an awaited version is not yet visible.
-fn unseen(state: &State, db: DbId, awaited: &BTreeMap<PartitionId, u64>) -> BTreeSet<String> {
+fn unpublished_tables(state: &State, db: DbId, awaited: &BTreeMap<PartitionId, u64>) -> BTreeSet<String> {
     let tables = state.databases.get(&db).into_iter().flat_map(|database| database.tables.values());
     let late = tables.filter(|table| {
         let late = |(id, version): (&PartitionId, &u64)| {
@@ -92,7 +94,7 @@ mod tests {
         let mut state = State::default();
         let db = database.id;
         state.databases.insert(db, database);
-        assert_eq!(unseen(&state, db, &awaited).into_iter().collect::<Vec<_>>(), ["b"]);
-        assert!(unseen(&state, db, &BTreeMap::new()).is_empty());
+        assert_eq!(unpublished_tables(&state, db, &awaited).into_iter().collect::<Vec<_>>(), ["b"]);
+        assert!(unpublished_tables(&state, db, &BTreeMap::new()).is_empty());
     }
 }

@@ -14,7 +14,7 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::command::{Command, NewBackup, Outcome};
 use coffer_fe_meta::error::{Error, Result};
-use coffer_fe_meta::lookup::job_in_the_way;
+use coffer_fe_meta::lookup::job_conflict;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Backup, Objects};
 use coffer_proto::ids::JobId;
@@ -92,10 +92,10 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
         let repository = state.repository(&request.repository)?.clone();
         let database = state.database_or_current(request.database.as_deref(), None)?;
         if let Some(job) = state.running_job(database.id) {
-            return Err(job_in_the_way(&job, label));
+            return Err(job_conflict(&job, label));
         }
         check_writable(&repository)?;
-        if let Some(job) = taking(state, &repository, label) {
+        if let Some(job) = running_backup_with_label(state, &repository, label) {
             return Err(Error::already_exists(format!(
                 "Snapshot with name '{label}' already exist in repository {}, or soon will: job {} is backing up \
                  database '{}' with that label; choose another label",
@@ -121,7 +121,7 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
         )));
     }
     if !options.metadata_only {
-        warnings.extend(acknowledged::seen(context, db, &objects).await);
+        warnings.extend(acknowledged::wait_until_visible(context, db, &objects).await);
     }
     let now_ms = now_ms();
     let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));
@@ -142,7 +142,7 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
 
 /// The running backup that will write this label to the repository. Two jobs that start at the same time both pass this
 /// check; the one that finishes later is cancelled.
-fn taking<'s>(state: &'s State, repository: &Repository, label: &str) -> Option<&'s BackupJob> {
+fn running_backup_with_label<'s>(state: &'s State, repository: &Repository, label: &str) -> Option<&'s BackupJob> {
     // One location may be registered under several repository names.
     let is_there =
         |job: &BackupJob| state.repositories.get(&job.repository).is_some_and(|other| is_same(repository, other));

@@ -64,7 +64,7 @@ impl<'a> Donors<'a> {
             }
         }
         let own = TransferPlan { source_cluster: cluster_hash(&state.cluster_id), ..TransferPlan::default() };
-        for partition in state.lots().map(|lot| lot.partition) {
+        for partition in state.all_partitions().map(|partition_ref| partition_ref.partition) {
             let Some(first) = partition.tablets.first() else { continue };
             let restored_from = first.replicas.iter().find_map(|backend| reported(first.id, *backend)?.source_key);
             for key in restored_from.into_iter().chain([own.source_key(first.id)]) {

@@ -4,6 +4,7 @@
 //! within its table); `apply` assigns the real ones.
 
 pub use crate::compat::in_plan::*;
+pub use crate::compat::in_submit_restore_plan::*;
 
 use super::compare::{counterpart, fits};
 use super::donors::Donors;
@@ -60,7 +61,7 @@ pub fn targets_in(
     let one = |wanted: Selected| {
         let target = target(wanted, &staying, options, cluster, &mut groups)?;
         let replaces = database.table(&target.table.name).filter(|_| target.into.is_none()).map(|table| table.id);
-        joins_its_group(&target.table, replaces, &staying)?;
+        check_colocation(&target.table, replaces, &staying)?;
         Ok(RestoreTarget { replaces, ..target })
     };
     selected.into_iter().map(one).collect()
@@ -157,7 +158,7 @@ fn target(
 }
 
 /// Checks that a table which stays in its colocation group has the same shape as the other members.
-fn joins_its_group(table: &Table, replaces: Option<TableId>, database: &Database) -> Result<()> {
+fn check_colocation(table: &Table, replaces: Option<TableId>, database: &Database) -> Result<()> {
     let Some((group, shape)) = colocate::group_of(table).zip(colocate::Shape::of(table)) else { return Ok(()) };
     let mut others = database.clone();
     if let Some(replaced) = replaces {
@@ -174,9 +175,10 @@ fn other_kind(name: &str) -> Error {
 }
 
 /// Plans the restored views. References to the source database `from` are rewritten to the target database.
-pub fn views(
+pub fn plan_views(
     selected: Vec<SelectedView>,
-    (from, database): (&str, &Database),
+    from: &str,
+    database: &Database,
     overwrite: Overwrite,
 ) -> Result<Vec<RestoreView>> {
     let mut made = Vec::with_capacity(selected.len());
@@ -427,18 +429,18 @@ mod tests {
         let wanted = |query: &str| vec![SelectedView { view: meta(query), name: "v".to_owned() }];
         let mut here = database(vec![table("b", &["p1"])]);
         let query = "SELECT k FROM `old`.`b`";
-        let made = views(wanted(query), ("old", &here), Overwrite::Partitions).unwrap();
+        let made = plan_views(wanted(query), "old", &here, Overwrite::Partitions).unwrap();
         assert_eq!((made[0].view.query.as_str(), made[0].replaces), ("SELECT k FROM `d`.`b`", false));
         here.views.insert(TableId(5), View { id: TableId(5), ..made[0].view.clone() });
-        assert!(views(wanted(query), ("old", &here), Overwrite::Partitions).unwrap()[0].replaces);
+        assert!(plan_views(wanted(query), "old", &here, Overwrite::Partitions).unwrap()[0].replaces);
         let other = wanted("SELECT 1 AS one");
-        let error = views(other.clone(), ("old", &here), Overwrite::Table).unwrap_err();
+        let error = plan_views(other.clone(), "old", &here, Overwrite::Table).unwrap_err();
         assert_eq!(error.message(), "View v already exist but with different schema");
-        assert!(views(other, ("old", &here), Overwrite::Anything).unwrap()[0].replaces);
-        let error = views(wanted("SELECT k FROM old.v"), ("old", &here), Overwrite::Anything).unwrap_err();
+        assert!(plan_views(other, "old", &here, Overwrite::Anything).unwrap()[0].replaces);
+        let error = plan_views(wanted("SELECT k FROM old.v"), "old", &here, Overwrite::Anything).unwrap_err();
         assert!(error.message().contains("would read itself"));
         let taken = vec![SelectedView { view: meta(query), name: "b".to_owned() }];
-        assert!(views(taken, ("old", &here), Overwrite::Anything).unwrap_err().message().contains("different type"));
+        assert!(plan_views(taken, "old", &here, Overwrite::Anything).unwrap_err().message().contains("different type"));
     }
 
     #[test]

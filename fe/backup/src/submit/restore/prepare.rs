@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Assumed duration of a restore. Dynamic partitions that would expire within this time are kept.
-const USUALLY_ENDS_WITHIN_MS: u64 = 86_400_000;
+const ASSUMED_DURATION_MS: u64 = 86_400_000;
 
 /// A restore that is ready to be proposed or explained.
 pub struct Prepared {
@@ -166,7 +166,7 @@ fn target_database(
     match target {
         Target::Existing(db) => {
             let database = catalog.databases.get(&db).filter(|_| !mirror);
-            warnings.extend(database.and_then(|database| about_properties(database, &saved)));
+            warnings.extend(database.and_then(|database| property_warning(database, &saved)));
             Ok((db, None))
         }
         Target::Missing(name) => {
@@ -188,7 +188,7 @@ fn with_replicas(mut properties: BTreeMap<String, String>, targets: &[RestoreTar
 }
 
 /// A warning if the existing database's properties, which it keeps, differ from the snapshot's.
-fn about_properties(database: &Database, saved: &BTreeMap<String, String>) -> Option<String> {
+fn property_warning(database: &Database, saved: &BTreeMap<String, String>) -> Option<String> {
     let differing = saved.iter().filter(|(key, value)| database.properties.get(*key) != Some(value));
     let keys: Vec<&str> = differing.map(|(key, _)| key.as_str()).collect();
     (!keys.is_empty()).then(|| {
@@ -235,11 +235,11 @@ fn planned(
     warnings.extend(warnings::about(wanted.tables, &targets, database, options));
     if !options.mirror {
         let now = now_ms();
-        let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(USUALLY_ENDS_WITHIN_MS));
+        let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(ASSUMED_DURATION_MS));
         after.reserves = warnings::reserve_periods(&mut targets, database, &[now, ends], warnings);
     }
     let staying = plan::staying(database, options);
-    let mut views = plan::views(wanted.views.to_vec(), (wanted.from, &staying), options.overwrite)?;
+    let mut views = plan::plan_views(wanted.views.to_vec(), wanted.from, &staying, options.overwrite)?;
     views.iter_mut().for_each(|restored| restored.replaces = database.view(&restored.view.name).is_some());
     if options.clean_tables {
         after.drop_tables = warnings::dropped_tables(database, &targets);
@@ -247,12 +247,12 @@ fn planned(
         let names = after.drop_views.iter().filter_map(|view| database.views.get(view));
         warnings.extend(names.map(|view| format!("clean_tables: view '{}' will be dropped", view.name)));
     }
-    warnings.extend(about_views(state, database, &views, wanted, &after));
+    warnings.extend(view_warnings(state, database, &views, wanted, &after));
     Ok(Planned { targets, views, after })
 }
 
 /// Warnings for restored views whose dependencies will be missing or different.
-fn about_views(
+fn view_warnings(
     state: &State,
     database: &Database,
     views: &[RestoreView],

@@ -13,7 +13,7 @@ const IS_BEING_SYNCED: &str = "is_being_synced";
 const MEDIA: [(&str, &[&str]); 2] =
     [("medium_allocation_mode", &["strict", "adaptive"]), ("storage_medium", &["hdd", "ssd", "same_with_upstream"])];
 /// A recognized property that is rejected as unsupported.
-const NEVER: &str = "storage_vault_name";
+const STORAGE_VAULT_NAME: &str = "storage_vault_name";
 
 /// How many replicas restored partitions get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,8 +109,8 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     if flag(IS_BEING_SYNCED)? {
         return Err(Error::not_supported(format!("restore property {IS_BEING_SYNCED} is not supported")));
     }
-    if left.contains_key(NEVER) {
-        return Err(Error::not_supported(format!("restore property {NEVER} is not supported")));
+    if left.contains_key(STORAGE_VAULT_NAME) {
+        return Err(Error::not_supported(format!("restore property {STORAGE_VAULT_NAME} is not supported")));
     }
     let mut without_effect = Vec::new();
     for (key, values) in MEDIA {

@@ -7,7 +7,7 @@ use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::error::{Error, Result};
-use coffer_fe_raft::ahead;
+use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
 use coffer_stdx::time::now_ms;
@@ -33,9 +33,9 @@ pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Ac
         prepared.check()?;
         let name = &prepared.catalog.databases[&prepared.new.db].name;
         done.info = format!("Restoring snapshot {snapshot} UTC into new database '{name}'");
-        // Mark this as a preliminary change (`ahead`). Otherwise a retry after a failover would see the new database
+        // Mark this as a preliminary change (`preparatory`). Otherwise a retry after a failover would see the new database
         // and treat the whole statement as done.
-        let Outcome::Created(db) = ahead(context.meta.propose(create)).await? else {
+        let Outcome::Created(db) = preparatory(context.meta.propose(create)).await? else {
             return Err(Error::bug("creating a database returned no id"));
         };
         prepared.new.db = DbId(db);
@@ -44,14 +44,19 @@ pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Ac
     let created = context.meta.propose(Command::CreateRestore(prepared.new)).await?;
     if let Outcome::Created(job) = created {
         context.lease_attempts.wait(JobId(job)).await;
-        still_there(context, &prepared.open, &snapshot, JobId(job)).await?;
+        cancel_if_snapshot_dropped(context, &prepared.open, &snapshot, JobId(job)).await?;
     }
     Ok(done)
 }
 
 /// Cancels the job if the snapshot is gone: DROP SNAPSHOT may have checked for jobs just before this one was recorded.
 /// If the repository cannot be read now, the job detects the problem later.
-async fn still_there(context: &Context, open: &Repository, snapshot: &SnapshotId, job: JobId) -> Result<()> {
+async fn cancel_if_snapshot_dropped(
+    context: &Context,
+    open: &Repository,
+    snapshot: &SnapshotId,
+    job: JobId,
+) -> Result<()> {
     let (label, timestamp) = (snapshot.label(), snapshot.timestamp());
     let Ok(found) = within("the repository", open.snapshots_of(label)).await else { return Ok(()) };
     if found.iter().any(|entry| entry.timestamp == timestamp && entry.status != SnapshotStatus::Incomplete) {

@@ -8,7 +8,7 @@ use crate::submit::KEEP_ON_LOCAL;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_fe_meta::lookup::job_in_the_way;
+use coffer_fe_meta::lookup::job_conflict;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
 use coffer_proto::ids::DbId;
@@ -116,7 +116,7 @@ fn target(state: &State, name: &str, label: &str) -> Result<Target> {
 /// The database as a target. Fails if a job is running in it.
 fn idle(state: &State, db: DbId, label: &str) -> Result<Target> {
     match state.running_job(db) {
-        Some(job) => Err(job_in_the_way(&job, label)),
+        Some(job) => Err(job_conflict(&job, label)),
         None => Ok(Target::Existing(db)),
     }
 }

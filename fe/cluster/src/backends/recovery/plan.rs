@@ -156,7 +156,10 @@ pub(super) fn to_set_aside<'a>(state: &State, backend: BackendId, inventory: &'a
 
 /// The backends that were reconciled earlier and hold replicas of partitions that are still undecided.
 pub(super) fn earlier_holders(state: &State) -> BTreeSet<BackendId> {
-    let undecided = state.lots().map(|lot| lot.partition).filter(|partition| state.recovery.is_undecided(partition));
+    let undecided = state
+        .all_partitions()
+        .map(|placed| placed.partition)
+        .filter(|partition| state.recovery.is_undecided(partition));
     let replicas = undecided.flat_map(|partition| &partition.tablets).flat_map(|tablet| &tablet.replicas);
     replicas.copied().filter(|backend| !state.recovery.awaits(*backend)).collect()
 }

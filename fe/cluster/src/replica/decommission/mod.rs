@@ -37,14 +37,14 @@ const MAX_ROUNDS: usize = 8;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const MAX_DOUBLINGS: u32 = 5;
 /// How long a backend gets no new copies after one failed on it.
-const SPARE_FOR: Duration = Duration::from_secs(60);
+const FAULTY_TARGET_COOLDOWN: Duration = Duration::from_secs(60);
 /// How long a backend must be unreferenced before it is dropped. A statement that placed replicas on it before the
 /// decommission has committed by then.
-const FREE_FOR: Duration = Duration::from_secs(5);
+const UNREFERENCED_GRACE: Duration = Duration::from_secs(5);
 /// Planning passes between warnings about replicas that cannot move.
-const COMPLAIN_EVERY_LOOKS: u64 = 30;
+const WARN_EVERY_PASSES: u64 = 30;
 /// Planning passes between searches for lost replicas while idle.
-const SEARCH_EVERY_LOOKS: u64 = 5;
+const SEARCH_EVERY_PASSES: u64 = 5;
 /// Minimum free disk space for a backend to receive replicas.
 const MIN_ROOM_BYTES: u64 = 1 << 30;
 
@@ -78,9 +78,9 @@ struct Drain {
     /// The earliest retry time and the failure count of each failed round.
     after: HashMap<Key, (Instant, u32)>,
     spared: HashMap<BackendId, Instant>,
-    looks: u64,
+    passes: u64,
     /// Whether the last planning pass found work.
-    unrest: bool,
+    found_work: bool,
 }
 
 impl Drain {
@@ -94,8 +94,8 @@ impl Drain {
             free: HashMap::new(),
             after: HashMap::new(),
             spared: HashMap::new(),
-            looks: 0,
-            unrest: true,
+            passes: 0,
+            found_work: true,
         }
     }
 
@@ -112,30 +112,30 @@ impl Drain {
                 },
                 _ = tick.tick() => (),
             }
-            self.look(Instant::now());
+            self.run_pass(Instant::now());
         }
     }
 
     /// Runs one planning pass and starts the work that it finds.
-    fn look(&mut self, now: Instant) {
-        self.looks += 1;
+    fn run_pass(&mut self, now: Instant) {
+        self.passes += 1;
         let leaving: Vec<BackendId> = self.replicas.meta.view(leaving);
         self.free.retain(|backend, _| leaving.contains(backend));
-        if leaving.is_empty() && !self.unrest && !self.looks.is_multiple_of(SEARCH_EVERY_LOOKS) {
+        if leaving.is_empty() && !self.found_work && !self.passes.is_multiple_of(SEARCH_EVERY_PASSES) {
             return;
         }
         self.spared.retain(|_, until| *until > now);
         let plan = self.plan(now);
-        self.unrest = plan != Plan::default() || !self.keys.is_empty();
-        self.after.retain(|_, (after, _)| self.unrest || *after > now);
-        self.complain(&plan);
+        self.found_work = plan != Plan::default() || !self.keys.is_empty();
+        self.after.retain(|_, (after, _)| self.found_work || *after > now);
+        self.warn_if_stuck(&plan);
         for round in plan.rounds {
             if self.keys.len() >= MAX_ROUNDS {
                 break;
             }
             tracing::info!(key = ?round.key, replicas = round.moves.len(), "moving replicas");
             self.keys.insert(round.key.clone());
-            self.running.spawn(go(self.replicas.clone(), Arc::clone(&self.slots), round));
+            self.running.spawn(run_round(self.replicas.clone(), Arc::clone(&self.slots), round));
         }
         for backend in leaving {
             if self.replicas.meta.view(State::clone).leftovers(backend).describe().is_some() {
@@ -143,7 +143,7 @@ impl Drain {
                 continue;
             }
             let since = *self.free.entry(backend).or_insert(now);
-            if now >= since + FREE_FOR && self.removing.insert(backend) {
+            if now >= since + UNREFERENCED_GRACE && self.removing.insert(backend) {
                 let meta = self.replicas.meta.clone();
                 let command = Command::Drain(DrainChange::Remove { backend });
                 self.running
@@ -156,23 +156,23 @@ impl Drain {
         let (keys, after) = (&self.keys, &self.after);
         let busy = |key: &Key| keys.contains(key) || after.get(key).is_some_and(|(after, _)| *after > now);
         let (backends, config) = (&self.replicas.backends, &self.replicas.config);
-        let patience = Duration::from_secs(config.tablet_repair_delay_factor_second.get());
+        let timeout = Duration::from_secs(config.tablet_repair_delay_factor_second.get());
         // Plan on a cheap clone, so that scanning millions of tablets does not block commits.
         let state = self.replicas.meta.view(State::clone);
         let takes = |backend: &&BackendId| backends.alive(**backend) && has_room(backends, **backend);
         let targets = state.backends.keys().filter(takes).filter(|backend| !self.spared.contains_key(backend));
         let targets = targets.copied().collect();
         let away = |backend: &BackendId| match backends.presence(*backend) {
-            Presence::Down { since } => !patience.is_zero() && since >= patience,
+            Presence::Down { since } => !timeout.is_zero() && since >= timeout,
             Presence::Up | Presence::Unknown => false,
         };
         let dead = state.backends.keys().copied().filter(away).collect();
         // Lock the registry per replica: few are queried, and backend reports must not wait for the whole scan.
-        plan::plan(&state, &|tablet, backend| backends.replica(tablet, backend), (&targets, &dead), busy)
+        plan::plan(&state, &|tablet, backend| backends.replica(tablet, backend), &targets, &dead, busy)
     }
 
-    fn complain(&mut self, plan: &Plan) {
-        if !self.looks.is_multiple_of(COMPLAIN_EVERY_LOOKS) {
+    fn warn_if_stuck(&mut self, plan: &Plan) {
+        if !self.passes.is_multiple_of(WARN_EVERY_PASSES) {
             return;
         }
         if let Some(tablet) = plan.homeless.first() {
@@ -187,7 +187,7 @@ impl Drain {
         match ended {
             Ended::Round { key, result, faulty } => {
                 self.keys.remove(&key);
-                self.spared.extend(faulty.into_iter().map(|backend| (backend, now + SPARE_FOR)));
+                self.spared.extend(faulty.into_iter().map(|backend| (backend, now + FAULTY_TARGET_COOLDOWN)));
                 match result {
                     Ok(()) => drop(self.after.remove(&key)),
                     Err(error) => {
@@ -218,7 +218,7 @@ fn has_room(backends: &Backends, backend: BackendId) -> bool {
     disks.iter().any(|disk| disk.usable && disk.available_bytes >= MIN_ROOM_BYTES)
 }
 
-async fn go(replicas: Replicas, slots: Arc<Slots>, round: Round) -> Ended {
+async fn run_round(replicas: Replicas, slots: Arc<Slots>, round: Round) -> Ended {
     let Round { key, moves, together } = round;
     let mut mover = Mover::new(replicas, slots, together);
     let result = mover.run(moves).await;
@@ -249,21 +249,21 @@ mod tests {
             drain.ended(Ended::Round { key: key.clone(), result, faulty: BTreeSet::from([BackendId(1)]) }, now);
             assert_eq!(drain.after[&key].0, now + RETRY_AFTER * wait);
         }
-        assert_eq!(drain.spared[&BackendId(1)], now + SPARE_FOR);
+        assert_eq!(drain.spared[&BackendId(1)], now + FAULTY_TARGET_COOLDOWN);
         drain.ended(Ended::Round { key, result: Ok(()), faulty: BTreeSet::new() }, now);
         assert!(drain.after.is_empty());
         let backend = decommission(&meta, true).await;
-        drain.look(now);
+        drain.run_pass(now);
         assert!(drain.running.is_empty(), "no backend is alive, and the table is in the way");
         let (db, table) = meta.view(|state| {
             let database = state.databases.values().next().unwrap();
             (database.id, database.tables.values().next().unwrap().id)
         });
         meta.propose(Command::DropTable { db, table }).await.unwrap();
-        drain.look(now);
+        drain.run_pass(now);
         assert!(drain.running.is_empty(), "a table may just be on its way to it");
-        drain.look(now + FREE_FOR);
-        drain.look(now + FREE_FOR);
+        drain.run_pass(now + UNREFERENCED_GRACE);
+        drain.run_pass(now + UNREFERENCED_GRACE);
         assert_eq!(drain.running.len(), 1);
         let ended = drain.running.join_next().await.unwrap().unwrap();
         drain.ended(ended, now);

@@ -4,7 +4,7 @@
 //! visible. [`Replicas::moved`] tells the publisher about the swap.
 
 use super::plan::Move;
-use crate::backends::{Kept, Replica};
+use crate::backends::{CopyGuard, Replica};
 use crate::replica::context::Replicas;
 use crate::replica::sources::sources;
 use coffer_fe_meta::command::{Command, DrainChange, ReplicaSwap};
@@ -20,11 +20,11 @@ use tokio::sync::Semaphore;
 
 /// Maximum concurrent copies to and from one backend, across all rounds.
 const MAX_COPIES_PER_BACKEND: usize = 4;
-const COPY_WITHIN: Duration = Duration::from_secs(3_600);
+const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Maximum time for which a table's new loads are blocked during its final copies.
-const HOLD_WITHIN: Duration = Duration::from_secs(10);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How much of `HOLD_TIMEOUT` to wait for committed loads to become visible, when a lost replica may be blocking them.
-const VISIBLE_WITHIN: Duration = Duration::from_secs(4);
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Per-backend permits that limit concurrent copies.
 #[derive(Debug, Default)]
@@ -52,12 +52,12 @@ pub(super) struct Mover {
     replicas: Replicas,
     slots: Arc<Slots>,
     together: bool,
-    hold_within: Duration,
-    visible_within: Duration,
+    hold_timeout: Duration,
+    visible_timeout: Duration,
     /// Backends to which a copy failed.
     pub(super) faulty: BTreeSet<BackendId>,
     /// Guards that protect the copies from being dropped until they are in the catalog or abandoned.
-    kept: Mutex<Vec<Kept>>,
+    kept: Mutex<Vec<CopyGuard>>,
 }
 
 impl Mover {
@@ -66,8 +66,8 @@ impl Mover {
             replicas,
             slots,
             together,
-            hold_within: HOLD_WITHIN,
-            visible_within: VISIBLE_WITHIN,
+            hold_timeout: HOLD_TIMEOUT,
+            visible_timeout: VISIBLE_TIMEOUT,
             faulty: BTreeSet::new(),
             kept: Mutex::default(),
         }
@@ -85,7 +85,7 @@ impl Mover {
         let late = self.outdated(&wanted, &failed);
         if !late.is_empty() {
             self.copy(&late).await;
-            let held = tokio::time::timeout(self.hold_within, self.move_held(late)).await;
+            let held = tokio::time::timeout(self.hold_timeout, self.move_held(late)).await;
             held.unwrap_or_else(|_| Err(Error::timeout("loads did not end while new ones were held")))?;
         }
         match failed.into_values().next() {
@@ -101,10 +101,10 @@ impl Mover {
         let _hold = self.replicas.holds().hold(tables.iter().copied().collect());
         if wanted.iter().all(|swap| swap.lost) {
             // Committed loads may be blocked by the lost replica, so limit the wait.
-            let _ = tokio::time::timeout(self.visible_within, self.settled(&tables, false)).await;
-            self.settled(&tables, true).await?;
+            let _ = tokio::time::timeout(self.visible_timeout, self.wait_for_loads(&tables, false)).await;
+            self.wait_for_loads(&tables, true).await?;
         } else {
-            self.settled(&tables, false).await?;
+            self.wait_for_loads(&tables, false).await?;
         }
         let moves = self.outdated(&wanted, &BTreeMap::new());
         let failed = self.copy_and_swap(moves).await?;
@@ -118,7 +118,7 @@ impl Mover {
     }
 
     /// Waits until these tables have no open loads and, unless `only_open`, no unpublished ones.
-    async fn settled(&self, tables: &BTreeSet<TableId>, only_open: bool) -> Result<()> {
+    async fn wait_for_loads(&self, tables: &BTreeSet<TableId>, only_open: bool) -> Result<()> {
         let meta = &self.replicas.meta;
         let mut applied = meta.applied();
         loop {
@@ -191,10 +191,10 @@ impl Mover {
         });
         // Use a new id each time, because the same replica may be copied again.
         let id = format!("clone/{}/{}", swap.tablet, shared.backends.unique());
-        let copy = tokio::time::timeout(COPY_WITHIN, shared.backends.run(swap.to, id, work));
+        let copy = tokio::time::timeout(COPY_TIMEOUT, shared.backends.run(swap.to, id, work));
         match self.slots.run((swap.to, *source), copy).await {
             Ok(done) => done.map(|_| ()),
-            Err(_) => Err(Error::timeout(format!("not copied within {} s", COPY_WITHIN.as_secs()))),
+            Err(_) => Err(Error::timeout(format!("not copied within {} s", COPY_TIMEOUT.as_secs()))),
         }
     }
 
@@ -219,18 +219,18 @@ fn still_to_move(
     wanted: &HashMap<TabletId, &ReplicaSwap>,
 ) -> Vec<Move> {
     let mut moves = Vec::new();
-    for lot in state.lots() {
-        for tablet in &lot.partition.tablets {
+    for placed in state.all_partitions() {
+        for tablet in &placed.partition.tablets {
             let Some(swap) = wanted.get(&tablet.id) else { continue };
             let leaves = swap.lost || state.backends.get(&swap.from).is_some_and(|backend| backend.decommissioned);
             let wanted = match swap.adds() {
-                true => lot.lacks_replicas(tablet),
+                true => placed.lacks_replicas(tablet),
                 false => leaves && tablet.replicas.contains(&swap.from),
             };
             if !wanted || tablet.replicas.contains(&swap.to) {
                 continue;
             }
-            let version = lot.version_to_copy(swap.lost);
+            let version = placed.version_to_copy(swap.lost);
             // Without a reachable source, let the copy fail and report the error.
             let sources = sources(look, tablet, version, state.backends.keys().copied());
             let sources = sources.unwrap_or_else(|| tablet.replicas.clone());
@@ -260,8 +260,8 @@ mod tests {
         meta.propose(Command::AddBackends { addresses: vec![("c".to_owned(), 1)], now_ms: 0 }).await.unwrap();
         meta.view(|state| {
             let to = *state.backends.keys().next_back().unwrap();
-            let targets = (&BTreeSet::from([to]), &BTreeSet::new());
-            let plan = plan::plan(state, &|_, _| Replica::Unknown, targets, |_| false);
+            let targets = BTreeSet::from([to]);
+            let plan = plan::plan(state, &|_, _| Replica::Unknown, &targets, &BTreeSet::new(), |_| false);
             let moves = plan.rounds.into_iter().flat_map(|round| round.moves).collect::<Vec<_>>();
             assert!(moves.iter().all(|found| found.swap.from == from && found.sources.is_empty()));
             moves
@@ -269,7 +269,8 @@ mod tests {
     }
 
     async fn begin(meta: &Meta) -> TransactionId {
-        let (db, table) = meta.view(|state| state.lots().map(|lot| (lot.db.unwrap(), lot.table)).next().unwrap());
+        let (db, table) =
+            meta.view(|state| state.all_partitions().map(|placed| (placed.db.unwrap(), placed.table)).next().unwrap());
         let begin = Command::BeginTransaction { label: "open".to_owned(), db, table, now_ms: 0, deadline_ms: u64::MAX };
         let Outcome::Created(id) = meta.propose(begin).await.unwrap() else { panic!("no transaction") };
         TransactionId(id)
@@ -277,7 +278,7 @@ mod tests {
 
     /// Commit rows in the first tablet.
     async fn commit(meta: &Meta, transaction: TransactionId) {
-        let partition = meta.view(|state| state.lots().next().unwrap().partition.clone());
+        let partition = meta.view(|state| state.all_partitions().next().unwrap().partition.clone());
         let (partitions, tablets) = ([partition.id].into(), [partition.tablets[0].id].into());
         let commit =
             Command::CommitTransaction { transaction, partitions, rows: 3, tablets, missed: Vec::new(), now_ms: 1 };
@@ -319,7 +320,7 @@ mod tests {
         let backend = decommission(&meta, true).await;
         let moves = moves(&meta, backend).await;
         let open = begin(&meta).await;
-        let mut hasty = Mover { hold_within: Duration::from_millis(1), ..mover(&replicas) };
+        let mut hasty = Mover { hold_timeout: Duration::from_millis(1), ..mover(&replicas) };
         let error = hasty.run(moves.clone()).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Timeout, "{error}");
         assert!(!replicas.holds().holds_any());
@@ -345,10 +346,10 @@ mod tests {
         let moves = moves(&meta, backend).await;
         assert!(moves.len() == 2 && moves.iter().all(|found| found.swap.lost));
         let open = begin(&meta).await;
-        let mut hasty = Mover { hold_within: Duration::from_millis(1), ..mover(&replicas) };
+        let mut hasty = Mover { hold_timeout: Duration::from_millis(1), ..mover(&replicas) };
         assert!(hasty.run(moves.clone()).await.is_err(), "rows are on their way");
         commit(&meta, open).await;
-        let mut mover = Mover { visible_within: Duration::from_millis(1), ..mover(&replicas) };
+        let mut mover = Mover { visible_timeout: Duration::from_millis(1), ..mover(&replicas) };
         // The load is committed but not visible. Copying the committed version fails because no backend is reachable.
         let error = mover.run(moves).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Unavailable, "{error}");

@@ -8,7 +8,7 @@ use crate::backends::Replica;
 use crate::replica::sources::sources;
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::command::ReplicaSwap;
-use coffer_fe_meta::decommission::Lot;
+use coffer_fe_meta::decommission::PartitionRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub(super) const ROUND_MOVES: usize = 64;
 
 /// Returns the state of a replica as known to the leader.
-pub(super) type Look<'a> = &'a dyn Fn(TabletId, BackendId) -> Replica;
+pub(super) type ReplicaLookup<'a> = &'a dyn Fn(TabletId, BackendId) -> Replica;
 
 /// The subject of a round. At most one round runs per key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -54,26 +54,27 @@ pub(super) struct Plan {
 }
 
 /// A tablet of a colocation bucket, with its partition.
-type Member<'a> = (Lot<'a>, &'a Tablet);
+type Member<'a> = (PartitionRef<'a>, &'a Tablet);
 
 /// Plans moves onto `targets` from backends that are being decommissioned, `dead` or no longer in the catalog. Skips
 /// rounds for which `busy` returns true.
 pub(super) fn plan(
     state: &State,
-    look: Look<'_>,
-    (targets, dead): (&BTreeSet<BackendId>, &BTreeSet<BackendId>),
+    look: ReplicaLookup<'_>,
+    targets: &BTreeSet<BackendId>,
+    dead: &BTreeSet<BackendId>,
     busy: impl Fn(&Key) -> bool,
 ) -> Plan {
-    let mut planner = Planner::new(state, look, (targets, dead));
+    let mut planner = Planner::new(state, look, targets, dead);
     let mut plan = Plan::default();
     let mut rounds: BTreeMap<Key, Round> = BTreeMap::new();
     let mut groups: BTreeMap<(DbId, &str, usize), Vec<Member<'_>>> = BTreeMap::new();
-    for lot in state.lots() {
-        for (bucket, tablet) in lot.partition.tablets.iter().enumerate() {
-            if let (Some(db), Some(group)) = (lot.db, lot.group) {
-                groups.entry((db, group, bucket)).or_default().push((lot, tablet));
-            } else if !busy(&Key::Table(lot.table)) {
-                planner.one((lot, tablet), &mut rounds, &mut plan);
+    for placed in state.all_partitions() {
+        for (bucket, tablet) in placed.partition.tablets.iter().enumerate() {
+            if let (Some(db), Some(group)) = (placed.db, placed.group) {
+                groups.entry((db, group, bucket)).or_default().push((placed, tablet));
+            } else if !busy(&Key::Table(placed.table)) {
+                planner.plan_tablet((placed, tablet), &mut rounds, &mut plan);
             }
         }
     }
@@ -85,7 +86,7 @@ pub(super) fn plan(
         match planner.bucket(&members, &mut plan) {
             Bucket::Apart => members.into_iter().for_each(|member| {
                 if !busy(&Key::Table(member.0.table)) {
-                    planner.one(member, &mut rounds, &mut plan);
+                    planner.plan_tablet(member, &mut rounds, &mut plan);
                 }
             }),
             Bucket::Moves(moves) if moves.is_empty() => {}
@@ -104,7 +105,7 @@ enum Bucket {
 }
 
 struct Planner<'a> {
-    look: Look<'a>,
+    look: ReplicaLookup<'a>,
     /// Backends that are being decommissioned or have been dead for too long.
     leaving: BTreeSet<BackendId>,
     dead: &'a BTreeSet<BackendId>,
@@ -116,15 +117,18 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn new(
         state: &'a State,
-        look: Look<'a>,
-        (targets, dead): (&BTreeSet<BackendId>, &'a BTreeSet<BackendId>),
+        look: ReplicaLookup<'a>,
+        targets: &BTreeSet<BackendId>,
+        dead: &'a BTreeSet<BackendId>,
     ) -> Planner<'a> {
         let leaving = state.backends.values().filter(|backend| backend.decommissioned).map(|backend| backend.id);
         let leaving = leaving.chain(dead.iter().copied());
         let hosts = state.backends.values().map(|backend| (backend.id, backend.host.as_str())).collect();
         let leaving: BTreeSet<BackendId> = leaving.collect();
         let mut load: BTreeMap<BackendId, usize> = targets.difference(&leaving).map(|backend| (*backend, 0)).collect();
-        for replica in state.lots().flat_map(|lot| &lot.partition.tablets).flat_map(|tablet| &tablet.replicas) {
+        for replica in
+            state.all_partitions().flat_map(|placed| &placed.partition.tablets).flat_map(|tablet| &tablet.replicas)
+        {
             load.entry(*replica).and_modify(|count| *count += 1);
         }
         Planner { look, leaving, dead, load, hosts }
@@ -150,12 +154,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans a move for a single tablet, one replica at a time.
-    fn one(&mut self, (lot, tablet): Member<'_>, rounds: &mut BTreeMap<Key, Round>, plan: &mut Plan) {
+    fn plan_tablet(&mut self, (placed, tablet): Member<'_>, rounds: &mut BTreeMap<Key, Round>, plan: &mut Plan) {
         let from = self.first_to_go(tablet.replicas.iter().copied());
-        if from.is_none() && !lot.lacks_replicas(tablet) {
+        if from.is_none() && !placed.lacks_replicas(tablet) {
             return;
         }
-        let key = Key::Table(lot.table);
+        let key = Key::Table(placed.table);
         if rounds.get(&key).is_some_and(|round| round.moves.len() >= ROUND_MOVES) {
             return;
         }
@@ -164,7 +168,7 @@ impl<'a> Planner<'a> {
             plan.homeless.insert(tablet.id);
             return;
         };
-        let Some(found) = self.moved((lot, tablet), from.unwrap_or(to), to) else {
+        let Some(found) = self.plan_move((placed, tablet), from.unwrap_or(to), to) else {
             plan.sourceless.insert(tablet.id);
             return;
         };
@@ -173,12 +177,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Builds a move and adds it to the target's load; `None` if there is no source.
-    fn moved(&mut self, (lot, tablet): Member<'_>, from: BackendId, to: BackendId) -> Option<Move> {
+    fn plan_move(&mut self, (placed, tablet): Member<'_>, from: BackendId, to: BackendId) -> Option<Move> {
         let lost = self.is_lost(from);
-        let version = lot.version_to_copy(lost);
+        let version = placed.version_to_copy(lost);
         let sources = sources(self.look, tablet, version, self.hosts.keys().copied())?;
         *self.load.entry(to).or_default() += 1;
-        let (table, partition) = (lot.table, lot.partition.id);
+        let (table, partition) = (placed.table, placed.partition.id);
         let swap = ReplicaSwap { table, partition, tablet: tablet.id, version, from, to, lost };
         Some(Move { swap, sources })
     }
@@ -217,7 +221,7 @@ impl<'a> Planner<'a> {
     /// down.
     fn fill(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
         let (short, full): (Vec<Member<'_>>, Vec<Member<'_>>) =
-            members.iter().copied().partition(|(lot, tablet)| lot.lacks_replicas(tablet));
+            members.iter().copied().partition(|(placed, tablet)| placed.lacks_replicas(tablet));
         let Some((_, first)) = short.first() else { return Bucket::Moves(Vec::new()) };
         if short.iter().any(|(_, tablet)| tablet.replicas != first.replicas) {
             return Bucket::Apart;
@@ -238,7 +242,7 @@ impl<'a> Planner<'a> {
     fn all_or_none(&mut self, members: &[Member<'_>], from: BackendId, to: BackendId, plan: &mut Plan) -> Bucket {
         let mut moves = Vec::with_capacity(members.len());
         for member in members {
-            match self.moved(*member, from, to) {
+            match self.plan_move(*member, from, to) {
                 Some(found) => moves.push(found),
                 None => drop(plan.sourceless.insert(member.1.id)),
             }
@@ -288,7 +292,7 @@ mod tests {
     }
 
     fn planned(state: &State, targets: &BTreeSet<BackendId>) -> Plan {
-        plan(state, &healthy, (targets, &BTreeSet::new()), |_| false)
+        plan(state, &healthy, targets, &BTreeSet::new(), |_| false)
     }
 
     fn targets(plan: &Plan) -> Vec<(u64, u64)> {
@@ -318,9 +322,9 @@ mod tests {
         let found = planned(&state, &ids([2]));
         assert!(found.rounds.is_empty() && found.homeless == BTreeSet::from([TabletId(10)]));
         let behind = |_: TabletId, _: BackendId| Replica::At(4);
-        let found = plan(&state, &behind, (&ids([2, 4]), &BTreeSet::new()), |_| false);
+        let found = plan(&state, &behind, &ids([2, 4]), &BTreeSet::new(), |_| false);
         assert!(found.rounds.is_empty() && found.sourceless == BTreeSet::from([TabletId(10)]));
-        let found = plan(&state, &healthy, (&ids([2, 4]), &BTreeSet::new()), |key| *key == Key::Table(fixtures::TABLE));
+        let found = plan(&state, &healthy, &ids([2, 4]), &BTreeSet::new(), |key| *key == Key::Table(fixtures::TABLE));
         assert_eq!(found, Plan::default(), "under way");
         let mut stays = state;
         stays.backends.values_mut().for_each(|backend| backend.decommissioned = false);
@@ -331,7 +335,7 @@ mod tests {
     fn an_empty_tablet_needs_no_source_and_a_round_is_bounded() {
         let tablets: Vec<u64> = (10..110).collect();
         let state = state(fixtures::table(&[(1, &tablets)], &[1]));
-        let found = plan(&state, &|_, _| Replica::Missing, (&ids([2, 3, 4]), &BTreeSet::new()), |_| false);
+        let found = plan(&state, &|_, _| Replica::Missing, &ids([2, 3, 4]), &BTreeSet::new(), |_| false);
         assert_eq!(found.rounds[0].moves.len(), ROUND_MOVES);
         assert!(found.rounds[0].moves.iter().all(|found| found.sources.is_empty() && found.swap.version == 1));
     }
@@ -369,7 +373,8 @@ mod tests {
                 false => Replica::Unknown,
             }
         };
-        let moved = |look: Look<'_>, dead: &BTreeSet<BackendId>| plan(&state, look, (&ids([3, 4]), dead), |_| false);
+        let moved =
+            |look: ReplicaLookup<'_>, dead: &BTreeSet<BackendId>| plan(&state, look, &ids([3, 4]), dead, |_| false);
         let found = moved(&at(&[2]), &BTreeSet::new());
         let first = &found.rounds[0].moves[0];
         assert_eq!((first.swap.from.0, first.swap.to.0, first.swap.version, first.swap.lost), (9, 4, 6, true));
@@ -383,10 +388,10 @@ mod tests {
                 (part.replication_num, part.tablets[0].replicas) = (2, vec![BackendId(2), BackendId(3)]);
             }
         }
-        let found = plan(&dead, &at(&[3]), (&ids([4]), &ids([2])), |_| false);
+        let found = plan(&dead, &at(&[3]), &ids([4]), &ids([2]), |_| false);
         let first = &found.rounds[0].moves[0];
         assert_eq!((first.swap.from.0, first.swap.to.0, first.swap.lost), (2, 4, true));
-        assert_eq!(plan(&dead, &at(&[3]), (&ids([4]), &BTreeSet::new()), |_| false), Plan::default(), "not for long");
+        assert_eq!(plan(&dead, &at(&[3]), &ids([4]), &BTreeSet::new(), |_| false), Plan::default(), "not for long");
     }
 
     #[test]
@@ -400,7 +405,7 @@ mod tests {
         let tables = database.tables.values_mut().flat_map(|table| table.partitions.values_mut());
         tables.for_each(|partition| partition.committed_version = 6);
         let at = |version| move |_, _| Replica::At(version);
-        let moved = |version| plan(&state, &at(version), (&ids([2, 3, 4]), &BTreeSet::new()), |_| false);
+        let moved = |version| plan(&state, &at(version), &ids([2, 3, 4]), &BTreeSet::new(), |_| false);
         assert_eq!(moved(6).rounds[0].moves[0].swap.version, 6);
         assert_eq!(moved(5).sourceless, BTreeSet::from([TabletId(10)]));
     }
@@ -425,7 +430,7 @@ mod tests {
         assert_eq!(found.rounds[0].key, Key::Bucket(fixtures::DB, "g".to_owned(), 0));
         assert_eq!(targets(&found), [(10, 4), (20, 4), (11, 4), (21, 4)]);
         let bad = |tablet: TabletId, _: BackendId| if tablet.0 == 20 { Replica::Bad } else { Replica::At(5) };
-        let found = plan(&state(grouped()), &bad, (&ids([2, 3, 4]), &BTreeSet::new()), |_| false);
+        let found = plan(&state(grouped()), &bad, &ids([2, 3, 4]), &BTreeSet::new(), |_| false);
         assert_eq!(targets(&found), [(11, 4), (21, 4)], "or not at all");
         assert_eq!(found.sourceless, BTreeSet::from([TabletId(20)]));
     }

@@ -3,6 +3,7 @@
 //! Repository limits arrive with requests and, for streams already running, with the leader's pings. The overall limit
 //! is the lowest of the configured one and those set by the clusters that use the broker.
 
+pub use crate::compat::in_rate_limits::*;
 use coffer_proto::v1::{LimitInUse, PingRequest, RateLimit};
 use coffer_store::rate::{Limits, Pair};
 use std::collections::BTreeMap;
@@ -13,17 +14,17 @@ const MAX_CLUSTERS: usize = 64;
 
 /// All rate limits of a broker.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct BrokerLimits {
     configured: Mutex<(u64, u64)>,
-    own: Arc<Pair>,
-    said: Mutex<BTreeMap<String, RateLimit>>,
+    overall: Arc<Pair>,
+    cluster_limits: Mutex<BTreeMap<String, RateLimit>>,
     repositories: Limits,
 }
 
-impl Pace {
+impl BrokerLimits {
     /// Creates the limits from the configured overall rates, in bytes per second; 0 means unlimited.
-    pub fn new(upload: u64, download: u64) -> Pace {
-        let pace = Pace::default();
+    pub fn new(upload: u64, download: u64) -> BrokerLimits {
+        let pace = BrokerLimits::default();
         pace.configure(upload, download);
         pace
     }
@@ -31,28 +32,28 @@ impl Pace {
     /// Updates the configured overall rates.
     pub fn configure(&self, upload: u64, download: u64) {
         // Poisoning is harmless: no code panics while changing an entry.
-        let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let said = self.cluster_limits.lock().unwrap_or_else(PoisonError::into_inner);
         *self.configured.lock().unwrap_or_else(PoisonError::into_inner) = (upload, download);
-        self.settle(&said);
+        self.update_overall(&said);
     }
 
     /// Applies the limits carried by a leader's ping.
-    pub fn hear(&self, ping: &PingRequest) {
+    pub fn apply_ping(&self, ping: &PingRequest) {
         for limit in &ping.limits {
             self.repositories.learn(limit);
         }
         let Some(own) = &ping.own else { return };
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.cluster_limits.lock().unwrap_or_else(PoisonError::into_inner);
         let known = said.get(&own.key);
         if known.is_some_and(|known| known.version >= own.version) || (known.is_none() && said.len() >= MAX_CLUSTERS) {
             return;
         }
         said.insert(own.key.clone(), own.clone());
-        self.settle(&said);
+        self.update_overall(&said);
     }
 
     /// Sets the overall limit to the lowest of the configured and cluster-set limits.
-    fn settle(&self, said: &BTreeMap<String, RateLimit>) {
+    fn update_overall(&self, said: &BTreeMap<String, RateLimit>) {
         let configured = *self.configured.lock().unwrap_or_else(PoisonError::into_inner);
         let smallest = |configured, of: fn(&RateLimit) -> u64| {
             let all = said.values().map(of).chain([configured]);
@@ -60,9 +61,9 @@ impl Pace {
         };
         let upload = smallest(configured.0, |limit| limit.upload_bytes_per_second);
         let download = smallest(configured.1, |limit| limit.download_bytes_per_second);
-        if (self.own.upload.per_second(), self.own.download.per_second()) != (upload, download) {
+        if (self.overall.upload.per_second(), self.overall.download.per_second()) != (upload, download) {
             tracing::info!(upload, download, "limit of this broker, bytes per second");
-            self.own.set(upload, download);
+            self.overall.set(upload, download);
         }
     }
 
@@ -74,7 +75,7 @@ impl Pace {
     /// The limits that apply to a request: its repository's, if any, and the overall limit.
     pub fn of(&self, repository: Option<&RateLimit>) -> Vec<Arc<Pair>> {
         let repository = repository.map(|limit| self.repositories.learn(limit));
-        repository.into_iter().chain([Arc::clone(&self.own)]).collect()
+        repository.into_iter().chain([Arc::clone(&self.overall)]).collect()
     }
 }
 
@@ -94,8 +95,8 @@ mod tests {
 
     #[test]
     fn the_lowest_configured_or_cluster_limit_applies() {
-        let pace = Pace::new(100, 0);
-        let now = || (pace.own.upload.per_second(), pace.own.download.per_second());
+        let pace = BrokerLimits::new(100, 0);
+        let now = || (pace.overall.upload.per_second(), pace.overall.download.per_second());
         assert_eq!(now(), (100, 0));
         for (said, holds) in [
             (ping("a", 1, 70), 70),
@@ -104,10 +105,10 @@ mod tests {
             (ping("b", 2, 0), 70),
             (ping("a", 2, 500), 100),
         ] {
-            pace.hear(&said);
+            pace.apply_ping(&said);
             assert_eq!(now(), (holds, 0));
         }
-        pace.hear(&PingRequest::default());
+        pace.apply_ping(&PingRequest::default());
         assert_eq!(now(), (100, 0));
         pace.configure(0, 9);
         assert_eq!(now(), (500, 9));
@@ -115,7 +116,7 @@ mod tests {
 
     #[test]
     fn pings_update_the_limits_of_running_streams() {
-        let pace = Pace::new(0, 0);
+        let pace = BrokerLimits::new(0, 0);
         let limit = |version, upload| RateLimit {
             key: "c/1".to_owned(),
             version,
@@ -124,7 +125,7 @@ mod tests {
         };
         let running = pace.of(Some(&limit(1, 10)));
         assert_eq!((running.len(), running[0].upload.per_second()), (2, 10));
-        pace.hear(&PingRequest { limits: vec![limit(2, 0)], ..PingRequest::default() });
+        pace.apply_ping(&PingRequest { limits: vec![limit(2, 0)], ..PingRequest::default() });
         assert_eq!(running[0].upload.per_second(), 0);
         assert_eq!(pace.of(None).len(), 1);
     }

@@ -6,28 +6,28 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Interval between complete sweeps of a location.
-const EVERY: Duration = Duration::from_secs(24 * 3600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Delay before an incomplete sweep resumes.
-const GO_ON_AFTER: Duration = Duration::from_secs(600);
+const RESUME_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(super) struct Rounds(BTreeMap<String, Round>);
+pub(super) struct SweepSchedule(BTreeMap<String, SweepState>);
 
 #[derive(Debug)]
-struct Round {
-    looked: Instant,
+struct SweepState {
+    last_sweep: Instant,
     /// The folder to resume at; `None` if the last sweep finished.
     next: Option<String>,
 }
 
-impl Round {
+impl SweepState {
     fn is_due(&self, now: Instant) -> bool {
-        let pause = if self.next.is_some() { GO_ON_AFTER } else { EVERY };
-        now.saturating_duration_since(self.looked) >= pause
+        let pause = if self.next.is_some() { RESUME_DELAY } else { SWEEP_INTERVAL };
+        now.saturating_duration_since(self.last_sweep) >= pause
     }
 }
 
-impl Rounds {
+impl SweepSchedule {
     /// Returns the folder to start at if a sweep of `location` is due. The sweep counts as complete unless
     /// [`SweepSchedule::resume_at`] is called.
     pub(super) fn due(&mut self, location: &str, now: Instant) -> Option<String> {
@@ -37,12 +37,12 @@ impl Rounds {
         let next = self.0.remove(location).and_then(|round| round.next);
         // Drop entries that are due and have no resume point; they are equivalent to absent ones.
         self.0.retain(|_, round| round.next.is_some() || !round.is_due(now));
-        self.0.insert(location.to_owned(), Round { looked: now, next: None });
+        self.0.insert(location.to_owned(), SweepState { last_sweep: now, next: None });
         Some(next.unwrap_or_else(|| location.to_owned()))
     }
 
     /// Records that the last sweep stopped early and must resume at the folder `next`.
-    pub(super) fn stopped(&mut self, location: &str, next: String) {
+    pub(super) fn resume_at(&mut self, location: &str, next: String) {
         if let Some(round) = self.0.get_mut(location) {
             round.next = Some(next);
         }
@@ -57,13 +57,13 @@ mod tests {
     fn locations_are_swept_daily_and_large_ones_in_steps() {
         let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
-        let mut rounds = Rounds::default();
+        let mut rounds = SweepSchedule::default();
         let begins = |folder: &str| Some(folder.to_owned());
         assert_eq!(rounds.due("/a", at(0)), begins("/a"));
         assert_eq!(rounds.due("/a", at(1_439)), None);
         assert_eq!(rounds.due("/b", at(1_439)), begins("/b"));
         assert_eq!(rounds.due("/a", at(1_440)), begins("/a"));
-        rounds.stopped("/a", "/a/m".to_owned());
+        rounds.resume_at("/a", "/a/m".to_owned());
         assert_eq!(rounds.due("/a", at(1_449)), None);
         assert_eq!(rounds.due("/a", at(1_450)), begins("/a/m"));
         assert_eq!(rounds.due("/a", at(1_460)), None, "it got to the end");

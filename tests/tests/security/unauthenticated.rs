@@ -197,7 +197,7 @@ async fn the_cluster_secret_is_rotated_by_a_rolling_restart() -> Outcome {
 }
 
 /// Send bytes to a port and return the response, up to a size limit or until the peer closes.
-async fn say(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
+async fn send_raw(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(address).await?;
     // The peer may close the connection at the first invalid byte.
     let _ = stream.write_all(bytes).await;
@@ -220,11 +220,11 @@ async fn a_wrong_protocol_closes_the_connection_without_harm() -> Outcome {
         let node = cluster.node(name);
         for port in [&node.grpc, &node.http, &node.mysql].into_iter().filter(|port| !port.is_empty()) {
             for word in words {
-                let answer = String::from_utf8_lossy(&say(port, word).await?).into_owned();
+                let answer = String::from_utf8_lossy(&send_raw(port, word).await?).into_owned();
                 assert!(!answer.contains("data_dir") && !answer.contains("test-secret"), "{name} {port}: {answer}");
             }
         }
-        assert!(say(&node.grpc, words[0]).await?.is_empty(), "{name} tells its gRPC port nothing");
+        assert!(send_raw(&node.grpc, words[0]).await?.is_empty(), "{name} tells its gRPC port nothing");
     }
     cluster.until_alive().await
 }
@@ -240,23 +240,23 @@ async fn unauthenticated_input_is_size_limited_on_every_port() -> Outcome {
     for name in ["fe-1", "be-1", "broker-1"] {
         for head in ["x: y\r\n".repeat(200), format!("x: {}\r\n", "y".repeat(600_000))] {
             let request = format!("GET /api/health HTTP/1.1\r\nHost: x\r\n{head}\r\n");
-            let answer = say(&cluster.node(name).http, request.as_bytes()).await?;
+            let answer = send_raw(&cluster.node(name).http, request.as_bytes()).await?;
             assert!(answer.starts_with(b"HTTP/1.1 431"), "{name}: {}", String::from_utf8_lossy(&answer));
         }
         // The HTTP/2 settings announce a header size limit of 16 KiB.
-        let settings = say(&cluster.node(name).grpc, PREFACE).await?;
+        let settings = send_raw(&cluster.node(name).grpc, PREFACE).await?;
         assert!(settings.windows(6).any(|setting| setting == [0_u8, 6, 0, 0, 0x40, 0]), "{name}: {settings:?}");
     }
     // Before login, a packet over 64 KiB is rejected with error 1153.
-    let answer = say(&cluster.frontend().mysql, &packet(1, &[0; 70_000])).await?;
+    let answer = send_raw(&cluster.frontend().mysql, &packet(1, &[0; 70_000])).await?;
     assert!(answer.windows(3).any(|part| part == [0xff_u8, 0x81, 0x04]), "{}", String::from_utf8_lossy(&answer));
     Ok(())
 }
 
 /// A prefix for fuzz inputs to a port, and fragments that are meaningful in its protocol.
-type Words = (Vec<u8>, Vec<Vec<u8>>);
+type FuzzCorpus = (Vec<u8>, Vec<Vec<u8>>);
 
-fn words_of_http() -> Words {
+fn http_corpus() -> FuzzCorpus {
     let words = [
         "GET /metrics HTTP/1.1\r\n",
         "GET /api/ready HTTP/1.1\r\n",
@@ -276,14 +276,14 @@ fn words_of_http() -> Words {
     (Vec::new(), words.map(|word| word.as_bytes().to_vec()).to_vec())
 }
 
-fn words_of_grpc() -> Words {
+fn words_of_grpc() -> FuzzCorpus {
     // HEADERS, RST_STREAM, PING, GOAWAY, WINDOW_UPDATE and CONTINUATION frames, all malformed or out of context.
     let frames = [1, 3, 6, 7, 8, 9].map(|kind| vec![0, 0, 8, kind, 4, 0, 0, 0, 1, 0x82, 0x87, 0, 1, 2, 3, 4, 5]);
     (PREFACE.to_vec(), frames.to_vec())
 }
 
 /// A login as root, which has no password, and MySQL commands to follow it.
-fn words_of_mysql() -> Words {
+fn mysql_corpus() -> FuzzCorpus {
     let capabilities: u32 = (1 << 9) | (1 << 15) | (1 << 19);
     let login = [&capabilities.to_le_bytes()[..], &[0; 28], b"root\0\0mysql_native_password\0"].concat();
     let commands: [&[u8]; 7] = [
@@ -299,7 +299,7 @@ fn words_of_mysql() -> Words {
 }
 
 /// The prefix followed by a mix of fragments and random bytes, determined by `number`.
-fn nonsense((beginning, words): &Words, number: u64) -> Vec<u8> {
+fn fuzz_input((beginning, words): &FuzzCorpus, number: u64) -> Vec<u8> {
     let mut random = blake3::Hasher::new().update(&number.to_le_bytes()).finalize_xof();
     let mut below = |limit: usize| {
         let mut byte = [0_u8];
@@ -325,11 +325,11 @@ async fn garbage_input_neither_crashes_a_process_nor_grows_its_memory() -> Outco
     root.run(&create("d.t", 2, 1)).await?;
     for node in cluster.nodes() {
         let before = (node.pid(), node.memory_kib("VmHWM")?);
-        let ports = [(&node.http, words_of_http()), (&node.grpc, words_of_grpc()), (&node.mysql, words_of_mysql())];
+        let ports = [(&node.http, http_corpus()), (&node.grpc, words_of_grpc()), (&node.mysql, mysql_corpus())];
         for (port, words) in ports.iter().filter(|(port, _)| !port.is_empty()) {
             for first in (0..ROUNDS).step_by(AT_ONCE as usize) {
                 let numbers = first..first + AT_ONCE;
-                let tries = numbers.map(|number| async move { say(port, &nonsense(words, number)).await });
+                let tries = numbers.map(|number| async move { send_raw(port, &fuzz_input(words, number)).await });
                 for answer in futures::future::try_join_all(tries).await? {
                     let text = String::from_utf8_lossy(&answer);
                     assert!(!text.contains("test-secret"), "{} {port}: {text}", node.name);

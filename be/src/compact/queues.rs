@@ -6,21 +6,21 @@ use super::policy::Size;
 use std::collections::{HashSet, VecDeque};
 
 #[derive(Debug, Default)]
-pub(super) struct Lines {
-    small: Line,
-    large: Line,
+pub(super) struct MergeQueues {
+    small: MergeQueue,
+    large: MergeQueue,
 }
 
 /// One merge queue. A tablet appears at most once, waiting or running.
 #[derive(Debug, Default)]
-struct Line {
+struct MergeQueue {
     waiting: VecDeque<u64>,
     known: HashSet<u64>,
     running: usize,
 }
 
-impl Lines {
-    fn of(&mut self, size: Size) -> &mut Line {
+impl MergeQueues {
+    fn of(&mut self, size: Size) -> &mut MergeQueue {
         match size {
             Size::Small => &mut self.small,
             Size::Large => &mut self.large,
@@ -52,7 +52,7 @@ impl Lines {
     }
 }
 
-impl Line {
+impl MergeQueue {
     fn begin(&mut self) -> Option<u64> {
         let tablet = self.waiting.pop_front()?;
         self.running += 1;
@@ -66,12 +66,12 @@ mod tests {
 
     #[test]
     fn neither_queue_blocks_the_other() {
-        let mut lines = Lines::default();
+        let mut lines = MergeQueues::default();
         for tablet in [1, 2, 3, 1] {
             lines.add(tablet, Size::Small);
             lines.add(tablet, Size::Large);
         }
-        let begun = |lines: &mut Lines| std::iter::from_fn(|| lines.next(1)).collect::<Vec<_>>();
+        let begun = |lines: &mut MergeQueues| std::iter::from_fn(|| lines.next(1)).collect::<Vec<_>>();
         assert_eq!(begun(&mut lines), [(1, Size::Large), (1, Size::Small)]);
         // When a merge ends, the next one in its queue takes the slot.
         lines.ended(1, Size::Small);
@@ -84,6 +84,6 @@ mod tests {
         assert_eq!(begun(&mut lines), [(3, Size::Large), (3, Size::Small)]);
         lines.ended(3, Size::Large);
         assert_eq!(begun(&mut lines), [(1, Size::Small)]);
-        assert_eq!(Lines::default().next(1), None);
+        assert_eq!(MergeQueues::default().next(1), None);
     }
 }

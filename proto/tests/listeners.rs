@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 /// Timeout for a response, generous enough for a slow machine.
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SECRET: &str = "a-secret-of-this-test-and-of-nobody-else";
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -85,12 +85,12 @@ async fn friend(address: SocketAddr) -> Result<(), Code> {
 }
 
 /// Sends `bytes` and waits until the server responds or closes the connection.
-async fn say(address: SocketAddr, bytes: &[u8]) {
+async fn send_raw(address: SocketAddr, bytes: &[u8]) {
     let mut client = TcpStream::connect(address).await.unwrap();
     let _ = client.write_all(bytes).await;
     let _ = client.shutdown().await;
     let mut answer = Vec::new();
-    let _ = tokio::time::timeout(SOON, client.read_to_end(&mut answer)).await.expect("the connection is closed");
+    let _ = tokio::time::timeout(TIMEOUT, client.read_to_end(&mut answer)).await.expect("the connection is closed");
     let text = String::from_utf8_lossy(&answer);
     assert!(!text.contains(SECRET), "{text}");
 }
@@ -147,7 +147,7 @@ fn arbitrary_bytes_do_not_stop_the_server() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let address = runtime.block_on(server());
     let tried = TestRunner::default().run(&garbage(), |bytes| {
-        runtime.block_on(say(address, &bytes));
+        runtime.block_on(send_raw(address, &bytes));
         Ok(())
     });
     tried.unwrap();

@@ -10,8 +10,8 @@ use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 
 /// Log messages of a frontend whose pre-vote fails, and of one whose pre-vote succeeds.
-const IN_VAIN: &str = "it does not stand for election";
-const STANDS: &str = "this frontend stands for election";
+const PRE_VOTE_FAILED: &str = "it does not stand for election";
+const PRE_VOTE_WON: &str = "this frontend stands for election";
 
 async fn three() -> anyhow::Result<(Network, Cluster)> {
     let network = Network::new(3).await?;
@@ -30,14 +30,14 @@ fn log_of(node: &Node) -> anyhow::Result<String> {
 }
 
 /// Number of times that `words` appears in the node's log.
-fn said(node: &Node, words: &str) -> anyhow::Result<usize> {
+fn count_in_log(node: &Node, words: &str) -> anyhow::Result<usize> {
     Ok(log_of(node)?.matches(words).count())
 }
 
-async fn until_in_vain(node: &Node) -> Outcome {
-    let before = said(node, IN_VAIN)?;
+async fn until_pre_vote_fails(node: &Node) -> Outcome {
+    let before = count_in_log(node, PRE_VOTE_FAILED)?;
     eventually("it asks for votes in vain", READY_LIMIT, || async {
-        anyhow::ensure!(said(node, IN_VAIN)? > before, "{}", node.log_tail());
+        anyhow::ensure!(count_in_log(node, PRE_VOTE_FAILED)? > before, "{}", node.log_tail());
         Ok(())
     })
     .await
@@ -62,10 +62,10 @@ async fn until_it_has(node: &Node, database: &'static str) -> Outcome {
 async fn an_unreachable_frontend_does_not_become_leader() -> Outcome {
     let (network, cluster) = three().await?;
     let (_, lonely) = leader_and_follower(&cluster).await?;
-    let stood = said(lonely, STANDS)?;
+    let stood = count_in_log(lonely, PRE_VOTE_WON)?;
     // Block only the calls to this frontend; it can still call the others.
-    network.cut_inwards(&lonely.name);
-    until_in_vain(lonely).await?;
+    network.cut_inbound(&lonely.name);
+    until_pre_vote_fails(lonely).await?;
     let mut sql = others(&cluster, lonely);
     for n in 0..5 {
         done(&mut sql, &format!("CREATE DATABASE d{n}")).await?;
@@ -76,7 +76,7 @@ async fn an_unreachable_frontend_does_not_become_leader() -> Outcome {
     until_it_has(lonely, "d4").await?;
     done(&mut at(lonely), "CREATE DATABASE after").await?;
     cluster.until_alive().await?;
-    assert_eq!(said(lonely, STANDS)?, stood, "{}", lonely.log_tail());
+    assert_eq!(count_in_log(lonely, PRE_VOTE_WON)?, stood, "{}", lonely.log_tail());
     Ok(())
 }
 
@@ -84,9 +84,9 @@ async fn an_unreachable_frontend_does_not_become_leader() -> Outcome {
 async fn a_long_partitioned_or_frozen_follower_rejoins_without_an_election() -> Outcome {
     let (network, cluster) = three().await?;
     let (leader, away) = leader_and_follower(&cluster).await?;
-    let stood = said(away, STANDS)?;
+    let stood = count_in_log(away, PRE_VOTE_WON)?;
     network.cut(&away.name);
-    until_in_vain(away).await?;
+    until_pre_vote_fails(away).await?;
     done(&mut at(leader), "CREATE DATABASE while_cut").await?;
     network.heal();
     until_it_has(away, "while_cut").await?;
@@ -104,7 +104,7 @@ async fn a_long_partitioned_or_frozen_follower_rejoins_without_an_election() -> 
     away.resume()?;
     until_it_has(away, "while_frozen").await?;
     done(&mut at(away), "CREATE DATABASE after").await?;
-    assert_eq!(said(away, STANDS)?, stood, "{}", away.log_tail());
+    assert_eq!(count_in_log(away, PRE_VOTE_WON)?, stood, "{}", away.log_tail());
     Ok(())
 }
 
@@ -112,7 +112,7 @@ async fn a_long_partitioned_or_frozen_follower_rejoins_without_an_election() -> 
 async fn a_leader_with_blocked_inbound_calls_keeps_leading() -> Outcome {
     let (network, cluster) = three().await?;
     let (leader, follower) = leader_and_follower(&cluster).await?;
-    network.cut_inwards(&leader.name);
+    network.cut_inbound(&leader.name);
     eventually("the others do not reach it", READY_LIMIT, || async {
         let rows = at(follower).query("SHOW FRONTENDS").await?;
         let address = leader.advertised()?;

@@ -6,23 +6,23 @@ use tokio::time::Instant;
 
 /// Tracks the time of the last progress.
 #[derive(Debug)]
-pub(crate) struct Pulse {
+pub(crate) struct StallTimer {
     begun: Instant,
     last_ms: AtomicU64,
 }
 
-impl Pulse {
+impl StallTimer {
     /// Creates a timer whose last progress is now.
-    pub(crate) fn new() -> Pulse {
-        Pulse { begun: Instant::now(), last_ms: AtomicU64::new(0) }
+    pub(crate) fn new() -> StallTimer {
+        StallTimer { begun: Instant::now(), last_ms: AtomicU64::new(0) }
     }
 
-    pub(crate) fn beat(&self) {
+    pub(crate) fn record_progress(&self) {
         self.last_ms.fetch_max(self.begun.elapsed().as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Completes once there has been no progress for `limit`. Time before this call does not count.
-    pub(crate) async fn stopped(&self, limit: Duration) {
+    pub(crate) async fn stalled(&self, limit: Duration) {
         let mut since = Instant::now();
         loop {
             tokio::time::sleep_until(since + limit).await;
@@ -42,17 +42,17 @@ mod tests {
     #[tokio::test]
     async fn the_timer_fires_only_on_a_stall() {
         const LIMIT: Duration = Duration::from_millis(400);
-        let pulse = Pulse::new();
+        let stall_timer = StallTimer::new();
         let begun = Instant::now();
         let slow = async {
             for _ in 0..20 {
                 tokio::time::sleep(LIMIT / 8).await;
-                pulse.beat();
+                stall_timer.record_progress();
             }
             Instant::now()
         };
         let stopped = async {
-            pulse.stopped(LIMIT).await;
+            stall_timer.stalled(LIMIT).await;
             Instant::now()
         };
         let (last, stopped) = tokio::join!(slow, stopped);

@@ -17,10 +17,10 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// A temporary file unmodified for this long counts as abandoned, regardless of its writer.
-pub(super) const LEFT_AFTER: Duration = Duration::from_secs(24 * 3600);
+pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// This process's identity; `None` if the kernel does not expose it.
-static OWN: LazyLock<Option<Writer>> = LazyLock::new(Writer::own);
+static THIS_PROCESS: LazyLock<Option<Writer>> = LazyLock::new(Writer::own);
 
 /// Identifies a process among all that may share a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,18 +61,18 @@ impl Writer {
 
 pub(super) fn name() -> String {
     let random = Uuid::new_v4().simple();
-    match &*OWN {
+    match &*THIS_PROCESS {
         Some(own) => format!("{TEMPORARY}{}-{random}", own.text()),
         None => format!("{TEMPORARY}{random}"),
     }
 }
 
 /// Whether a temporary file was left by a crash, given its name and the time since its last write.
-pub(super) fn is_left(name: &str, age: Option<Duration>) -> bool {
-    if age.is_some_and(|age| age > LEFT_AFTER) {
+pub(super) fn is_abandoned(name: &str, age: Option<Duration>) -> bool {
+    if age.is_some_and(|age| age > ABANDONED_AFTER) {
         return true;
     }
-    match (Writer::parse(name), &*OWN) {
+    match (Writer::parse(name), &*THIS_PROCESS) {
         (Some(writer), Some(own)) => writer.is_dead(own),
         _ => false,
     }
@@ -87,7 +87,7 @@ pub(super) mod tests {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         child.wait().unwrap();
-        named(&Writer { pid, ..OWN.clone().unwrap() })
+        named(&Writer { pid, ..THIS_PROCESS.clone().unwrap() })
     }
 
     fn named(writer: &Writer) -> String {
@@ -96,22 +96,22 @@ pub(super) mod tests {
 
     #[test]
     fn a_writer_counts_as_dead_only_when_certain() {
-        let own = OWN.clone().unwrap();
+        let own = THIS_PROCESS.clone().unwrap();
         assert_eq!(Writer::parse(&name()), Some(own.clone()));
-        assert!(!is_left(&name(), None), "this process lives");
+        assert!(!is_abandoned(&name(), None), "this process lives");
         let dead = name_of_a_dead_writer();
-        assert!(is_left(&dead, None));
+        assert!(is_abandoned(&dead, None));
         let writer = Writer::parse(&dead).unwrap();
-        let young = Some(LEFT_AFTER);
+        let young = Some(ABANDONED_AFTER);
         // The same pid on another machine, after a reboot, or in another container.
         let elsewhere = Writer { boot: "0".repeat(32), ..writer.clone() };
         let container = Writer { namespace: own.namespace + 1, ..writer.clone() };
         for other in [elsewhere, container, Writer { pid: 1, ..writer.clone() }] {
-            assert!(!is_left(&named(&other), young), "{other:?}");
-            assert!(is_left(&named(&other), Some(LEFT_AFTER + Duration::from_secs(1))));
+            assert!(!is_abandoned(&named(&other), young), "{other:?}");
+            assert!(is_abandoned(&named(&other), Some(ABANDONED_AFTER + Duration::from_secs(1))));
         }
         for strange in [".coffer-tmp-1", ".coffer-tmp-0123-4", ".coffer-tmp-a.b.c-d", ".coffer-tmp-a.1.2.3-d"] {
-            assert!(!is_left(strange, young), "{strange}");
+            assert!(!is_abandoned(strange, young), "{strange}");
         }
         assert!(name().len() < 200);
     }

@@ -8,25 +8,25 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a failure is remembered. Longer than a job's delay between attempts.
-const REMEMBERED: Duration = Duration::from_secs(300);
+const FAILURE_TTL: Duration = Duration::from_secs(300);
 
 /// Time of the last failure, by location and broker.
-type Setbacks = BTreeMap<(String, String), Instant>;
+type RecentFailures = BTreeMap<(String, String), Instant>;
 
 /// Records that `broker` just failed to reach `location`.
-pub(super) fn note(location: &str, broker: &str) {
+pub(super) fn record_failure(location: &str, broker: &str) {
     let mut all = all();
-    all.retain(|_, at| at.elapsed() < REMEMBERED);
+    all.retain(|_, at| at.elapsed() < FAILURE_TTL);
     all.insert((location.to_owned(), broker.to_owned()), Instant::now());
 }
 
 /// When `broker` last failed to reach `location`, unless that record has expired.
-pub(super) fn last(location: &str, broker: &str) -> Option<Instant> {
-    all().get(&(location.to_owned(), broker.to_owned())).copied().filter(|at| at.elapsed() < REMEMBERED)
+pub(super) fn last_failure(location: &str, broker: &str) -> Option<Instant> {
+    all().get(&(location.to_owned(), broker.to_owned())).copied().filter(|at| at.elapsed() < FAILURE_TTL)
 }
 
-fn all() -> MutexGuard<'static, Setbacks> {
-    static ALL: Mutex<Setbacks> = Mutex::new(BTreeMap::new());
+fn all() -> MutexGuard<'static, RecentFailures> {
+    static ALL: Mutex<RecentFailures> = Mutex::new(BTreeMap::new());
     // Nothing panics while it holds the lock.
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,19 +13,19 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 #[derive(Debug)]
-pub(super) struct Notes {
+pub(super) struct UploadCheckpoint {
     path: PathBuf,
     /// Packs stored by earlier attempts, by content digest.
     packs: HashMap<Checksum, PackId>,
 }
 
-impl Notes {
+impl UploadCheckpoint {
     /// Read the checkpoint of earlier attempts, skipping damaged lines.
-    pub(super) async fn read(path: PathBuf) -> Notes {
+    pub(super) async fn read(path: PathBuf) -> UploadCheckpoint {
         let from = path.clone();
         let read = blocking("notes of packs", move || Ok(std::fs::read_to_string(from).unwrap_or_default()));
         let text = read.await.unwrap_or_default();
-        Notes { path, packs: text.lines().filter_map(parse).collect() }
+        UploadCheckpoint { path, packs: text.lines().filter_map(parse).collect() }
     }
 
     pub(super) fn find(&self, content: &Checksum) -> Option<PackId> {
@@ -42,7 +42,7 @@ impl Notes {
 }
 
 /// The digest that identifies a pack of these files.
-pub(super) fn content(files: &[PackFile]) -> Checksum {
+pub(super) fn pack_digest(files: &[PackFile]) -> Checksum {
     let mut hasher = blake3::Hasher::new();
     for file in files {
         hasher.update(file.checksum.as_bytes()).update(&file.bytes.to_le_bytes());
@@ -75,7 +75,7 @@ mod tests {
         let packs: Vec<(Checksum, PackId)> =
             (0..4_u8).map(|number| (Checksum::of(&[number]), PackId::random(PackPrefix::random(), number))).collect();
         for (at, (content, pack)) in packs.iter().enumerate() {
-            let notes = Notes::read(path.clone()).await;
+            let notes = UploadCheckpoint::read(path.clone()).await;
             assert_eq!(notes.find(content), None);
             notes.add(*content, *pack).await;
             if at == 1 {
@@ -83,7 +83,7 @@ mod tests {
                 std::fs::write(&path, &whole[..whole.len() - 9]).unwrap();
             }
         }
-        let notes = Notes::read(path.clone()).await;
+        let notes = UploadCheckpoint::read(path.clone()).await;
         let found: Vec<Option<PackId>> = packs.iter().map(|(content, _)| notes.find(content)).collect();
         assert_eq!(found, [Some(packs[0].1), None, Some(packs[2].1), Some(packs[3].1)]);
         // A damaged line is never accepted as an entry.

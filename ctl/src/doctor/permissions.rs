@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The write and execute permission bits, which are needed to modify a directory.
-const WRITE_AND_ENTER: u32 = 0o3;
+const WRITE_AND_EXECUTE: u32 = 0o3;
 
 /// The user, groups and file system view with which a role's process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,12 +16,12 @@ pub(super) struct Writer {
     name: String,
     uid: u32,
     groups: Vec<u32>,
-    sees: Sees,
+    view: FileSystemView,
 }
 
 /// The process's view of the file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Sees {
+enum FileSystemView {
     /// The text of `/proc/PID/mountinfo`.
     Mounts(String),
     /// Only paths below these directories are writable.
@@ -38,14 +38,14 @@ impl Writer {
     }
 
     /// Why the process cannot write to `dir`, and the suggested fix.
-    pub(super) fn hindered(&self, dir: &Path) -> Option<(String, String)> {
+    pub(super) fn write_blocker(&self, dir: &Path) -> Option<(String, String)> {
         let meta = dir.metadata().ok()?;
         let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         self.judge(&real, (meta.uid(), meta.gid()), meta.mode())
     }
 
     /// Why the process cannot read an owner-only file, and the suggested fix.
-    pub(super) fn kept_out(&self, file: &Path) -> Option<(String, String)> {
+    pub(super) fn read_blocker(&self, file: &Path) -> Option<(String, String)> {
         let owner = file.metadata().ok()?.uid();
         (self.uid != 0 && self.uid != owner).then(|| {
             let (name, shown) = (&self.name, file.display());
@@ -60,14 +60,14 @@ impl Writer {
             (false, true) => mode >> 3,
             (false, false) => mode,
         };
-        if self.uid != 0 && bits & WRITE_AND_ENTER != WRITE_AND_ENTER {
+        if self.uid != 0 && bits & WRITE_AND_EXECUTE != WRITE_AND_EXECUTE {
             let found = format!("{name} cannot write there: it is owned by user {uid} with mode {:o}", mode & 0o7777);
             return Some((found, format!("chown coffer: {shown}; chmod 700 {shown}")));
         }
-        let closed = match &self.sees {
-            Sees::Mounts(text) => is_read_only(text, dir),
-            Sees::Only(paths) => !paths.iter().any(|path| dir.starts_with(path)),
-            Sees::All => false,
+        let closed = match &self.view {
+            FileSystemView::Mounts(text) => is_read_only(text, dir),
+            FileSystemView::Only(paths) => !paths.iter().any(|path| dir.starts_with(path)),
+            FileSystemView::All => false,
         };
         closed.then(|| {
             let found = format!("{name} cannot write there: it is read-only for its systemd unit");
@@ -82,7 +82,7 @@ fn process(pid: u32, name: &str, config: &Path) -> Option<Writer> {
     let config = config.display().to_string();
     text("cmdline")?.split('\0').find(|argument| argument.ends_with(&config))?;
     let (uid, groups) = identity(&text("status")?)?;
-    Some(Writer { name: name.to_owned(), uid, groups, sees: Sees::Mounts(text("mountinfo")?) })
+    Some(Writer { name: name.to_owned(), uid, groups, view: FileSystemView::Mounts(text("mountinfo")?) })
 }
 
 /// Parse the effective user id and the groups from `/proc/PID/status`.
@@ -129,10 +129,10 @@ fn of_unit(name: &str, shown: &str, users: &str) -> Option<Writer> {
     let (uid, gid) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
     let paths = value("ReadWritePaths").unwrap_or_default().split(' ').map(|path| path.trim_start_matches(['-', '+']));
     let sees = match value("ProtectSystem") {
-        Some("strict") => Sees::Only(paths.filter(|path| !path.is_empty()).map(PathBuf::from).collect()),
-        _ => Sees::All,
+        Some("strict") => FileSystemView::Only(paths.filter(|path| !path.is_empty()).map(PathBuf::from).collect()),
+        _ => FileSystemView::All,
     };
-    Some(Writer { name: name.to_owned(), uid, groups: vec![gid], sees })
+    Some(Writer { name: name.to_owned(), uid, groups: vec![gid], view: sees })
 }
 
 #[cfg(test)]
@@ -188,12 +188,12 @@ mod tests {
         assert_eq!(identity(status), Some((998, vec![5, 6, 997])));
         assert_eq!(identity("Name:\tx\n"), None);
         let (uid, groups) = identity(&std::fs::read_to_string("/proc/self/status").unwrap()).unwrap();
-        let own = Writer { name: "x".to_owned(), uid, groups, sees: Sees::Mounts(MOUNTS.to_owned()) };
+        let own = Writer { name: "x".to_owned(), uid, groups, view: FileSystemView::Mounts(MOUNTS.to_owned()) };
         let dir = tempfile::tempdir().unwrap();
-        assert!(own.hindered(dir.path()).unwrap().0.contains("read-only for its systemd unit"));
-        assert_eq!(own.kept_out(dir.path()), None);
+        assert!(own.write_blocker(dir.path()).unwrap().0.contains("read-only for its systemd unit"));
+        assert_eq!(own.read_blocker(dir.path()), None);
         let other = Writer { uid: uid + 1, ..own.clone() };
-        assert!(other.kept_out(dir.path()).unwrap().1.starts_with("chown coffer: "));
-        assert_eq!(Writer { sees: Sees::All, ..own }.hindered(dir.path()), None);
+        assert!(other.read_blocker(dir.path()).unwrap().1.starts_with("chown coffer: "));
+        assert_eq!(Writer { view: FileSystemView::All, ..own }.write_blocker(dir.path()), None);
     }
 }

@@ -4,6 +4,7 @@
 //! [`HANDSHAKE_TIMEOUT`]. Each runs in its own task, so a slow client blocks no other. An unauthenticated client can
 //! only occupy connection slots: [`MAX_CONNECTIONS`] per port, and [`MAX_PER_ADDRESS`] per [`origin`].
 
+pub use crate::compat::in_listener::*;
 use bytes::{Buf, Bytes, BytesMut};
 use rustls::ServerConfig;
 use socket2::{SockRef, TcpKeepalive};
@@ -27,23 +28,23 @@ pub const MAX_CONNECTIONS: usize = 4_096;
 pub const MAX_PER_ADDRESS: usize = 1_024;
 /// Slots that one address may always use while any are free. Above this, an address may hold at most half as many slots
 /// as are free, so exhausting the port takes many addresses.
-const FEW: usize = 16;
+const MIN_PER_ADDRESS: usize = 16;
 /// Timeout for a client's handshake.
-pub const GREET_WITHIN: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed accept, e.g. when file descriptors are exhausted.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between warnings about rejected connections, so that clients cannot flood the log.
-pub const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+pub const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// Capacity of the queue of connections that have completed the handshake but are not served yet.
-const WAITING: usize = 16;
+const ACCEPTED_QUEUE: usize = 16;
 /// Idle time before TCP keep-alive probes start.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
-const PROBE_EVERY: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Unanswered keep-alive probes after which the connection is dropped.
 const PROBES: u32 = 4;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of every TLS connection.
-const HANDSHAKE: u8 = 22;
+const TLS_RECORD_HANDSHAKE: u8 = 22;
 /// The response to a plain HTTP request on an HTTPS port, which is common just after HTTPS is enabled.
 const WANTS_HTTPS: &str =
     "this port accepts only HTTPS: use https:// and the cluster's CA certificate (curl --cacert ca.pem)\n";
@@ -51,7 +52,7 @@ const WANTS_HTTPS: &str =
 const PLAIN_BYTES: usize = 4 << 10;
 
 #[derive(Debug, Clone)]
-pub(crate) enum Greeting {
+pub(crate) enum Handshake {
     /// No handshake; the HTTP/1 server enforces its own limits.
     None,
     Http2,
@@ -65,7 +66,7 @@ pub(crate) enum Greeting {
 pub struct Io {
     stream: Stream,
     peer: SocketAddr,
-    _place: Place,
+    _place: Slot,
 }
 
 #[derive(Debug)]
@@ -83,14 +84,14 @@ impl Io {
 }
 
 /// Accepts connections until the returned receiver is dropped.
-pub(crate) fn open(listener: TcpListener, greeting: Greeting) -> mpsc::Receiver<Io> {
-    let (sender, receiver) = mpsc::channel(WAITING);
+pub(crate) fn open(listener: TcpListener, greeting: Handshake) -> mpsc::Receiver<Io> {
+    let (sender, receiver) = mpsc::channel(ACCEPTED_QUEUE);
     tokio::spawn(accept(listener, greeting, sender));
     receiver
 }
 
-async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<Io>) {
-    let (places, strangers) = (Places::default(), Complaints::default());
+async fn accept(listener: TcpListener, greeting: Handshake, sender: mpsc::Sender<Io>) {
+    let (places, strangers) = (Slots::default(), LogThrottle::default());
     loop {
         let accepted = tokio::select! {
             () = sender.closed() => return,
@@ -100,11 +101,11 @@ async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<
             Ok(Some((socket, peer, place))) => {
                 let (greeting, sender, strangers) = (greeting.clone(), sender.clone(), strangers.clone());
                 tokio::spawn(async move {
-                    match tokio::time::timeout(GREET_WITHIN, greet(socket, greeting)).await {
+                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(socket, greeting)).await {
                         // Sending fails only if the service has stopped.
                         Ok(Ok(stream)) => drop(sender.send(Io { stream, peer, _place: place }).await),
                         // Often a cluster process with different [tls] settings.
-                        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData && strangers.are_due() => {
+                        Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData && strangers.should_log() => {
                             tracing::warn!(%peer, %error, "rejected a connection");
                         }
                         Ok(Err(error)) => tracing::debug!(%peer, %error, "rejected a connection"),
@@ -115,7 +116,7 @@ async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<
             Ok(None) => {}
             Err(error) => {
                 tracing::warn!(%error, "accept a connection");
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -125,24 +126,24 @@ async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<
 /// state) frees its slot.
 pub fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
-    let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES);
+    let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_INTERVAL).with_retries(PROBES);
     SockRef::from(socket).set_tcp_keepalive(&probes)
 }
 
-async fn greet(mut socket: TcpStream, greeting: Greeting) -> io::Result<Stream> {
+async fn handshake(mut socket: TcpStream, greeting: Handshake) -> io::Result<Stream> {
     // The connection still works if tuning fails.
     let _ = tune(&socket);
     match greeting {
-        Greeting::None => Ok(Stream::Plain(Bytes::new(), socket)),
-        Greeting::Http2 => {
+        Handshake::None => Ok(Stream::Plain(Bytes::new(), socket)),
+        Handshake::Http2 => {
             let read = preface(&mut socket).await?;
             Ok(Stream::Plain(read, socket))
         }
-        Greeting::Tls(config) => Ok(Stream::Tls(Box::new(TlsAcceptor::from(config).accept(socket).await?))),
-        Greeting::Https(config) => {
-            let mut first = [HANDSHAKE];
+        Handshake::Tls(config) => Ok(Stream::Tls(Box::new(TlsAcceptor::from(config).accept(socket).await?))),
+        Handshake::Https(config) => {
+            let mut first = [TLS_RECORD_HANDSHAKE];
             socket.peek(&mut first).await?;
-            if first != [HANDSHAKE] {
+            if first != [TLS_RECORD_HANDSHAKE] {
                 return Err(want_https(socket).await.err().unwrap_or_else(|| io::ErrorKind::ConnectionAborted.into()));
             }
             Ok(Stream::Tls(Box::new(TlsAcceptor::from(config).accept(socket).await?)))
@@ -166,8 +167,11 @@ async fn preface(socket: &mut TcpStream) -> io::Result<Bytes> {
         }
         let length = read.len().min(PREFACE.len());
         if read[..length] != PREFACE[..length] {
-            let speaks =
-                if read[0] == HANDSHAKE { "TLS, for which there are no certificates in [tls]" } else { "no HTTP/2" };
+            let speaks = if read[0] == TLS_RECORD_HANDSHAKE {
+                "TLS, for which there are no certificates in [tls]"
+            } else {
+                "no HTTP/2"
+            };
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it speaks {speaks}")));
         }
     }
@@ -184,22 +188,22 @@ pub fn origin(address: IpAddr) -> IpAddr {
 
 type ByAddress = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
-struct Places {
+struct Slots {
     all: Arc<Semaphore>,
     by_address: ByAddress,
     /// Throttles the warnings about addresses that exceed their limit.
-    greedy: Complaints,
+    over_limit_warnings: LogThrottle,
 }
 
 /// Rate-limits a warning by recording when it was last logged.
 #[derive(Debug, Clone, Default)]
-struct Complaints(Arc<Mutex<Option<Instant>>>);
+struct LogThrottle(Arc<Mutex<Option<Instant>>>);
 
-impl Complaints {
+impl LogThrottle {
     /// Returns whether a warning may be logged now, and if so records it as logged.
-    fn are_due(&self) -> bool {
+    fn should_log(&self) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = last.is_none_or(|last| last.elapsed() >= COMPLAIN_EVERY);
+        let due = last.is_none_or(|last| last.elapsed() >= WARN_INTERVAL);
         if due {
             *last = Some(Instant::now());
         }
@@ -207,46 +211,46 @@ impl Complaints {
     }
 }
 
-impl Default for Places {
-    fn default() -> Places {
+impl Default for Slots {
+    fn default() -> Slots {
         let all = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        Places { all, by_address: Arc::default(), greedy: Complaints::default() }
+        Slots { all, by_address: Arc::default(), over_limit_warnings: LogThrottle::default() }
     }
 }
 
-impl Places {
+impl Slots {
     /// Waits for a free slot, then accepts a client. `None` if the client's address is at its limit.
-    async fn next(&self, listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr, Place)>> {
+    async fn next(&self, listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr, Slot)>> {
         let permit = Arc::clone(&self.all).acquire_owned().await.map_err(io::Error::other)?;
         let (socket, peer) = listener.accept().await?;
         let place = self.of(peer.ip(), permit);
-        if place.is_none() && self.greedy.are_due() {
+        if place.is_none() && self.over_limit_warnings.should_log() {
             tracing::warn!(%peer, MAX_PER_ADDRESS, "too many connections from one address");
         }
         Ok(place.map(|place| (socket, peer, place)))
     }
 
-    fn of(&self, address: IpAddr, permit: OwnedSemaphorePermit) -> Option<Place> {
+    fn of(&self, address: IpAddr, permit: OwnedSemaphorePermit) -> Option<Slot> {
         let address = origin(address);
         let mut taken = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let count = taken.entry(address).or_default();
-        if *count >= (self.all.available_permits() / 2).clamp(FEW, MAX_PER_ADDRESS) {
+        if *count >= (self.all.available_permits() / 2).clamp(MIN_PER_ADDRESS, MAX_PER_ADDRESS) {
             return None;
         }
         *count += 1;
-        Some(Place { address, by_address: Arc::clone(&self.by_address), _permit: permit })
+        Some(Slot { address, by_address: Arc::clone(&self.by_address), _permit: permit })
     }
 }
 
 /// A connection slot, released on drop.
 #[derive(Debug)]
-struct Place {
+struct Slot {
     address: IpAddr,
     by_address: ByAddress,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         let mut taken = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = taken.get_mut(&self.address) {
@@ -335,7 +339,7 @@ mod tests {
     #[tokio::test]
     async fn only_http2_clients_are_accepted_and_no_byte_is_lost() {
         let (listener, address) = port().await;
-        let mut door = open(listener, Greeting::Http2);
+        let mut port_of = open(listener, Handshake::Http2);
         for stranger in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\0", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\r"] {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(stranger).await.unwrap();
@@ -349,7 +353,7 @@ mod tests {
             client.write_all(part).await.unwrap();
             client.flush().await.unwrap();
         }
-        let mut io = door.recv().await.unwrap();
+        let mut io = port_of.recv().await.unwrap();
         assert_eq!(io.peer(), client.local_addr().unwrap());
         let mut got = vec![0; PREFACE.len() + 4];
         io.read_exact(&mut got).await.unwrap();
@@ -359,9 +363,9 @@ mod tests {
     #[tokio::test]
     async fn accepted_sockets_use_tcp_keepalive() {
         let (listener, address) = port().await;
-        let mut door = open(listener, Greeting::None);
+        let mut port_of = open(listener, Handshake::None);
         let _client = TcpStream::connect(address).await.unwrap();
-        let Stream::Plain(_, socket) = door.recv().await.unwrap().stream else { panic!("no TLS was asked for") };
+        let Stream::Plain(_, socket) = port_of.recv().await.unwrap().stream else { panic!("no TLS was asked for") };
         let socket = SockRef::from(&socket);
         assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), PROBE_AFTER);
@@ -369,39 +373,39 @@ mod tests {
 
     #[tokio::test]
     async fn slots_per_address_are_limited_and_released() {
-        let places = Places::default();
+        let places = Slots::default();
         let [one, other] = [IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2])];
         let permit = || Arc::clone(&places.all).try_acquire_owned().unwrap();
-        let mut held: Vec<Place> = (0..MAX_PER_ADDRESS).map(|_| places.of(one, permit()).unwrap()).collect();
+        let mut held: Vec<Slot> = (0..MAX_PER_ADDRESS).map(|_| places.of(one, permit()).unwrap()).collect();
         assert!(places.of(one, permit()).is_none() && places.of(other, permit()).is_some());
         held.pop();
         assert!(places.of(one, permit()).is_some());
         drop(held);
         assert!(places.by_address.lock().unwrap().is_empty());
         let near = |last| IpAddr::from([0x2001, 0xdb8, 0, 7, 1, 2, 3, last]);
-        let held: Vec<Place> = (0..MAX_PER_ADDRESS).map(|n| places.of(near(n as u16), permit()).unwrap()).collect();
-        let next_door = IpAddr::from([0x2001, 0xdb8, 0, 8, 0, 0, 0, 1]);
-        assert!(places.of(near(0xffff), permit()).is_none() && places.of(next_door, permit()).is_some());
+        let held: Vec<Slot> = (0..MAX_PER_ADDRESS).map(|n| places.of(near(n as u16), permit()).unwrap()).collect();
+        let next_listener = IpAddr::from([0x2001, 0xdb8, 0, 8, 0, 0, 0, 1]);
+        assert!(places.of(near(0xffff), permit()).is_none() && places.of(next_listener, permit()).is_some());
         drop(held);
         assert_eq!(places.all.available_permits(), MAX_CONNECTIONS);
     }
 
     #[tokio::test]
     async fn a_few_addresses_cannot_take_all_slots() {
-        let places = Places::default();
+        let places = Slots::default();
         let take = |address| places.of(address, Arc::clone(&places.all).try_acquire_owned().ok()?);
         let mut held = Vec::new();
         for last in 0..12 {
             held.extend(std::iter::from_fn(|| take(IpAddr::from([10, 0, 0, last]))));
         }
-        held.extend((0..FEW).map(|_| take(IpAddr::from([10, 0, 1, 1])).unwrap()));
+        held.extend((0..MIN_PER_ADDRESS).map(|_| take(IpAddr::from([10, 0, 1, 1])).unwrap()));
         assert!(held.len() > MAX_CONNECTIONS / 2);
     }
 
     #[tokio::test]
     async fn the_port_closes_when_the_receiver_is_dropped() {
         let (listener, address) = port().await;
-        drop(open(listener, Greeting::None));
+        drop(open(listener, Handshake::None));
         for _ in 0..1_000 {
             if TcpListener::bind(address).await.is_ok() {
                 return;

@@ -6,7 +6,7 @@ use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use std::time::Duration;
 
 /// General timeout, allowing for a slow machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn cluster() -> anyhow::Result<(Cluster, Sql)> {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
@@ -117,13 +117,13 @@ async fn a_query_ends_when_its_client_is_gone() -> Outcome {
         let rows = cluster.sql().query("SHOW FULL PROCESSLIST").await?;
         anyhow::Ok(rows.iter().any(|row| row.get("Info").contains("d.n n19")))
     };
-    eventually("the query runs", LIMIT, || async {
+    eventually("the query runs", TIMEOUT, || async {
         anyhow::ensure!(running().await?, "not yet");
         Ok(())
     })
     .await?;
     client.shutdown_background();
-    eventually("the query of the vanished client ends", LIMIT, || async {
+    eventually("the query of the vanished client ends", TIMEOUT, || async {
         anyhow::ensure!(!running().await?, "it runs");
         Ok(())
     })

@@ -9,15 +9,15 @@ use futures::stream::Fuse;
 use futures::{StreamExt, TryStreamExt};
 
 /// The memory reservation for the part being filled, held until the put ends.
-pub(super) struct Room {
+pub(super) struct PartMemory {
     taken: Vec<Permit>,
     bytes: usize,
 }
 
-impl Room {
+impl PartMemory {
     /// Reserves `bytes`, waiting until they are available.
-    pub(super) async fn take(budget: &Budget, bytes: usize) -> Room {
-        Room { taken: vec![budget.take(bytes as u64).await], bytes }
+    pub(super) async fn take(budget: &Budget, bytes: usize) -> PartMemory {
+        PartMemory { taken: vec![budget.take(bytes as u64).await], bytes }
     }
 
     /// The largest part that fits.
@@ -36,15 +36,15 @@ impl Room {
     }
 }
 
-pub(super) struct Cut {
+pub(super) struct PartSplitter {
     body: Fuse<ByteStream>,
     // The remainder of the last chunk, past the end of the previous part.
     rest: Bytes,
 }
 
-impl Cut {
-    pub(super) fn new(body: ByteStream) -> Cut {
-        Cut { body: body.fuse(), rest: Bytes::new() }
+impl PartSplitter {
+    pub(super) fn new(body: ByteStream) -> PartSplitter {
+        PartSplitter { body: body.fuse(), rest: Bytes::new() }
     }
 
     /// Waits for more bytes and returns whether the body has ended, to avoid reserving memory for an empty part.
@@ -96,8 +96,8 @@ mod tests {
     use super::*;
     use futures::stream;
 
-    fn cut(chunks: &'static [&'static str]) -> Cut {
-        Cut::new(stream::iter(chunks.iter().map(|chunk| Ok(Bytes::from(*chunk)))).boxed())
+    fn cut(chunks: &'static [&'static str]) -> PartSplitter {
+        PartSplitter::new(stream::iter(chunks.iter().map(|chunk| Ok(Bytes::from(*chunk)))).boxed())
     }
 
     #[tokio::test]
@@ -119,7 +119,7 @@ mod tests {
     async fn the_reservation_grows_only_into_free_memory_and_is_fully_charged() {
         const MIB: usize = 1 << 20;
         let budget = Budget::new(32 << 20);
-        let mut room = Room::take(&budget, 8 * MIB).await;
+        let mut room = PartMemory::take(&budget, 8 * MIB).await;
         let others = budget.try_take(16 << 20);
         assert!(room.grow(&budget, 16 * MIB) && budget.used() == 32 << 20);
         assert!(!room.grow(&budget, 32 * MIB) && room.bytes() == 16 * MIB);

@@ -6,8 +6,8 @@
 //! round trips' worth, are not tracked.
 
 use super::failure::{Failure, Request};
-use super::{ANSWER_WITHIN, HttpResponse};
-use crate::pulse::Pulse;
+use super::{HttpResponse, RESPONSE_TIMEOUT};
+use crate::stall_timer::StallTimer;
 use aws_sdk_s3::config::interceptors::BeforeTransmitInterceptorContextMut;
 use aws_sdk_s3::config::{ConfigBag, Intercept, RuntimeComponents};
 use aws_sdk_s3::error::{BoxError, ProvideErrorMetadata, SdkError};
@@ -25,30 +25,30 @@ use std::time::Duration;
 const PIECE_BYTES: usize = 64 << 10;
 /// Bodies of at least this size get the full stall timeout. Smaller ones get proportionally less, so they fail about as
 /// fast as requests without a body.
-const WHOLE_LIMIT_BYTES: usize = 1 << 20;
+const FULL_TIMEOUT_BYTES: usize = 1 << 20;
 
 /// An interceptor that tracks the progress of one request's body.
 #[derive(Clone)]
-pub(super) struct Moving {
+pub(super) struct UploadProgress {
     bytes: Bytes,
-    pulse: Arc<Pulse>,
+    stall_timer: Arc<StallTimer>,
 }
 
 /// Omits the bytes, because the SDK may log interceptors.
-impl fmt::Debug for Moving {
+impl fmt::Debug for UploadProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Moving").field("bytes", &self.bytes.len()).finish_non_exhaustive()
     }
 }
 
-impl Moving {
+impl UploadProgress {
     /// Tracks `bytes`, which must be the request's body.
-    pub(super) fn new(bytes: &Bytes) -> Moving {
-        Moving { bytes: bytes.clone(), pulse: Arc::new(Pulse::new()) }
+    pub(super) fn new(bytes: &Bytes) -> UploadProgress {
+        UploadProgress { bytes: bytes.clone(), stall_timer: Arc::new(StallTimer::new()) }
     }
 
     /// Waits for the response for as long as the body makes progress. `stall` is the stall timeout for a large body.
-    pub(super) async fn answered<T, E>(
+    pub(super) async fn await_response<T, E>(
         &self,
         request: &Request,
         stall: Duration,
@@ -57,22 +57,22 @@ impl Moving {
     where
         E: ProvideErrorMetadata + std::error::Error + Send + Sync + 'static,
     {
-        let limit = standstill(self.bytes.len(), stall);
+        let limit = stall_timeout(self.bytes.len(), stall);
         tokio::select! {
             biased;
             answer = sent => answer.map_err(|error| request.failed(error)),
-            () = self.pulse.stopped(limit) => Err(request.stalled(limit)),
+            () = self.stall_timer.stalled(limit) => Err(request.stalled(limit)),
         }
     }
 }
 
 /// Stall timeout for a request with a body of `bytes`, including the wait for its response.
-pub(super) fn standstill(bytes: usize, stall: Duration) -> Duration {
-    let part = bytes.min(WHOLE_LIMIT_BYTES) as f64 / WHOLE_LIMIT_BYTES as f64;
-    ANSWER_WITHIN.min(stall) + stall.mul_f64(part)
+pub(super) fn stall_timeout(bytes: usize, stall: Duration) -> Duration {
+    let part = bytes.min(FULL_TIMEOUT_BYTES) as f64 / FULL_TIMEOUT_BYTES as f64;
+    RESPONSE_TIMEOUT.min(stall) + stall.mul_f64(part)
 }
 
-impl Intercept for Moving {
+impl Intercept for UploadProgress {
     fn name(&self) -> &'static str {
         "Moving"
     }
@@ -84,7 +84,7 @@ impl Intercept for Moving {
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         if !self.bytes.is_empty() {
-            let pieces = Pieces { rest: self.bytes.clone(), pulse: Arc::clone(&self.pulse) };
+            let pieces = Pieces { rest: self.bytes.clone(), stall_timer: Arc::clone(&self.stall_timer) };
             *context.request_mut().body_mut() = SdkBody::from_body_1_x(pieces);
         }
         Ok(())
@@ -93,7 +93,7 @@ impl Intercept for Moving {
 
 struct Pieces {
     rest: Bytes,
-    pulse: Arc<Pulse>,
+    stall_timer: Arc<StallTimer>,
 }
 
 impl Body for Pieces {
@@ -102,7 +102,7 @@ impl Body for Pieces {
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let length = self.rest.len().min(PIECE_BYTES);
-        let piece = Piece { bytes: self.rest.split_to(length), pulse: Arc::clone(&self.pulse) };
+        let piece = Piece { bytes: self.rest.split_to(length), stall_timer: Arc::clone(&self.stall_timer) };
         Poll::Ready((length > 0).then(|| Ok(Frame::data(Bytes::from_owner(piece)))))
     }
 
@@ -118,7 +118,7 @@ impl Body for Pieces {
 /// A buffer that records progress when it is dropped.
 struct Piece {
     bytes: Bytes,
-    pulse: Arc<Pulse>,
+    stall_timer: Arc<StallTimer>,
 }
 
 impl AsRef<[u8]> for Piece {
@@ -129,7 +129,7 @@ impl AsRef<[u8]> for Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        self.pulse.beat();
+        self.stall_timer.record_progress();
     }
 }
 
@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn small_bodies_time_out_as_fast_as_empty_requests() {
         const STALL: Duration = Duration::from_secs(60);
-        let limits = [0, 512 << 10, 1 << 20, 1 << 30].map(|bytes| standstill(bytes, STALL));
+        let limits = [0, 512 << 10, 1 << 20, 1 << 30].map(|bytes| stall_timeout(bytes, STALL));
         assert_eq!(limits, [8, 38, 68, 68].map(Duration::from_secs));
-        assert_eq!(standstill(1 << 30, Duration::from_secs(1)), Duration::from_secs(2));
+        assert_eq!(stall_timeout(1 << 30, Duration::from_secs(1)), Duration::from_secs(2));
     }
 }

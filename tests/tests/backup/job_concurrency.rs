@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
-const PATIENT: &str = "heartbeat_timeout_ms = 60000";
+const LONG_HEARTBEAT_TIMEOUT: &str = "heartbeat_timeout_ms = 60000";
 const LIMIT: Duration = Duration::from_secs(90);
 
 async fn small(sql: &mut Sql, table: &str, columns: &str, rows: &str) -> Outcome {
@@ -87,7 +87,7 @@ async fn a_cancel_while_the_frontend_writes_leaves_nothing_and_frees_the_label()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_during_running_jobs_is_allowed_or_rejected() -> Outcome {
-    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
+    let cluster = Cluster::builder().backends(1).brokers(0).config("fe", LONG_HEARTBEAT_TIMEOUT).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 2, 1)).await?;

@@ -1,0 +1,36 @@
+//! Deprecated paths of earlier releases.
+
+/// Re-exported by `agent::dispatch`.
+pub(crate) mod in_dispatch {
+    #[deprecated(note = "renamed")]
+    pub use crate::agent::dispatch::superseded_prefixes as ends_first;
+}
+
+/// Re-exported by `limits`.
+pub(crate) mod in_limits {
+    #[deprecated(note = "renamed")]
+    pub use crate::limits::{
+        COMPACTION_SCAN_INTERVAL as COMPACTION_LOOK_EVERY, DISK_CHECK_INTERVAL as DISK_LOOK_EVERY,
+        DISK_CHECK_TIMEOUT as DISK_ANSWER_WITHIN, FRONTEND_CALL_TIMEOUT as FRONTEND_CALL,
+        PROGRESS_INTERVAL as PROGRESS_EVERY, REPORT_DELAY as REPORT_AFTER, REPORT_INTERVAL as REPORT_EVERY,
+        SWEEP_INTERVAL as SWEEP_EVERY,
+    };
+}
+
+/// Re-exported by `load::memory`.
+pub(crate) mod in_memory {
+    #[deprecated(note = "renamed")]
+    pub use crate::load::memory::WritePermit as Place;
+}
+
+mod in_rejects {
+    use crate::load::rejects::ErrorLogs;
+
+    impl ErrorLogs {
+        /// The former name of `store`.
+        #[deprecated(note = "use `store`")]
+        pub fn keep(&self, (database, table): (&str, &str), text: String) -> String {
+            self.store(database, table, text)
+        }
+    }
+}
