@@ -37,12 +37,15 @@ impl SharedSync {
         let mut state = self.state();
         let wanted = state.begun + 1;
         let concerned_from = if state.running { state.begun } else { wanted };
+        let failure = |state: &State| {
+            let failed = state.failed.as_ref().filter(|(number, _)| *number >= concerned_from);
+            failed.map_or(Ok(()), |(_, error)| Err(error.clone()))
+        };
         state.waiting += 1;
         loop {
             if state.done >= wanted {
                 state.waiting -= 1;
-                let failed = state.failed.as_ref().filter(|(number, _)| *number >= concerned_from);
-                return failed.map_or(Ok(()), |(_, error)| Err(error.clone()));
+                return failure(&state);
             }
             if !state.running {
                 break;
@@ -52,11 +55,11 @@ impl SharedSync {
         state.waiting -= 1;
         state.begun += 1;
         state.running = true;
-        let number = state.begun;
+        let (number, earlier) = (state.begun, failure(&state));
         drop(state);
         let outcome = RunningSync { shared: self, number }.end(sync);
         self.ended.notify_all();
-        outcome
+        outcome.and(earlier)
     }
 }
 
@@ -133,9 +136,9 @@ mod tests {
             let (syncs, outcomes) = behind_one(4, || Ok(()), outcome);
             assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
         }
-        // The caller that runs the next sync gets its own result; those that share it get the earlier failure.
+        // The failed sync may have consumed the kernel's only report of a lost write of any waiter.
         let (syncs, outcomes) = behind_one(4, || Err(Error::unavailable("disk")), || Ok(()));
-        assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 3));
+        assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
     }
 
     #[test]
