@@ -91,11 +91,9 @@ async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
 }
 
 async fn drop_surplus_replica(backends: &Backends, place @ (tablet, backend): ReplicaKey) {
-    let locks = &backends.hub.replica_locks;
-    if locks.try_begin_drop(place) {
+    if let Some(_guard) = backends.hub.replica_locks.try_begin_drop(place) {
         // The `surplus/` id makes the backend finish this drop before it starts a copy of the tablet.
         drop_tablets(backends, backend, format!("surplus/{tablet}/{}", backends.unique()), vec![tablet]).await;
-        locks.end_drop(place);
     }
 }
 

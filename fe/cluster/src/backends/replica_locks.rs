@@ -43,15 +43,22 @@ impl ReplicaLocks {
         Some(CopyGuard { locks: Arc::clone(self), place })
     }
 
-    /// Tries to lock a replica for dropping. On success, copies to it are refused until [`ReplicaLocks::end_drop`].
-    pub(super) fn try_begin_drop(&self, place: ReplicaKey) -> bool {
+    /// Locks a replica for dropping; `None` while it is being copied to or dropped.
+    pub(super) fn try_begin_drop(&self, place: ReplicaKey) -> Option<DropGuard<'_>> {
         let mut marks = self.marks();
-        !marks.kept.contains_key(&place) && marks.dropping.insert(place)
+        (!marks.kept.contains_key(&place) && marks.dropping.insert(place)).then(|| DropGuard { locks: self, place })
     }
+}
 
-    /// Releases the drop lock, whether or not the drop succeeded.
-    pub(super) fn end_drop(&self, place: ReplicaKey) {
-        self.marks().dropping.remove(&place);
+/// Refuses copies to a replica while it lives. The drop may be cancelled at any await, when the leader's term ends.
+pub(super) struct DropGuard<'a> {
+    locks: &'a ReplicaLocks,
+    place: ReplicaKey,
+}
+
+impl Drop for DropGuard<'_> {
+    fn drop(&mut self) {
+        self.locks.marks().dropping.remove(&self.place);
     }
 }
 
@@ -78,11 +85,12 @@ mod tests {
         let locks = Arc::new(ReplicaLocks::default());
         let (first, second) = (locks.keep(PLACE).unwrap(), locks.keep(PLACE).unwrap());
         drop(first);
-        assert!(!locks.try_begin_drop(PLACE));
+        assert!(locks.try_begin_drop(PLACE).is_none());
         drop(second);
-        assert!(locks.try_begin_drop(PLACE) && !locks.try_begin_drop(PLACE));
+        let dropping = locks.try_begin_drop(PLACE).unwrap();
+        assert!(locks.try_begin_drop(PLACE).is_none());
         assert!(locks.keep(PLACE).is_none());
-        locks.end_drop(PLACE);
+        drop(dropping);
         assert!(locks.keep(PLACE).is_some());
     }
 }
