@@ -4,7 +4,7 @@
 //! writes, and the uploads of a full backup are safe for a week without one.
 
 use super::commit::with_timeout;
-use super::{Runner, gone};
+use super::{Runner, SharedByTasks, gone};
 use crate::backup::bases::{Bases, Candidates};
 use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -125,7 +125,9 @@ impl Runner {
             Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; retrying"),
         }
         self.context.lease_attempts.record_unreleased(id, name.clone());
-        tokio::spawn(self.clone().retry_release(id, repository, name));
+        // The retries must not keep the job's restore index in memory.
+        let shared = SharedByTasks { first_handle: self.shared.first_handle.clone(), ..SharedByTasks::default() };
+        tokio::spawn(Runner { shared: shared.into(), ..self.clone() }.retry_release(id, repository, name));
     }
 
     /// Retries a failed release until the lease expires, because it blocks other clusters until then.

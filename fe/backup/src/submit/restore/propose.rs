@@ -62,6 +62,10 @@ async fn cancel_if_snapshot_dropped(
     if found.iter().any(|entry| entry.timestamp == timestamp && entry.status != SnapshotStatus::Incomplete) {
         return Ok(());
     }
+    // An unmounted repository lists as empty too.
+    if within("the repository", open.check_there()).await.is_err() {
+        return Ok(());
+    }
     let gone = Error::conflict(format!("snapshot '{label}' of {timestamp} was dropped while its restore began"));
     let error = JobError { kind: gone.kind().name().to_owned(), message: gone.message().to_owned() };
     match context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await {
