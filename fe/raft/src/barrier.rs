@@ -7,6 +7,7 @@
 use crate::core::Core;
 use coffer_fe_meta::error::{Error, Reason, Result};
 use coffer_fe_meta::limits;
+use coffer_proto::messages::CATALOG_NOT_READY;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -81,7 +82,7 @@ async fn round(core: &Core, trouble: &watch::Sender<Option<Error>>) -> Result<()
 
 fn no_leader(cause: &Error) -> Error {
     Error::unavailable(format!(
-        "Node catalog is not ready, please wait for a while. No leader answered within {} s: {cause}",
+        "{CATALOG_NOT_READY} No leader answered within {} s: {cause}",
         limits::LEADER_WAIT.as_secs()
     ))
     .with_reason(Reason::NoLeader)

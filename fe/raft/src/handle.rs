@@ -15,6 +15,7 @@ use coffer_fe_meta::error::{Error, Reason, Result};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::limits;
 use coffer_fe_meta::state::State;
+use coffer_proto::messages::CATALOG_NOT_READY;
 use coffer_proto::v1::LeaderMark;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
@@ -314,9 +315,7 @@ fn refused(error: &RaftError<NodeId, ClientWriteError<NodeId, BasicNode>>) -> Er
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => match &forward.leader_node {
             Some(node) => Error::not_leader(format!("the leader is {}", node.addr)),
-            None => {
-                Error::not_leader("Node catalog is not ready, please wait for a while.").with_reason(Reason::NoLeader)
-            }
+            None => Error::not_leader(CATALOG_NOT_READY).with_reason(Reason::NoLeader),
         },
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => Error::bug(error.to_string()),
         RaftError::Fatal(fatal) => Error::unavailable(format!("the metadata log has stopped: {fatal}")),

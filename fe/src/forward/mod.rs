@@ -27,12 +27,10 @@ use coffer_fe_meta::limits;
 use coffer_fe_raft::Leader;
 use coffer_fe_sql::ast::{BackupStatement, SessionStatement, Statement, TableStatement};
 use coffer_mysql::Column;
+use coffer_proto::messages::{CATALOG_NOT_READY, LEADER_LOST};
 use deadline::WaitBudget;
 use route::Place;
 use tokio::time::Instant;
-
-/// The error text that operators already know and search for.
-const NOT_READY: &str = "Node catalog is not ready, please wait for a while.";
 
 /// Outcome of one attempt to run a statement on the leader.
 enum Attempt {
@@ -205,7 +203,7 @@ fn no_leader_error(error: &Error) -> Error {
         return Error::unavailable(format!("{}; the statement was not begun", error.message()));
     }
     Error::unavailable(format!(
-        "{NOT_READY} No frontend led the cluster within {} s ({error}); the statement was not begun",
+        "{CATALOG_NOT_READY} No frontend led the cluster within {} s ({error}); the statement was not begun",
         limits::LEADER_WAIT.as_secs()
     ))
 }
@@ -216,7 +214,5 @@ fn unknown_outcome_error(error: &Error, repeatable: bool) -> Error {
     } else {
         "check its result before repeating it"
     };
-    Error::unavailable(format!(
-        "the leader was lost while it ran the statement ({error}); it may or may not have taken effect, {advice}"
-    ))
+    Error::unavailable(format!("{LEADER_LOST} ({error}); it may or may not have taken effect, {advice}"))
 }

@@ -14,6 +14,7 @@ use coffer_fe_meta::error::Error;
 use coffer_mysql::error::TOO_MANY_CONNECTIONS;
 use coffer_mysql::{Account, Client, Credentials, Peer, ServerError, ServerOptions, Service, serve};
 use coffer_proto::listener::tune;
+use coffer_proto::messages::CATALOG_NOT_READY;
 use coffer_stdx::shutdown::Shutdown;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -129,7 +130,7 @@ fn number(node_id: u64, accepted: u32) -> u32 {
 }
 
 fn late() -> Error {
-    Error::unavailable("Node catalog is not ready, please wait for a while.")
+    Error::unavailable(CATALOG_NOT_READY)
 }
 
 /// Acquires a connection permit, then accepts a client.

@@ -8,6 +8,7 @@ use coffer_fe_backup::repository::directory::Directory;
 use coffer_fe_backup::repository::list_all;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_proto::messages::NO_INFO_FILE;
 use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray};
 use std::collections::BTreeMap;
 
@@ -92,7 +93,7 @@ fn list(found: Vec<Listed>) -> RowSet {
         let mut rows: Vec<_> = rows.into_iter().filter(|(group, _)| !group.is_empty()).collect();
         // Show an incomplete backup (cancelled or running) only if its label has no snapshot.
         if rows.is_empty() {
-            rows.push((of(SnapshotStatus::Incomplete, false), "ERROR: No info file found".to_owned()));
+            rows.push((of(SnapshotStatus::Incomplete, false), NO_INFO_FILE.to_owned()));
         }
         for (group, status) in rows {
             let mut row =

@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 /// Prefix of the failure reason of a job that filtered too many rows.
-pub(crate) const QUALITY_ERROR: &str = "[DATA_QUALITY_ERROR]";
+pub(crate) const QUALITY_ERROR: &str = coffer_proto::messages::DATA_QUALITY_ERROR;
 /// Maximum readers per job. Each has buffers on every backend.
 const MAX_READERS: usize = 32;
 /// Maximum total length of a job's file names.
