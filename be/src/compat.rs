@@ -1,12 +1,12 @@
-//! Deprecated paths of earlier releases.
+//! Deprecated paths of earlier releases. Each `in_*` module is re-exported where its items used to be.
 
-/// Re-exported by `agent::dispatch`.
+use crate::load::rejects::ErrorLogs;
+
 pub(crate) mod in_dispatch {
     #[deprecated(note = "renamed")]
     pub use crate::agent::dispatch::superseded_prefixes as ends_first;
 }
 
-/// Re-exported by `limits`.
 pub(crate) mod in_limits {
     #[deprecated(note = "renamed")]
     pub use crate::limits::{
@@ -17,20 +17,14 @@ pub(crate) mod in_limits {
     };
 }
 
-/// Re-exported by `load::memory`.
 pub(crate) mod in_memory {
     #[deprecated(note = "renamed")]
     pub use crate::load::memory::WritePermit as Place;
 }
 
-mod in_rejects {
-    use crate::load::rejects::ErrorLogs;
-
-    impl ErrorLogs {
-        /// The former name of `store`.
-        #[deprecated(note = "use `store`")]
-        pub fn keep(&self, (database, table): (&str, &str), text: String) -> String {
-            self.store(database, table, text)
-        }
+impl ErrorLogs {
+    #[deprecated(note = "use `store`")]
+    pub fn keep(&self, (database, table): (&str, &str), text: String) -> String {
+        self.store(database, table, text)
     }
 }

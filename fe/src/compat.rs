@@ -1,4 +1,24 @@
-//! Deprecated paths of earlier releases. Each `in_*` module is re-exported by the module that it is named after.
+//! Deprecated paths of earlier releases. Each `in_*` module is re-exported where its items used to be.
+
+use crate::audit::Audit;
+use crate::exec::Context;
+use crate::exec::answer::Answer;
+use crate::exec::session::Session;
+use crate::load::{Begin, Loads};
+use crate::login::Login;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::timeouts::Timeouts;
+use coffer_fe_meta::account::Who;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::error::Result;
+use coffer_fe_raft::Meta;
+use coffer_fe_sql::ast::{ObjectName, RowFilter};
+use coffer_proto::ids::{PartitionId, TransactionId};
+use coffer_stdx::shutdown::Shutdown;
+use coffer_table::Predicate;
+use std::sync::Arc;
+use std::time::Duration;
 
 #[deprecated(note = "use `coffer_fe_backup`")]
 pub use coffer_fe_backup as job;
@@ -35,8 +55,19 @@ pub(crate) mod in_exec {
 }
 
 pub(crate) mod in_backup {
+    use super::*;
+
     #[deprecated(note = "moved to `coffer_fe_backup::submit::backup`")]
     pub use coffer_fe_backup::submit::backup::properties;
+    #[deprecated(note = "use `show_snapshots`")]
+    pub async fn show_snapshot(
+        context: &Context,
+        session: &Session,
+        repository: &str,
+        (label, timestamp): (Option<&str>, Option<&str>),
+    ) -> Result<Answer> {
+        crate::exec::backup::show_snapshots(context, session, repository, label, timestamp).await
+    }
 }
 
 pub(crate) mod in_names {
@@ -45,15 +76,13 @@ pub(crate) mod in_names {
 }
 
 pub(crate) mod in_repository {
+    use super::*;
+
     #[deprecated(note = "moved to `coffer_fe_backup::repository`")]
     pub use coffer_fe_backup::repository::properties;
+
     #[deprecated(note = "moved to `coffer_fe_cluster::repositories`")]
     pub use coffer_fe_cluster::repositories::{within, within_more};
-
-    use crate::exec::Context;
-    use coffer_fe_cluster::timeouts::Timeouts;
-    use coffer_fe_meta::catalog::cluster::Repository;
-    use std::time::Duration;
 
     /// The default time that a statement waits for a repository.
     #[deprecated(note = "use `coffer_fe_cluster::timeouts::Timeouts`")]
@@ -66,33 +95,8 @@ pub(crate) mod in_repository {
     }
 }
 
-/// Re-exported by `exec::backup`.
-pub(crate) mod in_exec_backup {
-    use crate::exec::answer::Answer;
-    use crate::exec::context::Context;
-    use crate::exec::session::Session;
-    use coffer_fe_meta::error::Result;
-
-    /// The former name of `show_snapshots`.
-    #[deprecated(note = "use `show_snapshots`")]
-    pub async fn show_snapshot(
-        context: &Context,
-        session: &Session,
-        repository: &str,
-        (label, timestamp): (Option<&str>, Option<&str>),
-    ) -> Result<Answer> {
-        crate::exec::backup::show_snapshots(context, session, repository, label, timestamp).await
-    }
-}
-
-/// Re-exported by `exec::ddl`.
-pub(crate) mod in_database {
-    use crate::exec::answer::Answer;
-    use crate::exec::context::Context;
-    use crate::exec::session::Session;
-    use coffer_fe_meta::error::Result;
-
-    /// The former name of `execute_drop_database`.
+pub(crate) mod in_ddl {
+    use super::*;
     #[deprecated(note = "use `execute_drop_database`")]
     pub async fn drop_database(
         context: &Context,
@@ -102,17 +106,6 @@ pub(crate) mod in_database {
     ) -> Result<Answer> {
         crate::exec::ddl::execute_drop_database(context, session, name, if_exists, force).await
     }
-}
-
-/// Re-exported by `exec::ddl`.
-pub(crate) mod in_ddl {
-    use crate::exec::answer::Answer;
-    use crate::exec::context::Context;
-    use crate::exec::session::Session;
-    use coffer_fe_meta::error::Result;
-    use coffer_fe_sql::ast::ObjectName;
-
-    /// The former name of `execute_drop_table`.
     #[deprecated(note = "use `execute_drop_table`")]
     pub async fn drop_table(
         context: &Context,
@@ -124,15 +117,8 @@ pub(crate) mod in_ddl {
     }
 }
 
-/// Re-exported by `exec::restore`.
 pub(crate) mod in_restore {
-    use crate::exec::answer::Answer;
-    use crate::exec::context::Context;
-    use crate::exec::session::Session;
-    use coffer_fe_meta::error::Result;
-    use coffer_fe_sql::ast::RowFilter;
-
-    /// The former name of `show_restores`.
+    use super::*;
     #[deprecated(note = "use `show_restores`")]
     pub fn show(
         context: &Context,
@@ -144,42 +130,8 @@ pub(crate) mod in_restore {
     }
 }
 
-mod in_delete {
-    use crate::load::Begin;
-    use crate::load::Loads;
-    use coffer_proto::ids::PartitionId;
-    use coffer_proto::ids::TransactionId;
-    use coffer_stdx::Result;
-    use coffer_table::Predicate;
-
-    impl Loads {
-        /// The former name of `delete_rows`.
-        #[deprecated(note = "use `delete_rows`")]
-        pub async fn delete(
-            &self,
-            begin: &Begin,
-            partitions: &[PartitionId],
-            (predicate, seen): (Predicate, (u32, u64)),
-        ) -> Result<(TransactionId, bool)> {
-            self.delete_rows(begin, partitions, predicate, seen).await
-        }
-    }
-}
-
-/// Re-exported by `load`.
 pub(crate) mod in_load {
-    use crate::audit::Audit;
-    use crate::load::Loads;
-    use crate::login::Login;
-    use coffer_fe_cluster::backends::Backends;
-    use coffer_fe_cluster::config::Config;
-    use coffer_fe_meta::account::Who;
-    use coffer_fe_raft::Meta;
-    use coffer_stdx::Result;
-    use coffer_stdx::shutdown::Shutdown;
-    use std::sync::Arc;
-
-    /// The former name of `spawn`.
+    use super::*;
     #[deprecated(note = "use `spawn`")]
     pub fn start(
         meta: Meta,
@@ -190,22 +142,29 @@ pub(crate) mod in_load {
     ) -> Loads {
         crate::load::spawn(meta, backends, config, login, audit, shutdown)
     }
-
-    impl Loads {
-        /// The former name of `authorize`.
-        #[deprecated(note = "use `authorize`")]
-        pub async fn check_login(
-            &self,
-            (user, password, host): (&str, &str, &str),
-            (database, table): (&str, &str),
-        ) -> Result<Who> {
-            self.authorize(user, password, host, database, table).await
-        }
-    }
 }
 
-/// Re-exported by `metrics`.
 pub(crate) mod in_metrics {
     #[deprecated(note = "renamed")]
     pub use crate::metrics::ScrapeSample as Seen;
+}
+
+impl Loads {
+    #[deprecated(note = "use `delete_rows`")]
+    pub async fn delete(
+        &self,
+        begin: &Begin,
+        partitions: &[PartitionId],
+        (predicate, seen): (Predicate, (u32, u64)),
+    ) -> Result<(TransactionId, bool)> {
+        self.delete_rows(begin, partitions, predicate, seen).await
+    }
+    #[deprecated(note = "use `authorize`")]
+    pub async fn check_login(
+        &self,
+        (user, password, host): (&str, &str, &str),
+        (database, table): (&str, &str),
+    ) -> Result<Who> {
+        self.authorize(user, password, host, database, table).await
+    }
 }

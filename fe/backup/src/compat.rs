@@ -1,4 +1,14 @@
-//! Deprecated paths of earlier releases.
+//! Deprecated paths of earlier releases. Each `in_*` module is re-exported where its items used to be.
+
+use crate::submit::restore::properties::Overwrite;
+use crate::submit::restore::select::SelectedView;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::job::RestoreView;
+use coffer_fe_meta::catalog::name::ObjectName;
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{Backup, Properties};
 
 #[deprecated(note = "moved to `backup`")]
 pub use crate::backup::{boundaries, estimate, snapshot};
@@ -9,13 +19,8 @@ pub use crate::job::{cluster_status as facts, runtime_state as memory};
 #[deprecated(note = "moved to `status`")]
 pub use crate::status::{coverage, progress};
 
-/// Re-exported by `schedule::statement`.
 pub(crate) mod in_statement {
-    use coffer_fe_meta::catalog::name::ObjectName;
-    use coffer_fe_meta::catalog::schedule::Schedule;
-    use coffer_fe_meta::state::State;
-    use coffer_fe_sql::ast::{Backup, Properties};
-    use coffer_stdx::Result;
+    use super::*;
 
     /// The BACKUP statement equivalent to a schedule's run, or `None` if the database is skipped.
     #[deprecated(note = "schedules submit a `submit::backup::BackupRequest`")]
@@ -40,21 +45,11 @@ pub(crate) mod in_statement {
     }
 }
 
-/// Re-exported by `submit::restore::plan`.
 pub(crate) mod in_plan {
+    use super::*;
+
     #[deprecated(note = "moved to `submit::restore::sizes`")]
     pub use crate::submit::restore::sizes::replicas_with_files;
-}
-
-/// Re-exported by `submit::restore::plan`.
-pub(crate) mod in_submit_restore_plan {
-    use crate::submit::restore::properties::Overwrite;
-    use crate::submit::restore::select::SelectedView;
-    use coffer_fe_meta::catalog::database::Database;
-    use coffer_fe_meta::catalog::job::RestoreView;
-    use coffer_fe_meta::error::Result;
-
-    /// The former name of `plan_views`.
     #[deprecated(note = "use `plan_views`")]
     pub fn views(
         selected: Vec<SelectedView>,

@@ -1,29 +1,26 @@
-//! Deprecated paths of earlier releases.
+//! Deprecated paths of earlier releases. Each `in_*` module is re-exported where its items used to be.
 
-/// Re-exported by `colocate`.
+use crate::dynamic::plan::Plan;
+use crate::dynamic::spec::Spec;
+use crate::periods::Moment;
+use coffer_fe_meta::catalog::table::Partition;
+use coffer_fe_meta::error::Result;
+use coffer_fe_sql::ast::{Properties, StepUnit};
+use coffer_table::{ColumnType, KeyRange};
+
 pub(crate) mod in_colocate {
-    use coffer_fe_meta::error::Result;
-    use coffer_fe_sql::ast::Properties;
+    use super::*;
 
     #[deprecated(note = "renamed")]
     pub use crate::colocate::matches_placement as lies_as;
-
-    /// The former name of `check_dynamic_partitions`.
     #[deprecated(note = "use `check_dynamic_partitions`")]
     pub fn check_ahead(properties: &Properties, (buckets, replicas): (u32, u32)) -> Result<()> {
         crate::colocate::check_dynamic_partitions(properties, buckets, replicas)
     }
 }
 
-/// Re-exported by `dynamic::plan`.
 pub(crate) mod in_plan {
-    use crate::dynamic::plan::Plan;
-    use crate::dynamic::spec::Spec;
-    use crate::periods::Moment;
-    use coffer_fe_meta::catalog::table::Partition;
-    use coffer_table::ColumnType;
-
-    /// The former name of `plan_changes`.
+    use super::*;
     #[deprecated(note = "use `plan_changes`")]
     pub fn plan<'a>(
         spec: &Spec,
@@ -35,14 +32,8 @@ pub(crate) mod in_plan {
     }
 }
 
-/// Re-exported by `periods`.
 pub(crate) mod in_periods {
-    use coffer_fe_meta::error::Result;
-    use coffer_fe_sql::ast::StepUnit;
-    use coffer_table::ColumnType;
-    use coffer_table::KeyRange;
-
-    /// The former name of `step_ranges`.
+    use super::*;
     #[deprecated(note = "use `step_ranges`")]
     pub fn steps(
         (from, to): (&str, &str),

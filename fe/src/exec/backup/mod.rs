@@ -8,7 +8,6 @@ pub(in crate::exec) mod show;
 mod snapshots;
 
 pub use crate::compat::in_backup::*;
-pub use crate::compat::in_exec_backup::*;
 pub(in crate::exec) use explain::explain_backup;
 pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
 

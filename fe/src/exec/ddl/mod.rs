@@ -13,7 +13,6 @@ mod ranges;
 #[cfg(test)]
 pub(crate) mod sample;
 
-pub use crate::compat::in_database::*;
 pub use crate::compat::in_ddl::*;
 pub(in crate::exec) use alter_table::alter_table;
 pub use alter_table::alter_table_set;

@@ -4,7 +4,6 @@
 //! within its table); `apply` assigns the real ones.
 
 pub use crate::compat::in_plan::*;
-pub use crate::compat::in_submit_restore_plan::*;
 
 use super::compare::{counterpart, fits};
 use super::donors::Donors;
