@@ -1,4 +1,4 @@
-//! Every local path, built and parsed.
+//! Builds and parses the paths in a data directory.
 //!
 //! ```text
 //! <data dir>/
@@ -6,14 +6,14 @@
 //!   cluster_id                        the cluster this directory belongs to
 //!   leader_term                       the highest term of a leader seen here
 //!   epoch                             the recovery epoch that its tablets were reconciled with; absent before the first
-//!   data/<tablet>/meta                what the tablet is and which files it has
+//!   data/<tablet>/meta                the tablet's definition and file list
 //!   data/<tablet>/<name>.parquet      rows, never changed
 //!   data/<tablet>/replaced            rowsets that compaction replaced and that are kept for a while
 //!   staging/<transaction>/manifest    rows of a load that is written but not published
 //!   staging/<transaction>/<tablet>/<name>.parquet
-//!   snapshot/<job>/<tablet>/          hard links of a backup
-//!   restore/<job>/<tablet>/           tablets of a restore on their way
-//!   clone/<tablet>/                   a copy of another backend's replica, complete, on its way to data/
+//!   snapshot/<job>/<first>-<last>-<run>/  hard links of a backup; see `snapshot::bundle`
+//!   restore/<job>/<tablet>/           tablets of a restore in progress
+//!   clone/<tablet>/                   a complete copy of another backend's replica, not yet moved to data/
 //!   set_aside/<epoch>/<tablet>/       tablets with data that recovered metadata lacks; only the operator deletes them
 //!   trash/<milliseconds>-<tablet>/    dropped tablets, kept for a while; the time is that of `trash_clock`
 //!   trash_clock                       milliseconds for which a process has had the directory open
