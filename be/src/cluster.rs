@@ -15,7 +15,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, RwLock};
 use tonic::transport::Channel;
 
-/// This backend's view of the cluster.
 #[derive(Debug)]
 pub struct Cluster {
     store: Arc<TabletStore>,
@@ -34,9 +33,7 @@ struct State {
 /// The contents of the leader's last Hello.
 #[derive(Debug, Clone)]
 pub struct Leader {
-    /// The cluster's id.
     pub cluster_id: String,
-    /// This backend's id in the cluster.
     pub backend_id: u64,
     /// gRPC address of the leading frontend.
     pub frontend: String,

@@ -22,7 +22,6 @@ struct HttpState {
     shutdown: Shutdown,
 }
 
-/// Builds the router. With `metrics_public`, `/metrics` needs no authentication.
 pub fn routes(loads: StreamDeps, metrics_public: bool) -> Router {
     let (store, figures) = (loads.load.store.clone(), loads.load.metrics.clone());
     let seen = HttpState { store, metrics: figures, shutdown: loads.shutdown.clone() };

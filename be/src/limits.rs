@@ -46,9 +46,7 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Tablet changes within this delay are combined into one report.
 pub const REPORT_DELAY: Duration = Duration::from_millis(500);
-/// Interval between trash sweeps.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between disk health checks.
 pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failed task waits for the disk health check, which may hang.
 pub const DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(30);

@@ -35,11 +35,8 @@ pub struct Metrics {
     pub written_rows: IntCounter,
     /// Bytes of staged files written by any load.
     pub written_bytes: IntCounter,
-    /// Scans started.
     pub scans: IntCounter,
-    /// Rows sent by scans.
     pub scan_rows: IntCounter,
-    /// Number of rowset merges.
     pub compactions: IntCounter,
     /// Bytes of files that were merged.
     pub compaction_bytes: IntCounter,
@@ -47,7 +44,6 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Create all metrics with a value of zero.
     pub fn new() -> Metrics {
         let make = MetricFactory { registry: Registry::new() };
         let metrics = Metrics {
@@ -82,7 +78,6 @@ impl Metrics {
         metrics
     }
 
-    /// Count a finished task.
     pub fn task_ended(&self, kind: &str, ok: bool) {
         self.tasks.with_label_values(&[kind, if ok { "ok" } else { "failed" }]).inc();
     }

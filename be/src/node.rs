@@ -51,7 +51,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Bind the gRPC and HTTP ports.
     pub async fn bind(config: Config) -> Result<Node> {
         tls::load(&config.tls)?;
         secret::establish(Trust {
@@ -71,7 +70,6 @@ impl Node {
         Ok((address(&self.grpc)?, address(&self.http)?))
     }
 
-    /// Serve until `shutdown` begins.
     pub async fn serve(self, shutdown: Shutdown) -> Result<()> {
         let http_port = self.addresses()?.1.port();
         let Node { config, grpc, http, start_time_ms } = self;

@@ -27,7 +27,6 @@ impl Drop for Waiting {
 }
 
 impl Admission {
-    /// Admits requests against `budget`.
     pub fn new(budget: Budget) -> Admission {
         Admission { budget, reserve: Budget::new(RESERVE_BYTES), waiting: Arc::default() }
     }
@@ -58,12 +57,10 @@ impl Admission {
         })
     }
 
-    /// Number of requests waiting for memory.
     pub fn waiting(&self) -> u32 {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// The budget that requests are admitted against.
     pub fn budget(&self) -> &Budget {
         &self.budget
     }

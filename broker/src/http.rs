@@ -14,10 +14,8 @@ use coffer_store::Budget;
 use serde_json::json;
 use std::sync::Arc;
 
-/// The state that the HTTP handlers use.
 #[derive(Debug)]
 pub struct Pages {
-    /// The broker's metrics.
     pub metrics: Metrics,
     /// The memory budgets, by share name.
     pub budgets: Vec<(&'static str, Budget)>,
@@ -27,7 +25,6 @@ pub struct Pages {
     pub shutdown: Shutdown,
 }
 
-/// Builds the HTTP router.
 pub fn router(pages: Pages) -> Router {
     let public = pages.metrics_public;
     let need_token = from_fn(move |request, next| need_metrics_token(public, request, next));

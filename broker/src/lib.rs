@@ -80,7 +80,6 @@ impl Bound {
         self.grpc.local_addr().context(|| "look at the gRPC port")
     }
 
-    /// The bound HTTP address.
     pub fn http_address(&self) -> Result<SocketAddr> {
         self.http.local_addr().context(|| "look at the HTTP port")
     }

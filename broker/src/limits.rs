@@ -11,9 +11,7 @@ pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
 pub const SMALLEST_WRITE_BYTES: u64 = 64 << 10;
 /// Extra memory for statements' reads, and as much for their writes, when jobs have exhausted the budget.
 pub const RESERVE_BYTES: u64 = 4 << 20;
-/// Maximum number of stores kept open.
 pub const OPEN_STORES: usize = 256;
-/// Interval between checks for idle stores.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// A client that sends nothing for this long during a write is considered dead.
 pub const WRITE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -22,16 +20,12 @@ pub const WRITE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// to another cannot deadlock. S3 uploads also need a share for whole parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shares {
-    /// Bytes for read streams.
     pub reads: u64,
-    /// Bytes for write streams.
     pub writes: u64,
-    /// Bytes for upload parts.
     pub parts: u64,
 }
 
 impl Shares {
-    /// Divides a budget of `mib` MiB.
     pub fn of(mib: u64) -> Shares {
         let total = mib << 20;
         Shares { reads: total / 4, writes: total / 4, parts: total / 2 }

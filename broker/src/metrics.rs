@@ -4,15 +4,11 @@ use coffer_stdx::{Error, Result};
 use coffer_store::Budget;
 use prometheus::{Encoder, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
-/// The metrics of one broker.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     registry: Registry,
-    /// Bytes of objects received.
     pub received: IntCounter,
-    /// Bytes of objects sent.
     pub sent: IntCounter,
-    /// Stores open now.
     pub stores: IntGauge,
     requests: IntCounterVec,
     in_flight: IntGaugeVec,
@@ -20,7 +16,6 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Creates and registers all metrics.
     pub fn new() -> Result<Metrics> {
         let registry = Registry::new();
         let metrics = Metrics::build(registry);
@@ -58,7 +53,6 @@ impl Metrics {
         InFlight { gauge }
     }
 
-    /// Number of requests in flight.
     pub fn running(&self) -> u32 {
         use prometheus::core::Collector;
         let running: f64 = self
@@ -71,7 +65,6 @@ impl Metrics {
         running.max(0.0) as u32
     }
 
-    /// Counts a finished request by operation and outcome.
     pub fn end(&self, operation: &'static str, outcome: &str) {
         self.requests.with_label_values(&[operation, outcome]).inc();
     }
@@ -94,7 +87,6 @@ impl Metrics {
     }
 }
 
-/// A guard that counts a request as in flight.
 #[derive(Debug)]
 pub struct InFlight {
     gauge: IntGauge,

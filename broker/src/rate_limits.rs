@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Maximum number of clusters whose limits are tracked. A broker normally serves only a few.
 const MAX_CLUSTERS: usize = 64;
 
-/// All rate limits of a broker.
 #[derive(Debug, Default)]
 pub struct BrokerLimits {
     configured: Mutex<(u64, u64)>,
@@ -29,7 +28,6 @@ impl BrokerLimits {
         pace
     }
 
-    /// Updates the configured overall rates.
     pub fn configure(&self, upload: u64, download: u64) {
         // Poisoning is harmless: no code panics while changing an entry.
         let said = self.cluster_limits.lock().unwrap_or_else(PoisonError::into_inner);

@@ -49,19 +49,15 @@ pub struct Service {
     started_ms: u64,
 }
 
-/// The broker's memory budgets.
 #[derive(Debug, Clone)]
 pub struct Memory {
-    /// Admission for read streams.
     pub reads: Admission,
-    /// Admission for write streams.
     pub writes: Admission,
     /// The budget from which stores reserve upload parts.
     pub parts: Budget,
 }
 
 impl Service {
-    /// Creates a service for `stores`, limited by `memory` and the rate limits in `pace`.
     pub fn new(stores: Arc<Stores>, metrics: Metrics, pace: Arc<BrokerLimits>, memory: Memory) -> Service {
         let Memory { reads, writes, parts } = memory;
         let (fences, callers) = (Fences::default(), Callers::default());

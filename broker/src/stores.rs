@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 /// The cache key: location, properties, configuration file stamp, and the client's timeout.
 type Key = (String, BTreeMap<String, String>, Stamp, u32);
 
-/// The open stores of a broker.
 pub struct Stores {
     access: LocalAccess,
     allow_null: bool,
@@ -47,7 +46,6 @@ impl Stores {
         Stores { access, allow_null, parts, metrics, open: Mutex::default() }
     }
 
-    /// The store that `spec` describes.
     pub async fn get(&self, spec: Option<StorageSpec>, now: Instant) -> Result<Arc<dyn Store>> {
         let spec = spec.ok_or_else(|| Error::invalid("the request names no storage"))?;
         let properties = spec.properties.iter().map(|(key, value)| (key.clone(), value.clone())).collect();

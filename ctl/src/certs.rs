@@ -17,7 +17,6 @@ use rcgen::{
 use std::io::Write;
 use std::path::Path;
 
-/// Validity of the CA certificate, in days.
 const AUTHORITY_DAYS: i64 = 20 * 365;
 /// Certificates are backdated by this many days to allow for clock skew.
 const BACKDATE_DAYS: i64 = 1;

@@ -225,7 +225,6 @@ pub(crate) struct TourArgs {
     pub(crate) properties: Vec<(String, String)>,
 }
 
-/// Parses an option of the form `key=value`.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| "write it as key=value".to_owned())?;
     Ok((key.to_owned(), value.to_owned()))

@@ -46,7 +46,6 @@ fn tls_of(config: &Path) -> Option<TlsConfig> {
     table.get("tls")?.clone().try_into().ok()
 }
 
-/// The raw response to `/api/ready` over TLS.
 async fn get_ready_over_tls(tls: &TlsConfig, address: &str) -> Option<Vec<u8>> {
     let trusted = Authority::read(authority(tls)).ok()?;
     let (host, _) = address.rsplit_once(':')?;

@@ -35,7 +35,6 @@ use std::process::{Command, ExitCode};
 
 const BENCH_PROGRAM: &str = "coffer-bench";
 
-/// Runs cofferctl with the arguments of this process.
 pub fn run_cofferctl() -> ExitCode {
     match cli::Cli::parse().command {
         cli::Command::Run { program } => report(cluster::detach::exec_detached(&program).map(|()| ExitCode::SUCCESS)),

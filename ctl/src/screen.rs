@@ -6,7 +6,6 @@ use coffer_stdx::Error;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether standard output is reserved for the machine-readable result.
 static STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
 
 /// Reserve standard output for the machine-readable result; other lines then go to standard error.
@@ -19,22 +18,18 @@ pub fn line(text: &str) {
     if STDOUT_RESERVED.load(Ordering::Relaxed) { stderr_line(text) } else { stdout_line(text) }
 }
 
-/// Print a line to standard output.
 pub fn stdout_line(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
 }
 
-/// Print an error as one JSON object to standard output.
 pub(crate) fn json_error(error: &Error) {
     stdout_line(&serde_json::json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string());
 }
 
-/// Print a line to standard error.
 pub fn stderr_line(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
-/// Whether to use colours: standard output is a terminal and `NO_COLOR` is unset.
 pub(crate) fn colours() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
@@ -44,7 +39,6 @@ pub(crate) fn coloured(word: &str, colour: &str, wanted: bool) -> String {
     if wanted { format!("\u{1b}[{colour}m{word}\u{1b}[0m") } else { word.to_owned() }
 }
 
-/// A table with a header; columns as wide as their widest cell.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = header.iter().map(|name| name.chars().count()).collect();
     for row in rows {

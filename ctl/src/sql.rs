@@ -11,7 +11,6 @@ use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, SslOpts, TextProtocol, V
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Timeout for the TCP connection and the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before TCP keepalive probes, which end the wait for a host that has disappeared.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
@@ -19,14 +18,11 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 /// Maximum number of characters of a failed statement that an error shows.
 const STATEMENT_CHARS: usize = 120;
 
-/// A frontend's address and the credentials for it.
 #[derive(Debug, Clone)]
 pub struct Login {
     /// `host:port` of the MySQL protocol.
     pub address: String,
-    /// User name.
     pub user: String,
-    /// Password, may be empty.
     pub password: String,
     /// The CA certificate that the frontend's certificate must chain to. Without it, TLS is not used.
     pub ca: Option<PathBuf>,
@@ -63,7 +59,6 @@ impl Login {
     }
 }
 
-/// One row of a result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     cells: Vec<(String, Option<String>)>,
@@ -91,7 +86,6 @@ impl Row {
         })
     }
 
-    /// Names and values in order.
     pub fn cells(&self) -> &[(String, Option<String>)] {
         &self.cells
     }
@@ -130,7 +124,6 @@ impl RowStream {
     }
 }
 
-/// A row as the server sent it.
 #[derive(Debug)]
 pub(crate) struct RawRow(mysql_async::Row);
 
@@ -144,7 +137,6 @@ impl RawRow {
     }
 }
 
-/// A session with a frontend.
 #[derive(Debug)]
 pub struct Session {
     login: Login,
@@ -170,7 +162,6 @@ impl Session {
         Ok(RowStream { result, statement: statement_excerpt(statement) })
     }
 
-    /// Run a statement and return its rows.
     pub async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
         let mut conn = self.live_connection().await?;
         match conn.query::<mysql_async::Row, _>(statement).await {
@@ -251,7 +242,6 @@ fn failed(statement: &str, error: &mysql_async::Error) -> Error {
     }
 }
 
-/// The MySQL error number for a database that already exists.
 pub const DATABASE_EXISTS: u16 = 1007;
 pub(crate) const TLS_REQUIRED: u16 = 3159;
 

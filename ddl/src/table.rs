@@ -12,11 +12,8 @@ use std::fmt::Write;
 /// The definition of a table, borrowed from the catalog or from a snapshot.
 #[derive(Debug)]
 pub struct Table<'a> {
-    /// The table name.
     pub name: &'a str,
-    /// Columns and key model.
     pub schema: &'a Schema,
-    /// The table's COMMENT.
     pub comment: &'a str,
     /// RANGE or LIST columns; empty when unpartitioned.
     pub partition_columns: &'a [String],
@@ -32,7 +29,6 @@ pub struct Table<'a> {
     pub properties: &'a BTreeMap<String, String>,
 }
 
-/// The statement that recreates the table.
 pub fn create_table(table: &Table<'_>) -> String {
     let mut out = format!("CREATE TABLE {} (\n", quote_identifier(table.name));
     let (indexes, properties) = index_definitions(table.properties);

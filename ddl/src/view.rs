@@ -3,7 +3,6 @@
 use coffer_mysql::{quote, quote_identifier};
 use coffer_table::Column;
 
-/// The statement that recreates the view.
 pub fn create_view(name: &str, columns: &[Column], comment: &str, query: &str) -> String {
     let columns: Vec<String> = columns
         .iter()

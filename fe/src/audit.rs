@@ -30,27 +30,22 @@ const STATEMENT_BYTES: usize = 4_096;
 const NAME_BYTES: usize = 256;
 /// Maximum failed logins logged per minute. Further ones are dropped and counted.
 const LOGINS_PER_MINUTE: u32 = 120;
-/// Minimum interval between warnings about write failures.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// One audited action.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Record<'a> {
     /// `statement`, `login` or `load`.
     pub kind: &'a str,
-    /// The user.
     pub user: &'a str,
     /// The address of the client.
     pub host: &'a str,
     /// The connection id; 0 for HTTP.
     pub connection: u32,
-    /// The current database.
     pub database: Option<&'a str>,
     /// The statement as received. The audit log masks its secrets.
     pub statement: &'a str,
     /// Time from the statement's arrival to its completion.
     pub took: Duration,
-    /// The error, if the action failed.
     pub error: Option<&'a Error>,
     /// Rows sent or written.
     pub rows: u64,
@@ -64,7 +59,6 @@ pub struct Audit {
     logins: Arc<Mutex<LoginRateLimit>>,
 }
 
-/// Counts the failed logins of the current minute.
 #[derive(Debug, Default)]
 struct LoginRateLimit {
     minute: u64,

@@ -25,7 +25,6 @@ struct Pages {
     metrics: Metrics,
 }
 
-/// All routes.
 pub fn router(context: Context, metrics: Metrics) -> Router {
     let loads = load::http::routes(context.loads.clone());
     let console = crate::console::routes(context.clone(), metrics.clone());

@@ -29,7 +29,6 @@ const LONGEST_DELAY: Duration = Duration::from_millis(3_200);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Maximum delayed failures per user and address. Further logins are rejected without checking the password.
 const MAX_WAITING: usize = 16;
-/// Maximum number of tracked user and address pairs.
 const MAX_THROTTLE_KEYS: usize = 16_384;
 /// User names are truncated to this many characters. No account name is longer.
 const MAX_USER_CHARS: usize = 65;
@@ -44,7 +43,6 @@ pub struct Login {
 }
 
 impl Login {
-    /// Creates an authenticator for the accounts in the replicated state.
     pub fn new(meta: Meta, metrics: Metrics, audit: Audit) -> Login {
         Login { meta, metrics, audit, failures: Arc::default() }
     }
@@ -101,7 +99,6 @@ pub fn host_of(peer: &str) -> String {
     ip.map_or_else(|_| peer.to_owned(), |ip| ip.to_canonical().to_string())
 }
 
-/// User and password of a Basic Authorization header.
 pub fn basic_credentials(headers: &HeaderMap) -> Option<(String, Secret)> {
     let text = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = text.split_once(' ')?;
@@ -127,7 +124,6 @@ fn bounded(user: &str) -> &str {
 /// User and origin.
 type ThrottleKey = (String, String);
 
-/// Failed logins by user and origin.
 #[derive(Debug, Default)]
 struct Failures {
     by_key: HashMap<ThrottleKey, Failure>,

@@ -41,7 +41,6 @@ pub struct Metrics {
 pub struct ScrapeSample {
     /// Index of the last entry applied.
     pub applied: u64,
-    /// Whether this frontend is the leader.
     pub leading: bool,
     /// Counts of databases, tables, tablets, running jobs and open transactions.
     pub objects: [(&'static str, u64); 5],
@@ -55,12 +54,10 @@ pub struct ScrapeSample {
     pub schedules_failed: BTreeMap<String, bool>,
     /// The latest verification results of each repository, by name.
     pub repositories: BTreeMap<String, RepositoryHealth>,
-    /// The current time, milliseconds since the epoch.
     pub now_ms: u64,
 }
 
 impl Metrics {
-    /// Creates the metrics, all at zero.
     pub fn new() -> Result<Metrics> {
         Metrics::build().map_err(|error| Error::bug(format!("metrics: {error}")))
     }
@@ -130,7 +127,6 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Records a completed statement.
     pub fn statement(&self, error: Option<&Error>, took: Duration) {
         self.statements.with_label_values(&[error.map_or("ok", |error| error.kind().name())]).inc();
         self.statement_seconds.observe(took.as_secs_f64());

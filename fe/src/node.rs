@@ -44,7 +44,6 @@ pub struct Node {
     query_workers: bool,
 }
 
-/// The components that the services share.
 struct Parts {
     context: Context,
     metrics: Metrics,

@@ -47,7 +47,6 @@ pub enum Tool {
     },
 }
 
-/// Runs `tool` and writes its output to `out`.
 pub fn run(tool: &Tool, config: &Config, out: impl Write) -> Result<()> {
     let mut out = BufWriter::new(out);
     let dir = &config.meta_dir;

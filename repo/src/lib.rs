@@ -18,6 +18,7 @@
 //! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `delete` |
 //! `verify`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are
 //! exported here.
+#![warn(missing_docs)]
 
 pub mod crypto;
 mod delete;

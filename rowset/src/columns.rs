@@ -17,7 +17,6 @@ fn schema_of(origin: &dyn Origin, file: &DataFile) -> Result<SchemaRef> {
     Ok(footer.schema().clone())
 }
 
-/// The names of the columns that a file has.
 pub fn columns_of(origin: &dyn Origin, file: &DataFile) -> Result<Vec<String>> {
     Ok(schema_of(origin, file)?.fields().iter().map(|field| field.name().clone()).collect())
 }
@@ -56,7 +55,6 @@ pub fn has_wider_column(origin: &dyn Origin, file: &DataFile, table: &Schema) ->
     Ok(is_wider)
 }
 
-/// The columns of a merge.
 #[derive(Debug)]
 pub struct MergeColumns {
     /// The table's columns that at least one input has.

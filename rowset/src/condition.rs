@@ -22,7 +22,6 @@ use parquet::file::statistics::Statistics;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// A condition on some columns of a table.
 #[derive(Debug)]
 pub struct Condition {
     /// The columns that the condition reads, by schema position. Nodes refer to them by index in this list.
@@ -49,7 +48,6 @@ enum Node {
     Keys(usize, KeySketch),
 }
 
-/// A literal.
 #[derive(Debug, Clone)]
 pub enum Value {
     /// An integer, decimal, date or time, in its Arrow representation.
@@ -67,7 +65,6 @@ pub struct Extent {
     pub least: Option<Value>,
     /// An upper bound of the values.
     pub greatest: Option<Value>,
-    /// The number of NULLs.
     pub nulls: Option<u64>,
     /// Number of rows, including NULLs.
     pub rows: u64,
@@ -86,7 +83,6 @@ impl Condition {
         &self.columns
     }
 
-    /// The names of the columns that the condition reads.
     pub fn names(&self) -> Vec<&str> {
         self.names.iter().map(String::as_str).collect()
     }
@@ -339,7 +335,6 @@ impl Extent {
         group.columns().iter().find(is_it).map_or_else(Extent::default, Extent::of)
     }
 
-    /// The statistics of one column chunk.
     pub fn of(chunk: &ColumnChunkMetaData) -> Extent {
         let Some(statistics) = chunk.statistics() else { return Extent::default() };
         let whole = |least: Option<i128>, greatest: Option<i128>| (least.map(Value::Whole), greatest.map(Value::Whole));

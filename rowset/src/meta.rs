@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 pub struct Deletion {
     /// The version that the DELETE created.
     pub version: u64,
-    /// Selects the deleted rows.
     pub predicate: Predicate,
 }
 
@@ -19,7 +18,6 @@ pub struct Rowset {
     pub from: u64,
     /// Last version.
     pub to: u64,
-    /// Rows in all files.
     pub rows: u64,
     /// Files, each sorted by the key columns; none for versions without rows.
     pub files: Vec<DataFile>,
@@ -41,9 +39,7 @@ impl Rowset {
 pub struct DataFile {
     /// Name in the tablet's directory.
     pub name: String,
-    /// Size in bytes.
     pub bytes: u64,
-    /// Number of rows.
     pub rows: u64,
     /// BLAKE3 of the bytes, hexadecimal; computed while they were written.
     pub blake3: String,

@@ -31,7 +31,6 @@ pub type Range = (u64, u64);
 /// Approximate batch size in bytes for a read without a merge.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// An iterator over a tablet's rows, in batches.
 #[derive(Debug)]
 pub struct RowReader {
     plan: ReadPlan,
@@ -39,7 +38,6 @@ pub struct RowReader {
     open: Option<Open>,
 }
 
-/// The columns, condition and limit of a read.
 #[derive(Debug, Clone)]
 pub struct ReadPlan {
     origin: Arc<dyn Origin>,
@@ -103,7 +101,6 @@ impl ReadPlan {
         Ok(ReadPlan { origin, table, wanted, shape, positions, sums, condition, deletes, rows: None })
     }
 
-    /// Limit the number of rows read.
     pub fn limited(self, rows: Option<usize>) -> ReadPlan {
         ReadPlan { rows, ..self }
     }

@@ -20,7 +20,6 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-/// The extension of the files.
 pub const ROWS_SUFFIX: &str = "parquet";
 
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
@@ -63,7 +62,6 @@ impl FileWriter {
         Ok(FileWriter { name, path, writer, rows: 0 })
     }
 
-    /// The path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -86,7 +84,6 @@ impl FileWriter {
         write().context(|| format!("write rows to {}", self.path.display()))
     }
 
-    /// Complete the file and return its metadata.
     pub fn finish(self) -> Result<DataFile> {
         let FileWriter { name, path, writer, rows } = self;
         let finish = || -> Result<DataFile> {
@@ -111,7 +108,6 @@ fn properties() -> WriterProperties {
         .build()
 }
 
-/// Hashes and counts what is written.
 #[derive(Debug)]
 struct Hashing<W> {
     inner: W,

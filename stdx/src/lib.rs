@@ -2,6 +2,7 @@
 //! operations, retries, shutdown, logging and redacted values.
 //!
 //! This crate imports no other Coffer code.
+#![warn(missing_docs)]
 
 pub mod active;
 mod compat;

@@ -12,6 +12,7 @@
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
 //! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`,
 //! `null`, `remote` | `retrying`, `limited`, `faulty` | `open` | `suite`.
+#![warn(missing_docs)]
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! The table model: column types, schemas, partition ranges, bucket hashing, merging of rows with equal keys, and
 //! conversion between text and Arrow values. Its only I/O is reading the host's time zone rules. Shared by frontends
 //! (DDL, INSERT) and backends (loads, scans).
+#![warn(missing_docs)]
 
 pub mod auto_increment;
 pub mod calendar;

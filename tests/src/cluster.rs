@@ -12,13 +12,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use toml::{Table, Value};
 
-/// Timeout for all nodes of a cluster to become ready.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
 const SECRET_FILE: &str = "cluster.secret";
-/// The broker group's name.
 pub const BROKER: &str = "local_broker";
 
-/// Configures a test cluster.
 #[derive(Debug, Clone)]
 pub struct Builder {
     frontends: usize,
@@ -30,19 +27,16 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Number of frontends (default 1).
     pub fn frontends(mut self, frontends: usize) -> Builder {
         self.frontends = frontends;
         self
     }
 
-    /// Number of backends (default 1).
     pub fn backends(mut self, backends: usize) -> Builder {
         self.backends = backends;
         self
     }
 
-    /// Number of brokers (default 1).
     pub fn brokers(mut self, brokers: usize) -> Builder {
         self.brokers = brokers;
         self
@@ -183,7 +177,6 @@ impl Cluster {
         Builder { frontends: 1, backends: 1, brokers: 1, join: true, power: false, extra: Vec::new() }
     }
 
-    /// The cluster's directory.
     pub fn dir(&self) -> &Path {
         self.dir.as_ref().map(TempDir::path).expect("the directory lives as long as the cluster")
     }
@@ -193,12 +186,10 @@ impl Cluster {
         self.dir().join("repos")
     }
 
-    /// The location of a local repository.
     pub fn location(&self, name: &str) -> String {
         format!("file://{}", self.repos().join(name).display())
     }
 
-    /// Every node.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
@@ -208,12 +199,10 @@ impl Cluster {
         self.nodes.iter().find(|node| node.name == name).unwrap_or_else(|| panic!("no node {name}"))
     }
 
-    /// The first frontend.
     pub fn frontend(&self) -> &Node {
         self.node("fe-1")
     }
 
-    /// The nodes whose name starts with `prefix`.
     pub fn of(&self, prefix: &str) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(move |node| node.name.starts_with(prefix))
     }
@@ -309,7 +298,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Log tails of all nodes, for a failing test.
     pub fn logs(&self) -> String {
         let tails: Vec<String> =
             self.nodes.iter().map(|node| format!("--- {}\n{}", node.name, node.log_tail())).collect();

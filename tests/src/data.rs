@@ -59,7 +59,7 @@ pub fn csv(seed: u64, first: u64, rows: u64) -> String {
     text
 }
 
-/// Count and order-independent checksum of every column: equal exactly when the rows are equal.
+/// Row count and order-independent checksum of every column, for comparing the contents of tables.
 pub async fn fingerprint(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<String>> {
     let sums: Vec<String> = COLUMNS.iter().map(|column| format!("checksum({column})")).collect();
     let rows = sql.table(&format!("SELECT count(*), {} FROM {table}", sums.join(", "))).await?;

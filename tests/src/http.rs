@@ -6,7 +6,6 @@ use anyhow::Context;
 use reqwest::{Client, StatusCode, redirect};
 use serde_json::Value;
 
-/// A client that does not follow redirects automatically.
 pub fn client() -> anyhow::Result<Client> {
     Ok(Client::builder().no_proxy().redirect(redirect::Policy::none()).build()?)
 }
@@ -40,7 +39,6 @@ pub async fn end_load(
     Ok((status, serde_json::from_str(&text).with_context(|| format!("{path}: {status}: {text}"))?))
 }
 
-/// One stream load.
 #[derive(Debug, Clone)]
 pub struct StreamLoad {
     url: String,
@@ -64,7 +62,6 @@ impl StreamLoad {
         self
     }
 
-    /// Authenticate as another user.
     pub fn as_user(mut self, user: &str, password: &str) -> StreamLoad {
         (self.user, self.password) = (user.to_owned(), password.to_owned());
         self
@@ -91,7 +88,6 @@ impl StreamLoad {
         serde_json::from_str(&text).with_context(|| format!("{}: {status}: {text}", self.url))
     }
 
-    /// Send the body and fail unless the status is `Success`.
     pub async fn must_succeed(&self, body: impl Into<bytes::Bytes>) -> anyhow::Result<Value> {
         let answer = self.send(body).await?;
         anyhow::ensure!(answer["Status"] == "Success", "{}: {answer}", self.url);

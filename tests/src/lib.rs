@@ -29,5 +29,4 @@ pub fn crate_dir() -> std::path::PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), Into::into)
 }
 
-/// The return type of tests.
 pub type Outcome = anyhow::Result<()>;

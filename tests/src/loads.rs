@@ -7,7 +7,6 @@ use std::time::Duration;
 
 /// Timeout for a load to be acknowledged, allowing for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
-/// Rows of one load.
 pub const ROWS: u64 = 60;
 
 /// Load into `d.table`, retrying with the same label until the load is acknowledged.

@@ -6,7 +6,6 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, ServerError, Value};
 use std::time::Duration;
 
-/// Timeout for a backup or restore job.
 pub const JOB_LIMIT: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -48,7 +47,6 @@ impl Sql {
         Sql { address, user, password: String::new(), database: None, conn: None }
     }
 
-    /// Log in as another user.
     pub fn as_user(mut self, user: &str, password: &str) -> Sql {
         (self.user, self.password) = (user.to_owned(), password.to_owned());
         self
@@ -102,24 +100,20 @@ impl Sql {
         Conn::new(opts).await
     }
 
-    /// Run a statement and return its rows.
     pub async fn query(&mut self, statement: &str) -> anyhow::Result<Vec<Row>> {
         self.query_within(STATEMENT_TIMEOUT, statement).await
     }
 
-    /// Like [`Sql::query`], with another timeout.
     pub async fn query_within(&mut self, timeout: Duration, statement: &str) -> anyhow::Result<Vec<Row>> {
         let running = tokio::time::timeout(timeout, self.attempt(statement));
         let ended = running.await.with_context(|| format!("no answer in time: {statement}"))?;
         ended.with_context(|| statement.to_owned())
     }
 
-    /// Run a statement.
     pub async fn run(&mut self, statement: &str) -> anyhow::Result<()> {
         self.query(statement).await.map(|_| ())
     }
 
-    /// Run a statement and return its rows as text cells.
     pub async fn table(&mut self, statement: &str) -> anyhow::Result<Vec<Vec<String>>> {
         let rows = self.query(statement).await?;
         Ok(rows.iter().map(|row| row.texts().into_iter().map(str::to_owned).collect()).collect())

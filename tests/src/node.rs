@@ -17,24 +17,17 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Log lines shown when a test fails.
 const LOG_LINES: usize = 40;
 
-/// A process of a test cluster.
 #[derive(Debug)]
 pub struct Node {
     /// The node's name, such as `fe-1`, `be-2` or `broker-1`.
     pub name: String,
     /// MySQL address; frontends only.
     pub mysql: String,
-    /// HTTP address.
     pub http: String,
-    /// gRPC address.
     pub grpc: String,
-    /// The data directory.
     pub data: PathBuf,
-    /// The configuration file.
     pub config: PathBuf,
-    /// The log file.
     pub log: PathBuf,
-    /// Path of the executable.
     pub program: PathBuf,
     /// Environment variables in addition to the inherited ones.
     pub environment: Vec<(&'static str, PathBuf)>,
@@ -65,14 +58,12 @@ impl Node {
         Ok(())
     }
 
-    /// The gRPC address that the node advertises.
     pub fn advertised(&self) -> anyhow::Result<String> {
         let table: toml::Table = toml::from_str(&std::fs::read_to_string(&self.config)?)?;
         let other = table.get("grpc_advertise").and_then(toml::Value::as_str);
         Ok(other.unwrap_or(&self.grpc).to_owned())
     }
 
-    /// The process id, if the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.child().as_ref().map(Child::id)
     }
@@ -91,7 +82,6 @@ impl Node {
         }
     }
 
-    /// Send a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid as i32)).context("the process does not run")?;
         rustix::process::kill_process(pid, signal).with_context(|| format!("signal {}", self.name))
@@ -102,7 +92,6 @@ impl Node {
         self.signal(Signal::STOP)
     }
 
-    /// Resume a frozen process (SIGCONT).
     pub fn resume(&self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)
     }
@@ -128,7 +117,6 @@ impl Node {
         Ok(number.parse()?)
     }
 
-    /// The last lines of the node's log.
     pub fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();

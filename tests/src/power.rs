@@ -45,7 +45,6 @@ impl Power {
         self.own.path().join("powercut.so")
     }
 
-    /// The environment variables that a program needs to use these disks.
     pub fn environment(&self) -> Vec<(&'static str, PathBuf)> {
         let records = self.own.path().to_owned();
         vec![("LD_PRELOAD", self.library()), ("POWERCUT_DISKS", self.disks.clone()), ("POWERCUT_RECORDS", records)]

@@ -2,7 +2,6 @@
 
 use coffer_stdx::testing;
 
-/// A running S3 server.
 #[derive(Debug, Clone)]
 pub struct S3 {
     /// The server's URL, `http://host:port`.
@@ -11,9 +10,7 @@ pub struct S3 {
     pub bucket: String,
     /// A bucket with a quota of 1 MiB.
     pub full_bucket: String,
-    /// The access key for the buckets.
     pub key: String,
-    /// The secret key.
     pub secret: String,
 }
 

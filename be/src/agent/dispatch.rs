@@ -25,7 +25,6 @@ pub enum Lane {
     Tablets,
     /// Making snapshots, preparing restores.
     Snapshots,
-    /// Uploads.
     Uploads,
     /// Downloads and verifications.
     Downloads,
@@ -33,7 +32,6 @@ pub enum Lane {
     Clones,
 }
 
-/// The concurrency limits of all lanes.
 #[derive(Debug)]
 pub struct Lanes {
     tablets: Arc<Semaphore>,
@@ -44,7 +42,6 @@ pub struct Lanes {
 }
 
 impl Lanes {
-    /// Creates the limits from the configured worker counts.
     pub fn new(config: &Config) -> Lanes {
         let lane = |workers| Arc::new(Semaphore::new(workers));
         Lanes {
@@ -56,7 +53,6 @@ impl Lanes {
         }
     }
 
-    /// The semaphore that limits a lane.
     pub fn of(&self, lane: Lane) -> Arc<Semaphore> {
         match lane {
             Lane::Tablets => self.tablets.clone(),
@@ -68,7 +64,6 @@ impl Lanes {
     }
 }
 
-/// The lane of a task.
 pub fn lane(work: &Work) -> Lane {
     match work {
         Work::Publish(_)

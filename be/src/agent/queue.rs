@@ -26,7 +26,6 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::Instrument;
 
-/// All tasks of this backend.
 #[derive(Debug)]
 pub struct TaskQueue {
     deps: Deps,
@@ -35,18 +34,12 @@ pub struct TaskQueue {
     finished: Notify,
 }
 
-/// The dependencies of tasks.
 #[derive(Debug)]
 pub struct Deps {
-    /// The tablet store.
     pub store: Arc<TabletStore>,
-    /// The known leader and peers.
     pub cluster: Arc<Cluster>,
-    /// The backend's configuration.
     pub config: Arc<Config>,
-    /// The backend's metrics.
     pub metrics: Arc<Metrics>,
-    /// The shutdown signal, which stops all tasks.
     pub shutdown: Shutdown,
 }
 
@@ -77,7 +70,6 @@ struct Entered {
 }
 
 impl TaskQueue {
-    /// An empty queue.
     pub fn new(deps: Deps) -> Arc<TaskQueue> {
         let lanes = Lanes::new(&deps.config);
         Arc::new(TaskQueue { deps, lanes, state: Mutex::default(), finished: Notify::new() })

@@ -12,9 +12,7 @@ use std::sync::Arc;
 /// Facts that are constant for the life of the process.
 #[derive(Debug, Clone)]
 pub struct Process {
-    /// The process start time, in milliseconds since the Unix epoch.
     pub start_time_ms: u64,
-    /// Port of the HTTP service.
     pub http_port: u16,
 }
 

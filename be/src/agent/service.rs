@@ -22,7 +22,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The Agent service.
 #[derive(Debug, Clone)]
 pub struct AgentService {
     shared: Arc<Shared>,
@@ -39,7 +38,6 @@ struct Shared {
 }
 
 impl AgentService {
-    /// Creates the service with its own task queue.
     pub fn new(deps: Deps, process: Process) -> AgentService {
         let shared = Shared {
             store: deps.store.clone(),

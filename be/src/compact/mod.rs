@@ -33,13 +33,9 @@ use tokio::time::MissedTickBehavior;
 /// The background compactor and its dependencies.
 #[derive(Debug, Clone)]
 pub struct Compaction {
-    /// The tablet store.
     pub store: Arc<TabletStore>,
-    /// The backend's configuration.
     pub config: Arc<Config>,
-    /// The backend's metrics.
     pub metrics: Arc<Metrics>,
-    /// The shutdown signal, which stops compaction.
     pub shutdown: Shutdown,
     /// The version ranges that are being merged.
     pub merging: Arc<Mutex<Vec<Claimed>>>,
@@ -49,7 +45,6 @@ pub struct Compaction {
 pub type Claimed = (u64, u64, u64);
 
 impl Compaction {
-    /// Compact until the process stops.
     pub async fn run(self) {
         let mut looks = tokio::time::interval(COMPACTION_SCAN_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

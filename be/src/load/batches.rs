@@ -32,7 +32,6 @@ pub fn cut(batch: RecordBatch) -> Vec<RecordBatch> {
     parts
 }
 
-/// Encode one batch as a message.
 pub fn encode(batch: &RecordBatch) -> Result<Bytes> {
     let mut bytes = Vec::with_capacity(batch_bytes(batch) + 4_096);
     let mut writer = StreamWriter::try_new(&mut bytes, batch.schema_ref()).map_err(from_arrow)?;

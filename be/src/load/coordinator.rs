@@ -32,7 +32,6 @@ const FINISH_GRACE: Duration = Duration::from_secs(2);
 /// everything else.
 const SEND_GRACE: Duration = Duration::from_secs(5);
 
-/// Coordinates one load.
 #[derive(Debug)]
 pub struct Coordinator {
     deps: LoadDeps,
@@ -62,7 +61,6 @@ pub struct Coordinator {
     waited: HashMap<u64, Duration>,
 }
 
-/// What a load wrote.
 #[derive(Debug, Clone, Default)]
 pub struct Written {
     /// Each tablet that received rows, and the replicas where they are durable.
@@ -137,7 +135,6 @@ impl Coordinator {
         &self.input
     }
 
-    /// The columns that decide the partition.
     pub fn partition_columns(&self) -> &[usize] {
         self.router.partition_columns()
     }

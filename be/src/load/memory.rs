@@ -15,7 +15,6 @@ use prometheus::IntGauge;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-/// The memory budget shared by all loads.
 #[derive(Debug)]
 pub struct LoadMemory {
     limit: u64,
@@ -27,7 +26,6 @@ pub struct LoadMemory {
 }
 
 impl LoadMemory {
-    /// Create a budget of `limit` bytes that reports its usage in `gauge`.
     pub fn new(limit: u64, gauge: IntGauge) -> Arc<LoadMemory> {
         // More concurrent writers than CPUs would not be faster.
         let places = Mutex::new(std::thread::available_parallelism().map_or(1, usize::from));
@@ -74,7 +72,6 @@ pub struct Held {
 }
 
 impl Held {
-    /// Set the number of bytes held.
     pub fn set(&mut self, bytes: usize) {
         self.memory.gauge.add(bytes as i64 - self.bytes as i64);
         self.bytes = bytes;

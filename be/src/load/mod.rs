@@ -27,16 +27,12 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The dependencies shared by all loads.
 #[derive(Debug, Clone)]
 pub struct LoadDeps {
-    /// This backend's tablets.
     pub store: Arc<TabletStore>,
     /// Connections to the leader and to other backends.
     pub cluster: Arc<Cluster>,
-    /// The memory budget for buffered rows.
     pub memory: Arc<LoadMemory>,
-    /// The backend's metrics.
     pub metrics: Arc<Metrics>,
     /// Permits for loads that this backend coordinates.
     permits: Arc<Semaphore>,
@@ -45,7 +41,6 @@ pub struct LoadDeps {
 }
 
 impl LoadDeps {
-    /// Create the dependencies with the limits from `config`.
     pub fn new(store: Arc<TabletStore>, cluster: Arc<Cluster>, metrics: Arc<Metrics>, config: &Config) -> LoadDeps {
         LoadDeps {
             store,

@@ -30,7 +30,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::task::JoinHandle;
 
-/// Receives the rows of one load on this backend.
 #[derive(Debug)]
 pub struct Receiver {
     deps: LoadDeps,

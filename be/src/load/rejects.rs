@@ -28,19 +28,16 @@ impl Rejects {
         }
     }
 
-    /// Add the rejects of another part of the load.
     pub fn merge(&mut self, other: Rejects) {
         self.count += other.count;
         let room = KEPT_REASONS - self.reasons.len();
         self.reasons.extend(other.reasons.into_iter().take(room));
     }
 
-    /// Number of rejected rows.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The first reason.
     pub fn first(&self) -> Option<&str> {
         self.reasons.first().map(String::as_str)
     }
@@ -57,7 +54,6 @@ impl Rejects {
     }
 }
 
-/// Format a reason together with its source line.
 pub fn with_line(reason: &str, line: &[u8]) -> String {
     let shown = String::from_utf8_lossy(&line[..line.len().min(SHOWN_BYTES)]);
     let dots = if line.len() > SHOWN_BYTES { "..." } else { "" };

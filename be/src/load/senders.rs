@@ -47,7 +47,6 @@ impl Sender {
         self.index
     }
 
-    /// How many senders the transaction has.
     pub fn count(self) -> u32 {
         self.count
     }

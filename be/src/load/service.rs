@@ -17,14 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The Tablets service.
 #[derive(Debug, Clone)]
 pub struct TabletsService {
     deps: LoadDeps,
 }
 
 impl TabletsService {
-    /// Create the service.
     pub fn new(deps: LoadDeps) -> TabletsService {
         TabletsService { deps }
     }

@@ -53,13 +53,9 @@ impl Rows {
 /// The parameters of a load that all its targets share.
 #[derive(Debug)]
 pub struct LoadHead {
-    /// The transaction id.
     pub transaction_id: u64,
-    /// The table id.
     pub table_id: u64,
-    /// The table's schema.
     pub schema: Arc<Schema>,
-    /// The schema, serialized as JSON.
     pub schema_json: String,
     /// Which of the transaction's coordinators this is.
     pub sender: Sender,

@@ -18,7 +18,6 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tonic::transport::Channel;
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::CloneTablet) -> Result<Output> {
     let id = work.tablet_id;
     let mut last = Error::unavailable(format!("tablet {id} has no replica to copy from"));

@@ -19,7 +19,6 @@ const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(3_600);
 /// Interval between checks for changed scrub options.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Scrub all tablets periodically until shutdown.
 pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown) {
     // Re-read the interval each time, because the option can change at runtime.
     let every = || Duration::from_secs(config.scrub_every_s.get().max(1));

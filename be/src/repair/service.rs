@@ -26,7 +26,6 @@ const QUEUE: usize = 2;
 /// Maximum concurrent file reads for other backends; further requests wait.
 const READS: usize = 8;
 
-/// The `Replicas` service.
 #[derive(Debug, Clone)]
 pub struct ReplicasService {
     store: Arc<TabletStore>,
@@ -34,7 +33,6 @@ pub struct ReplicasService {
 }
 
 impl ReplicasService {
-    /// Create the service for the tablets in `store`.
     pub fn new(store: Arc<TabletStore>) -> ReplicasService {
         ReplicasService { store, permits: Arc::new(Semaphore::new(READS)) }
     }

@@ -185,7 +185,6 @@ fn changed_columns(ticket: &v1::ScanTicket) -> Result<Option<Schema>> {
     schema.map(Some).map_err(|error| Error::invalid(format!("the columns of table {}: {error}", ticket.table_id)))
 }
 
-/// The positions of `columns` in the tablet's schema.
 fn positions(meta: &TabletMeta, columns: &[String]) -> Result<Vec<usize>> {
     let position = |name: &String| {
         meta.schema.index_of(name).ok_or_else(|| {

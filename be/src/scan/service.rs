@@ -28,7 +28,6 @@ use tonic::{Request, Response, Status, Streaming};
 /// Number of batches read per blocking call.
 const READ_AHEAD: usize = 4;
 
-/// The Flight service.
 #[derive(Debug, Clone)]
 pub struct ScanService {
     store: Arc<TabletStore>,
@@ -37,7 +36,6 @@ pub struct ScanService {
 }
 
 impl ScanService {
-    /// Create the service for the tablets in `store`.
     pub fn new(store: Arc<TabletStore>, metrics: Arc<Metrics>) -> ScanService {
         ScanService { store, metrics, permits: Arc::new(Semaphore::new(SCANS)) }
     }

@@ -53,7 +53,6 @@ struct Entry {
     size: Size,
     /// Offset of the tablet's meta in `metas`.
     offset: u64,
-    /// Length of the meta.
     length: usize,
 }
 
@@ -123,7 +122,6 @@ fn link(from: &Path, to: &Path, wanted: u64) -> Result<()> {
     Err(Error::corrupt(format!("file {} has {bytes} bytes, but {wanted} were written", from.display())))
 }
 
-/// The snapshot of one tablet.
 #[derive(Debug, Clone)]
 pub(crate) struct TabletSnapshot {
     bundle: Arc<Path>,

@@ -32,7 +32,6 @@ const TABLETS_PER_BUNDLE: usize = 64;
 /// Maximum concurrent blocking calls.
 const CALLS: usize = 4;
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
     ctx.check()?;
     let v1::MakeSnapshot { job_id: job, mut tablets } = work;

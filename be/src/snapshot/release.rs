@@ -12,7 +12,6 @@ use coffer_stdx::{Result, fsx};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::ReleaseJob) -> Result<Output> {
     let store = Arc::clone(&ctx.store);
     blocking(move || remove(&store, work.job_id)).await?;

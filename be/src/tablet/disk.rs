@@ -24,7 +24,6 @@ use std::time::Instant;
 /// On a small disk, 1/`RESERVE_DIVISOR` of the space is kept free.
 const RESERVE_DIVISOR: u64 = 20;
 
-/// A data directory.
 #[derive(Debug)]
 pub struct Disk {
     layout: DirLayout,
@@ -93,17 +92,14 @@ impl Disk {
         })
     }
 
-    /// The paths within the directory.
     pub fn layout(&self) -> &DirLayout {
         &self.layout
     }
 
-    /// The directory.
     pub fn root(&self) -> &Path {
         self.layout.root()
     }
 
-    /// Whether the directory has no fault.
     pub fn usable(&self) -> bool {
         sync::lock(&self.state).fault.is_none()
     }

@@ -16,7 +16,6 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 
 impl TabletStore {
-    /// The data directories that work.
     pub fn usable_disks(&self) -> impl Iterator<Item = &Arc<Disk>> {
         self.disks().iter().filter(|disk| disk.usable())
     }

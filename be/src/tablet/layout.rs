@@ -22,43 +22,34 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// Name of a tablet's meta file.
 pub const META: &str = "meta";
-/// Name of the list of replaced rowsets.
 pub const REPLACED: &str = "replaced";
 /// Name of the marker file that records which of a tablet's files failed its checksum.
 pub const BAD: &str = "bad";
-/// Suffix of a data file.
 pub const ROWS_SUFFIX: &str = coffer_rowset::write::ROWS_SUFFIX;
 
-/// Builds the paths of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirLayout {
     root: PathBuf,
 }
 
 impl DirLayout {
-    /// The layout below `root`.
     pub fn new(root: impl Into<PathBuf>) -> DirLayout {
         DirLayout { root: root.into() }
     }
 
-    /// The data directory itself.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The lock file.
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }
 
-    /// The file with the cluster id.
     pub fn cluster_id(&self) -> PathBuf {
         self.root.join("cluster_id")
     }
 
-    /// The file with the highest leader term.
     pub fn leader_term(&self) -> PathBuf {
         self.root.join("leader_term")
     }
@@ -80,7 +71,6 @@ impl DirLayout {
         self.root.join("probe")
     }
 
-    /// The file that stores the trash clock.
     pub fn trash_clock(&self) -> PathBuf {
         self.root.join("trash_clock")
     }
@@ -95,7 +85,6 @@ impl DirLayout {
         self.root.join("data")
     }
 
-    /// The directory of one tablet.
     pub fn tablet(&self, tablet: u64) -> PathBuf {
         self.data().join(tablet.to_string())
     }
@@ -105,7 +94,6 @@ impl DirLayout {
         self.root.join("staging")
     }
 
-    /// The directory of one unpublished load.
     pub fn staged_load(&self, transaction: u64) -> PathBuf {
         self.staging().join(transaction.to_string())
     }
@@ -115,7 +103,6 @@ impl DirLayout {
         self.staged_load(transaction).join("manifest")
     }
 
-    /// Files of one tablet in a load.
     pub fn staged_tablet(&self, transaction: u64, tablet: u64) -> PathBuf {
         self.staged_load(transaction).join(tablet.to_string())
     }
@@ -125,12 +112,10 @@ impl DirLayout {
         self.root.join(format!("spool-{name}"))
     }
 
-    /// Snapshots of all jobs.
     pub fn snapshots(&self) -> PathBuf {
         self.root.join("snapshot")
     }
 
-    /// Snapshots of one job.
     pub fn snapshot_job(&self, job: u64) -> PathBuf {
         self.snapshots().join(job.to_string())
     }
@@ -140,12 +125,10 @@ impl DirLayout {
         self.root.join("restore")
     }
 
-    /// Restored tablets of one job.
     pub fn restore_job(&self, job: u64) -> PathBuf {
         self.restores().join(job.to_string())
     }
 
-    /// One restored tablet.
     pub fn restore_tablet(&self, job: u64, tablet: u64) -> PathBuf {
         self.restore_job(job).join(tablet.to_string())
     }
@@ -155,12 +138,10 @@ impl DirLayout {
         self.root.join("clone")
     }
 
-    /// The directory of one cloned replica.
     pub fn clone_tablet(&self, tablet: u64) -> PathBuf {
         self.clones().join(tablet.to_string())
     }
 
-    /// The directory of dropped tablets.
     pub fn trash(&self) -> PathBuf {
         self.root.join("trash")
     }
@@ -171,17 +152,14 @@ impl DirLayout {
     }
 }
 
-/// The meta file in `tablet_dir`.
 pub fn meta_file(tablet_dir: &Path) -> PathBuf {
     tablet_dir.join(META)
 }
 
-/// The list of replaced rowsets in a tablet's directory.
 pub fn replaced_file(tablet_dir: &Path) -> PathBuf {
     tablet_dir.join(REPLACED)
 }
 
-/// Parse a directory name as an id.
 pub fn parse_id(name: &OsStr) -> Option<u64> {
     name.to_str().and_then(|name| name.parse().ok())
 }

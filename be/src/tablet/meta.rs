@@ -24,16 +24,11 @@ const HEADER_BYTES: usize = 20;
 /// The version of a tablet that was never loaded.
 pub const FIRST_VERSION: u64 = 1;
 
-/// A tablet's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TabletMeta {
-    /// The tablet id.
     pub tablet_id: u64,
-    /// The table id.
     pub table_id: u64,
-    /// The partition id.
     pub partition_id: u64,
-    /// The schema of the tablet's rows.
     pub schema: Schema,
     /// The tablet has all versions up to and including this one.
     pub version: u64,
@@ -54,7 +49,6 @@ pub struct TabletMeta {
 }
 
 impl TabletMeta {
-    /// An empty tablet at version 1.
     pub fn empty(tablet_id: u64, table_id: u64, partition_id: u64, schema: Schema) -> TabletMeta {
         TabletMeta {
             tablet_id,
@@ -70,12 +64,10 @@ impl TabletMeta {
         }
     }
 
-    /// Rows in all rowsets.
     pub fn rows(&self) -> u64 {
         self.rowsets.iter().map(|rowset| rowset.rows).sum()
     }
 
-    /// Bytes of all files.
     pub fn bytes(&self) -> u64 {
         self.files().map(|file| file.bytes).sum()
     }
@@ -197,19 +189,16 @@ impl TabletMeta {
         Ok(())
     }
 
-    /// The bytes of a meta file.
     pub fn encode(&self) -> Result<Vec<u8>> {
         encode(self)
     }
 
-    /// Read the bytes of a meta file.
     pub fn decode(bytes: &[u8]) -> Result<TabletMeta> {
         let meta: TabletMeta = decode(bytes)?;
         meta.check()?;
         Ok(meta)
     }
 
-    /// Read a meta file.
     pub fn load(path: &Path) -> Result<TabletMeta> {
         let read = || -> Result<TabletMeta> { TabletMeta::decode(&std::fs::read(path)?) };
         read().context(|| format!("tablet meta {}", path.display()))

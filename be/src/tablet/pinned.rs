@@ -11,7 +11,6 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::fs::File;
 use std::sync::Arc;
 
-/// A registered tablet whose files are pinned.
 #[derive(Debug)]
 pub(crate) struct Pinned {
     store: Arc<TabletStore>,

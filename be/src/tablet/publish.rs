@@ -19,12 +19,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A request to publish one load.
 #[derive(Debug, Clone)]
 pub struct Publish {
-    /// The load's transaction id.
     pub transaction_id: u64,
-    /// The table id.
     pub table_id: u64,
     /// The table's schema. New tablets start with it, and existing ones adopt it if it is newer.
     pub schema: Schema,
@@ -34,12 +31,9 @@ pub struct Publish {
     pub tablets: Vec<PublishTablet>,
 }
 
-/// One tablet and its new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublishTablet {
-    /// The tablet id.
     pub tablet_id: u64,
-    /// The partition id.
     pub partition_id: u64,
     /// The version that the load creates.
     pub version: u64,

@@ -26,7 +26,6 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 use tokio::sync::Notify;
 
-/// The tablets of this backend.
 #[derive(Debug)]
 pub struct TabletStore {
     disks: Vec<Arc<Disk>>,
@@ -49,9 +48,7 @@ pub struct TabletStore {
 /// A tablet that is not served.
 #[derive(Debug, Clone)]
 pub struct BadTablet {
-    /// The tablet's directory.
     pub path: PathBuf,
-    /// Why the tablet is bad.
     pub reason: String,
 }
 
@@ -164,7 +161,6 @@ impl TabletStore {
         }
     }
 
-    /// The data directories.
     pub fn disks(&self) -> &[Arc<Disk>] {
         &self.disks
     }
@@ -190,7 +186,6 @@ impl TabletStore {
         sync::read(&self.tablets).values().cloned().collect()
     }
 
-    /// All bad tablets.
     pub fn bad_tablets(&self) -> Vec<(u64, BadTablet)> {
         sync::read(&self.bad).iter().map(|(id, bad)| (*id, bad.clone())).collect()
     }

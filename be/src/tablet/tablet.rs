@@ -64,22 +64,18 @@ impl Tablet {
         Tablet { id, disk, meta, history: Mutex::new(history), verified: Mutex::default() }
     }
 
-    /// The tablet id.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The data directory that holds the tablet.
     pub fn disk(&self) -> &Arc<Disk> {
         &self.disk
     }
 
-    /// The tablet's directory.
     pub fn dir(&self) -> PathBuf {
         self.disk.layout().tablet(self.id)
     }
 
-    /// The path of one of the tablet's files.
     pub fn file_path(&self, name: &str) -> PathBuf {
         self.dir().join(name)
     }
@@ -119,7 +115,6 @@ impl Tablet {
         Ok((opened, verified))
     }
 
-    /// The current meta.
     pub fn meta(&self) -> Arc<TabletMeta> {
         sync::read(&self.meta).clone()
     }

@@ -5,7 +5,6 @@ use crate::task::TaskContext;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::Result;
 
-/// Empty the trash of every disk.
 pub async fn run(ctx: &TaskContext) -> Result<Output> {
     let store = ctx.store.clone();
     blocking(move || store.empty_trash()).await?;

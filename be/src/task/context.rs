@@ -11,22 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// The context passed to each task.
 #[derive(Debug, Clone)]
 pub struct TaskContext {
     /// The task's id, "<kind>/<job or transaction>/<part>".
     pub id: String,
     /// The cluster id, for names that must be unique across clusters.
     pub cluster_id: String,
-    /// This backend's id.
     pub backend_id: u64,
-    /// This backend's tablets.
     pub store: Arc<TabletStore>,
-    /// The backend's configuration.
     pub config: Arc<Config>,
     /// Counters that the leader sees about twice a second.
     pub progress: ProgressSink,
-    /// Cancelled when the task should stop.
     pub cancel: CancellationToken,
 }
 
@@ -36,7 +31,6 @@ impl TaskContext {
         if self.cancel.is_cancelled() { Err(self.cancelled()) } else { Ok(()) }
     }
 
-    /// The error of a task that was told to stop.
     pub fn cancelled(&self) -> Error {
         Error::cancelled(format!("task {} was cancelled", self.id))
     }
@@ -57,13 +51,11 @@ struct Counters {
 }
 
 impl ProgressSink {
-    /// Set the total amount of work.
     pub fn set_total(&self, bytes: u64, files: u64) {
         self.counters.bytes_total.store(bytes, Ordering::Relaxed);
         self.counters.files_total.store(files, Ordering::Relaxed);
     }
 
-    /// Add to the total amount of work.
     pub fn add_total(&self, bytes: u64, files: u64) {
         self.counters.bytes_total.fetch_add(bytes, Ordering::Relaxed);
         self.counters.files_total.fetch_add(files, Ordering::Relaxed);
@@ -74,13 +66,11 @@ impl ProgressSink {
         self.counters.bytes_done.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Record completed work.
     pub fn add(&self, bytes: u64, files: u64) {
         self.counters.bytes_done.fetch_add(bytes, Ordering::Relaxed);
         self.counters.files_done.fetch_add(files, Ordering::Relaxed);
     }
 
-    /// The current values of the counters.
     pub fn get(&self) -> v1::Progress {
         v1::Progress {
             bytes_done: self.counters.bytes_done.load(Ordering::Relaxed),

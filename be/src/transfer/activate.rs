@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::ActivateTablets) -> Result<Output> {
     ctx.check()?;
     let store = Arc::clone(&ctx.store);

@@ -20,7 +20,6 @@ use std::sync::Arc;
 /// Records stay in memory up to this size.
 const BUFFER_BYTES: usize = 4 << 20;
 
-/// Where a tablet's base record is in the [`Spool`].
 struct Entry {
     offset: u64,
     length: usize,
@@ -117,7 +116,6 @@ impl Bases {
         Ok(())
     }
 
-    /// The number of files in a tablet's base.
     pub(super) fn files(&self, tablet: u64) -> u64 {
         self.by_tablet.get(&tablet).map_or(0, |entry| entry.files)
     }

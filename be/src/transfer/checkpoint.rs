@@ -41,7 +41,6 @@ impl UploadCheckpoint {
     }
 }
 
-/// The digest that identifies a pack of these files.
 pub(super) fn pack_digest(files: &[PackFile]) -> Checksum {
     let mut hasher = blake3::Hasher::new();
     for file in files {

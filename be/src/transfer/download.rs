@@ -35,7 +35,6 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OnceCell, Semaphore};
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::DownloadTablets) -> Result<Output> {
     or_cancelled(ctx, download(ctx, work)).await.map(Output::Downloaded)
 }

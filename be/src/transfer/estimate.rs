@@ -8,7 +8,6 @@ use coffer_proto::v1::task_result::Output;
 use coffer_stdx::Result;
 use std::sync::Arc;
 
-/// Runs the task.
 pub async fn run(ctx: &TaskContext, work: v1::EstimateUpload) -> Result<Output> {
     let read = async {
         let repository = open(ctx, work.storage.as_ref(), &work.repository).await?;

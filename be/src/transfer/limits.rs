@@ -7,7 +7,6 @@
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Maximum concurrent pack uploads per task.
 pub(super) const PACKS_PER_TASK: usize = 4;
 /// Limits concurrent pack uploads across all tasks.
 pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(8);

@@ -20,14 +20,10 @@ const MANY_REQUESTS: usize = 256;
 /// Roughly the number of bytes that take as long to read as one extra request.
 const REQUEST_BYTES: u64 = 64 << 10;
 
-/// A blob to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Want {
-    /// Offset of the blob in the pack.
     pub offset: u64,
-    /// Length in bytes.
     pub length: u64,
-    /// The expected checksum.
     pub checksum: Checksum,
     /// The destination file, as an index into the caller's list.
     pub file: usize,
@@ -36,7 +32,6 @@ pub struct Want {
 /// One ranged read and the blobs in it, by offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetch {
-    /// The pack to read from.
     pub pack: PackId,
     /// The byte range, from the start of the first blob to the end of the last.
     pub range: Range<u64>,

@@ -8,7 +8,6 @@ use coffer_proto::v1::task_result::Output;
 use coffer_stdx::{Error, Result, fsx};
 use std::sync::Arc;
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::PrepareRestore) -> Result<Output> {
     ctx.check()?;
     let store = Arc::clone(&ctx.store);

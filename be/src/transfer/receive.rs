@@ -21,7 +21,6 @@ use tokio::sync::mpsc;
 
 #[derive(Debug, Default)]
 pub(super) struct Targets {
-    /// Directories of tablets.
     pub(super) dirs: Vec<PathBuf>,
     /// Directory index and name of each file that a [`Want`] names.
     pub(super) files: Vec<(u32, Box<str>)>,
@@ -34,7 +33,6 @@ impl Targets {
     }
 }
 
-/// Run one fetch and write its blobs to their files.
 pub(super) async fn receive(
     repository: &Repository,
     fetch: Fetch,

@@ -12,7 +12,6 @@ use coffer_table::Schema;
 use coffer_table::schema::RestoreSchema;
 use std::collections::HashSet;
 
-/// A tablet to restore.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) meta: TabletMeta,

@@ -10,10 +10,8 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, HashMap};
 
-/// One tablet's snapshot.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// The snapshot, which locates the files.
     snapshot: TabletSnapshot,
     /// The manifest record; blob locations are filled in during the upload.
     pub(super) record: TabletRecord,
@@ -127,7 +125,6 @@ pub(super) fn record(sources: &[Source], at: FileAt) -> &FileRecord {
     &sources[at.tablet as usize].record.rowsets[at.rowset as usize].files[at.file as usize]
 }
 
-/// The tablet id and name of a file.
 pub(super) fn name(sources: &[Source], at: FileAt) -> (u64, String) {
     (sources[at.tablet as usize].record.tablet_id, record(sources, at).name.clone())
 }
@@ -138,7 +135,6 @@ pub(super) fn pack_file(sources: &[Source], at: FileAt) -> Result<PackFile> {
     Ok(PackFile { path, bytes: record.length, checksum: record.checksum()? })
 }
 
-/// Record the pack and offset of an uploaded file.
 pub(super) fn set_location(sources: &mut [Source], at: FileAt, pack: &PackId, offset: u64) {
     let record = &mut sources[at.tablet as usize].record.rowsets[at.rowset as usize].files[at.file as usize];
     record.pack = Bytes::copy_from_slice(pack.as_bytes());

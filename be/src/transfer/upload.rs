@@ -33,7 +33,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use tokio_util::io::ReaderStream;
 
-/// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::UploadSnapshot) -> Result<Output> {
     let upload = async {
         let repository = open(ctx, work.storage.as_ref(), &work.repository).await?;
@@ -88,7 +87,6 @@ pub(super) async fn upload(
     Ok(uploaded.into_message())
 }
 
-/// A pack in the repository.
 #[derive(Clone, Copy)]
 struct Stored {
     id: PackId,
@@ -294,7 +292,6 @@ impl Uploader<'_> {
     }
 }
 
-/// The number of tablets in the next batch.
 fn batch_length(snapshots: &[TabletSnapshot], bases: Option<&Bases>) -> usize {
     let mut files = 0;
     let full = snapshots.iter().position(|snapshot| {
@@ -350,7 +347,6 @@ fn counted(read: u64) -> u64 {
 struct LocalPart {
     /// BLAKE3 of the task's request; a saved result is valid only for the same request.
     request: Checksum,
-    /// The result file.
     path: PathBuf,
     /// The checkpoint file of stored packs.
     notes: PathBuf,
@@ -358,7 +354,6 @@ struct LocalPart {
     spool: PathBuf,
 }
 
-/// The contents of the result file.
 #[derive(Debug, Serialize, Deserialize)]
 struct Done {
     request: Checksum,

@@ -13,7 +13,6 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Runs the task.
 pub async fn run(ctx: &TaskContext, work: v1::CheckPacks) -> Result<Output> {
     or_cancelled(ctx, check(ctx, work)).await.map(Output::PacksChecked)
 }

@@ -21,7 +21,6 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 
-/// The gRPC service for object reads and writes.
 #[derive(Debug, Clone)]
 pub struct Objects(pub Service);
 

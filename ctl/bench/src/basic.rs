@@ -121,7 +121,6 @@ async fn round_trip(session: &mut Session, state: &State, label: &str, figures: 
     Ok(())
 }
 
-/// Run a statement and return the time until its job ends.
 async fn timed(session: &mut Session, statement: &str, show: &str) -> Result<Duration> {
     let begun = Instant::now();
     tour::print_and_run(session, statement).await?;

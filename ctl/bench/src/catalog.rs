@@ -21,10 +21,8 @@ const FILL_CLIENTS: usize = 4;
 const COMMIT_CLIENTS: usize = 16;
 /// Interval between checks of whether a snapshot is being written.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Timeout for the requested number of snapshots to be written.
 const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(600);
 const UP_TIMEOUT_S: u64 = 120;
-/// How long a restart may take before it counts as failed.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_millis(20);
 
@@ -185,7 +183,6 @@ async fn restart(home: &Home, state: &mut State, signal: Signal, how: &str) -> R
     Ok(())
 }
 
-/// The tablet count from the frontend's metrics page.
 async fn count_tablets(node: &Node) -> Result<u64> {
     let failed = |error: reqwest::Error| Error::unavailable(format!("metrics: {error}"));
     let client = reqwest::Client::builder().no_proxy().build().map_err(failed)?;

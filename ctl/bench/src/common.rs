@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
-/// Seconds that a cluster may take to start.
 pub(crate) const UP_TIMEOUT_S: u64 = 120;
 /// A job is polled every 2% of its age, within these bounds. Polls take CPU time from the job.
 const POLL_MIN: Duration = Duration::from_millis(4);
@@ -22,7 +21,6 @@ const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Memory is stable when it shrinks by less than this between two samples.
 const STABLE_MEMORY_BYTES: u64 = 8 << 20;
 
-/// The target for a measured ratio.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Wanted {
     AtMost(f64),
@@ -66,7 +64,6 @@ pub(crate) fn first(state: &State, role: Role) -> Result<&Node> {
     state.of_role(role).next().ok_or_else(|| Error::bug(format!("the cluster has no {}", role.name())))
 }
 
-/// The first backend's tablet directory.
 pub(crate) fn data_dir(home: &Home, state: &State) -> Result<PathBuf> {
     Ok(home.data(&first(state, Role::Backend)?.name).join("data"))
 }

@@ -27,7 +27,6 @@ use writer::{TABLE, Writer};
 /// Number of ports reserved for each cluster.
 const PORTS: u16 = 20;
 
-/// Measured durations, one per round.
 #[derive(Default)]
 struct Times {
     first_pass: Vec<Duration>,

@@ -15,11 +15,9 @@ use std::time::{Duration, Instant};
 
 /// Delay before retrying a statement that found no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// Timeout of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for all nodes to be ready again after a round.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A round that takes longer than this fails.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(args: &FailoverArgs) -> Result<()> {
@@ -78,7 +76,6 @@ async fn measure(args: &FailoverArgs, home: &Home, state: &mut State) -> Result<
     Ok(times)
 }
 
-/// Send the statement to each frontend in turn until one acknowledges it.
 async fn retry_until_accepted(sessions: &mut [Session], statement: &str, since: Instant) -> Result<()> {
     let mut last = Error::unavailable("nobody was asked");
     while since.elapsed() < ROUND_TIMEOUT {

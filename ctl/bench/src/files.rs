@@ -7,7 +7,6 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
-/// Timeout for the files of dropped tablets to be deleted.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Every file below the backends' tablet directories.

@@ -24,7 +24,6 @@ use tokio::process::{Child, Command};
 /// MariaDB's port, as an offset from `--port-base`.
 const MARIADB_PORT: u16 = 19;
 const MARIADB_START: Policy = Policy { attempts: 120, first_ms: 100, max_ms: 1_000 };
-/// Rows that one statement generates.
 const ROWS_PER_INSERT: u64 = 500_000;
 const MAX_MEMORY_MIB: f64 = 256.0;
 
@@ -148,7 +147,6 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Run `cofferctl import` as a child process and return its report.
     async fn import(&self, more: &[&str]) -> Result<Value> {
         let dir = tempfile::tempdir_in(self.scratch)?;
         let [from, to] = [self.source, self.target].map(|address| format!("mysql://root:@{address}"));
@@ -185,7 +183,6 @@ impl Stage<'_> {
         Ok(begun.elapsed())
     }
 
-    /// Return the row count and checksums of the copy, then drop it.
     async fn fingerprint_and_drop_copy(&self) -> Result<Row> {
         let mut target = session(self.target);
         let row = target.query(&format!("SELECT {FINGERPRINT} FROM bench.orders")).await?.pop();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Send and response times of one statement.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Commit {
     pub(crate) sent: Instant,
@@ -19,7 +18,6 @@ impl Commit {
     }
 }
 
-/// Combined results of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct ClientResults {
     pub(crate) commits: Vec<Commit>,
@@ -109,7 +107,6 @@ pub(crate) fn percentile(times: &mut [Duration], share: f64) -> Duration {
     times.get(at.min(times.len().saturating_sub(1))).copied().unwrap_or_default()
 }
 
-/// Format as milliseconds with one decimal.
 pub(crate) fn ms(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1e3)
 }

@@ -8,7 +8,6 @@ use std::collections::HashMap;
 pub(crate) struct FrontendMetrics(HashMap<String, u64>);
 
 impl FrontendMetrics {
-    /// Fetch the metrics of the frontend at this HTTP address.
     pub(crate) async fn fetch(client: &reqwest::Client, address: &str) -> Result<FrontendMetrics> {
         let failed = |error: reqwest::Error| Error::unavailable(format!("metrics of {address}: {error}"));
         let reply = client
@@ -28,7 +27,6 @@ impl FrontendMetrics {
         FrontendMetrics(pairs.collect())
     }
 
-    /// The value of a metric, or 0 if it is absent.
     pub(crate) fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }

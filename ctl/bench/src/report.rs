@@ -15,19 +15,16 @@ pub(crate) fn size(what: &str, bytes: u64) {
     figure(what, &format!("{:.2} MiB", bytes as f64 / f64::from(1 << 20)));
 }
 
-/// Print a repository's size, also as a multiple of a full backup.
 pub(crate) fn relative_size(what: &str, bytes: u64, full: u64) {
     figure(what, &format!("{} ({:.3} x)", mebibytes(bytes), ratio(bytes, full)));
 }
 
-/// Print the median time, followed by each round's time if there are several.
 pub(crate) fn times(what: &str, times: &[Duration]) {
     let all: Vec<String> = times.iter().map(|time| format!("{:.3}", time.as_secs_f64())).collect();
     let rounds = if all.len() > 1 { format!(" (median of {})", all.join(" ")) } else { String::new() };
     figure(what, &format!("{:.3} s{rounds}", median(times).as_secs_f64()));
 }
 
-/// Print a measurement, its target and whether the target was met.
 pub(crate) fn target(what: &str, value: f64, wanted: Wanted) {
     figure(what, &judged(value, wanted));
 }
@@ -45,7 +42,6 @@ pub(crate) fn ratio(one: u64, other: u64) -> f64 {
     one as f64 / other as f64
 }
 
-/// The ratio of two medians.
 pub(crate) fn time_ratio(one: &[Duration], other: &[Duration]) -> f64 {
     median(one).as_secs_f64() / median(other).as_secs_f64()
 }

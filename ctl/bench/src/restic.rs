@@ -9,7 +9,6 @@ use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The folder of restic's repository.
 pub(crate) const RESTIC: &str = "restic";
 
 pub(crate) struct Restic<'a> {

@@ -18,7 +18,6 @@ pub(crate) const MAX_WIDE_ROWS_PER_LOAD: u64 = 2_000_000;
 const FILE_OVERHEAD: u64 = 800;
 /// Approximate compressed size of text over a 64-character alphabet, as a fraction of its length.
 const COMPRESSION_RATIO: f64 = 0.79;
-/// Approximate size of the chunks in which text is emitted.
 const CHUNK_BYTES: usize = 256 << 10;
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -43,7 +42,6 @@ pub(crate) fn create(table: &str, partitions: u32, buckets: u32) -> String {
     create_with(table, partitions, buckets, "DUPLICATE", 1)
 }
 
-/// Like [`create`], with a key model and a replica count.
 pub(crate) fn create_with(table: &str, partitions: u32, buckets: u32, model: &str, replicas: usize) -> String {
     let ranges: Vec<String> = (0..partitions)
         .map(|number| format!("PARTITION p{number} VALUES [(\"{number}\"), (\"{}\"))", number + 1))

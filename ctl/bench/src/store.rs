@@ -26,7 +26,6 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Timeout for the broker to become reachable.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker started for the benchmark; terminated on drop.
@@ -63,7 +62,6 @@ impl Broker {
     }
 }
 
-/// A contender's durations, one per round.
 #[derive(Debug, Default)]
 struct Times {
     up: Vec<Duration>,
@@ -114,7 +112,6 @@ async fn measure(args: &StoreBenchArgs, dir: &Path) -> Result<()> {
     root.delete(&run, true).await
 }
 
-/// Open the storage location, directly or through brokers.
 fn open(args: &StoreBenchArgs, brokers: &[String], dir: &Path) -> Result<Arc<dyn Store>> {
     let properties = args.storage.properties.iter().cloned().collect();
     let spec = StorageSpec {
@@ -140,7 +137,6 @@ async fn reachable(store: &Arc<dyn Store>) -> Result<()> {
     }
 }
 
-/// Run every contender in each round and print the results.
 async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Contender], load: &Workload) -> Result<()> {
     let dir = load.files.dir.parent().unwrap_or(&load.files.dir);
     let mut times: Vec<Times> = legs.iter().map(|_| Times::default()).collect();

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 const UP_TIMEOUT_S: u64 = 120;
 /// Partitions and buckets of each table.
 const TABLE: (u64, u64) = (10, 100);
-/// Concurrent clients that create and load tables.
 const FILL_CLIENTS: usize = 4;
 /// Timeout for a restart, and for compaction after the last load.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -27,7 +26,6 @@ const RETRY: Duration = Duration::from_millis(20);
 const IDLE: Duration = Duration::from_secs(20);
 /// Rows per small load.
 const ROWS: u64 = 100;
-/// Small loads between two samples of the rowset count.
 const LOADS_PER_SAMPLE: u64 = 20;
 /// Number of scans per table.
 const SCANS: usize = 15;

@@ -19,7 +19,6 @@ pub(crate) struct LoginArgs {
 }
 
 impl LoginArgs {
-    /// Login details for the frontend at this MySQL address.
     pub(crate) fn at(&self, address: &str) -> Login {
         let (user, password) = (self.user.clone(), self.password.clone());
         Login { address: address.to_owned(), user, password, ca: self.ca.clone() }

@@ -25,7 +25,6 @@ pub struct Ended {
     pub took: Duration,
 }
 
-/// Wait until the job that the `show` statement lists is FINISHED.
 pub async fn follow(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
     until_end(session, show, what, &mut |_, _| {}).await
 }
@@ -43,7 +42,6 @@ pub(crate) async fn follow_with_progress(session: &mut Session, show: &str, what
     until_end(session, show, what, &mut tell).await
 }
 
-/// Format a job's state, bytes, rate and remaining time.
 fn progress_line(row: &Row) -> String {
     let shown = |column: &str| Some(row.get(column)).filter(|text| !matches!(*text, "" | "NULL"));
     let bytes = |column: &str| shown(column)?.parse::<u64>().ok().map(indicatif::HumanBytes);

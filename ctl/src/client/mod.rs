@@ -8,17 +8,14 @@ use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::Result;
 use job::Ended;
 
-/// The statement that shows the backup jobs with this label.
 pub fn show_backup(database: &str, label: &str) -> String {
     format!("SHOW BACKUP FROM {} WHERE SnapshotName = {}", quote_identifier(database), quote(label))
 }
 
-/// The statement that shows the restore jobs with this label.
 pub fn show_restore(database: &str, label: &str) -> String {
     format!("SHOW RESTORE FROM {} WHERE LABEL = {}", quote_identifier(database), quote(label))
 }
 
-/// Runs a BACKUP statement and waits until its job has finished.
 pub(crate) async fn backup_and_wait(
     session: &mut Session,
     statement: &str,
@@ -29,7 +26,6 @@ pub(crate) async fn backup_and_wait(
     job::follow(session, &show_backup(database, label), "backup").await
 }
 
-/// Runs a RESTORE statement and waits until its job has finished.
 pub(crate) async fn restore_and_wait(
     session: &mut Session,
     statement: &str,

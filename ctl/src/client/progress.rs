@@ -44,7 +44,6 @@ fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
 }
 
-/// Print a section heading.
 pub fn chapter(text: &str) {
     screen::line(&format!("\n== {text}"));
 }

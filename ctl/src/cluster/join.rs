@@ -7,7 +7,6 @@ use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 
-/// Interval between readiness checks.
 const POLL: Duration = Duration::from_millis(50);
 /// The environment variable that holds root's password, if it has one.
 const PASSWORD: &str = "COFFER_PASSWORD";
@@ -35,9 +34,7 @@ pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<
     }
 }
 
-/// Timeout for asking one frontend which is the leader.
 const LEADER_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for registering a new frontend with the first one.
 const ADD_FRONTEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Login as root, with the password from the environment, and over TLS if the frontend's configuration requires it.

@@ -15,7 +15,6 @@ const MAX_BROKERS: u16 = 15;
 const MAX_FRONTENDS: u16 = 9;
 const HOST: &str = "127.0.0.1";
 
-/// Plan the nodes that the options of `up` request.
 pub(crate) fn plan(args: &UpArgs) -> Result<Vec<Node>> {
     check(args)?;
     let mut ports = match args.port_base {

@@ -20,7 +20,6 @@ use rustix::process::Signal;
 use state::{Home, Node, Role, State};
 use std::time::Duration;
 
-/// Timeout for a killed process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
@@ -131,7 +130,6 @@ fn purge(home: &Home, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Stop a cluster and remove its files.
 pub async fn destroy(home: &Home, state: &State) -> Result<()> {
     halt(state, KILL_TIMEOUT).await?;
     purge(home, state)

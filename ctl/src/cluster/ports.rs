@@ -25,7 +25,6 @@ pub(crate) fn require_free(wanted: &[(String, String)], hint: &str) -> Result<()
     if taken.is_empty() { Ok(()) } else { Err(Error::invalid(format!("{}; {hint}", taken.join("; ")))) }
 }
 
-/// Describe the process that listens on a port.
 fn owner_of(port: u16) -> String {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
     let inodes: Vec<String> = tables

@@ -9,20 +9,17 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Interval between checks of whether a process has exited.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Identifies a started process by its id and its start time in clock ticks since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Process id.
     pub pid: u32,
     /// Field 22 of `/proc/<pid>/stat`.
     pub(crate) start_ticks: u64,
 }
 
 impl Identity {
-    /// The identity of a process that was just started.
     pub fn of(pid: u32) -> Identity {
         Identity { pid, start_ticks: stat_of(pid).map_or(0, |stat| stat.start_ticks) }
     }
@@ -32,7 +29,6 @@ impl Identity {
         stat_of(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.ended)
     }
 
-    /// Send a signal if the process is still running.
     pub fn signal(self, signal: Signal) -> Result<()> {
         let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
         match pid {
@@ -52,7 +48,6 @@ impl Identity {
         kib.unwrap_or(0) * 1024
     }
 
-    /// Reset the peak memory counter, `VmHWM`.
     pub fn reset_peak_memory(self) -> Result<()> {
         let path = format!("/proc/{}/clear_refs", self.pid);
         std::fs::write(&path, "5").context(|| format!("write {path}"))

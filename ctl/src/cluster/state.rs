@@ -18,15 +18,11 @@ use std::path::{Path, PathBuf};
 /// Format version of `cluster.json`.
 const FORMAT: u32 = 1;
 
-/// The kind of process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// `coffer-fe`.
     Frontend,
-    /// `coffer-be`.
     Backend,
-    /// `coffer-broker`.
     Broker,
 }
 
@@ -62,26 +58,21 @@ pub struct Addresses {
     pub mysql: Option<String>,
     /// Health, metrics, stream load.
     pub http: String,
-    /// RPCs between processes.
     pub grpc: String,
 }
 
 impl Addresses {
-    /// Every address with its name.
     pub(crate) fn all(&self) -> Vec<(&'static str, &str)> {
         let mysql = self.mysql.as_deref().map(|address| ("mysql", address));
         mysql.into_iter().chain([("http", self.http.as_str()), ("grpc", self.grpc.as_str())]).collect()
     }
 }
 
-/// One process of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// Such as `fe-1`, `be-2` or `broker-1`; also used in the node's file names.
     pub name: String,
-    /// The node's role.
     pub role: Role,
-    /// The addresses that the node listens on.
     #[serde(flatten)]
     pub addresses: Addresses,
     /// The process; `None` until the first start.
@@ -90,12 +81,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that was never started.
     pub(crate) fn new(role: Role, number: u16, addresses: Addresses) -> Node {
         Node { name: format!("{}-{number}", role.short()), role, addresses, process: None }
     }
 
-    /// Whether the node's process is running.
     pub fn is_running(&self) -> bool {
         self.process.is_some_and(Identity::is_running)
     }
@@ -109,22 +98,18 @@ pub struct State {
     pub broker_name: String,
     /// Directories that may contain local repositories.
     pub local_roots: Vec<PathBuf>,
-    /// The processes.
     pub processes: Vec<Node>,
 }
 
 impl State {
-    /// A cluster that was never started.
     pub(crate) fn new(local_roots: Vec<PathBuf>, processes: Vec<Node>) -> State {
         State { format: FORMAT, broker_name: "local_broker".to_owned(), local_roots, processes }
     }
 
-    /// The nodes of a role.
     pub fn of_role(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.processes.iter().filter(move |node| node.role == role)
     }
 
-    /// The MySQL address of the first frontend.
     pub fn mysql(&self) -> Result<&str> {
         let first = self.of_role(Role::Frontend).find_map(|node| node.addresses.mysql.as_deref());
         first.ok_or_else(|| Error::corrupt("cluster.json names no frontend"))
@@ -144,17 +129,14 @@ impl Home {
         Ok(Home { dir })
     }
 
-    /// The directory itself.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The directory for local repositories.
     pub fn repos(&self) -> PathBuf {
         self.dir.join("repos")
     }
 
-    /// The cluster secret file, shared by all processes.
     pub fn secret(&self) -> PathBuf {
         self.dir.join("cluster.secret")
     }
@@ -172,7 +154,6 @@ impl Home {
         self.dir.join("logs").join(format!("{node}.log"))
     }
 
-    /// A node's data directory.
     pub fn data(&self, node: &str) -> PathBuf {
         self.dir.join(node)
     }
@@ -181,12 +162,10 @@ impl Home {
         self.dir.join("cluster.json")
     }
 
-    /// Whether a cluster was created here.
     pub fn has_cluster(&self) -> bool {
         self.state_file().is_file()
     }
 
-    /// Read `cluster.json`.
     pub fn load(&self) -> Result<State> {
         let path = self.state_file();
         let text = std::fs::read_to_string(&path).map_err(|error| match error.kind() {

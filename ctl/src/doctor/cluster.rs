@@ -10,14 +10,12 @@ const FULL_WARNING: f64 = 80.0;
 /// Disk usage in percent above which a problem is reported.
 const FULL_PROBLEM: f64 = 92.0;
 
-/// The results of the SHOW statements.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterStatus {
     pub(crate) frontends: Vec<Row>,
     pub(crate) backends: Vec<Row>,
     pub(crate) brokers: Vec<Row>,
     pub(crate) repositories: Vec<Row>,
-    /// Replica status of the inspected tables.
     pub(crate) tables: Vec<TableStatus>,
     /// The totals row of SHOW PROC "/cluster_health/tablet_health"; empty if the frontend does not support it.
     pub(crate) health: Vec<Row>,
@@ -37,7 +35,6 @@ pub(crate) struct TableStatus {
     pub(crate) behind: usize,
 }
 
-/// All findings about the cluster.
 pub(crate) fn judge(shown: &ClusterStatus, own_version: &str) -> Vec<Finding> {
     let mut findings = frontends(&shown.frontends);
     findings.extend(shown.backends.iter().flat_map(backend));

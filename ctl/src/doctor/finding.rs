@@ -3,14 +3,12 @@
 use crate::screen;
 use serde::Serialize;
 
-/// Location of the guide that findings refer to.
 const GUIDE: &str = "The guide is /usr/share/doc/coffer-ctl/README.md, or deploy/README.md in the source tree.";
 
 /// Severity of a finding, in increasing order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
-    /// No action is needed.
     Ok,
     /// Works, but needs attention soon.
     Warning,
@@ -25,7 +23,6 @@ pub(crate) struct Finding {
     pub(crate) check: &'static str,
     /// The subject, such as a node, disk or table.
     pub(crate) about: String,
-    /// What the check observed.
     pub(crate) found: String,
     /// The suggested fix; empty if none is needed.
     pub(crate) advice: String,
@@ -45,7 +42,6 @@ impl Finding {
     }
 }
 
-/// The highest severity among the findings.
 pub(crate) fn worst(findings: &[Finding]) -> Level {
     findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok)
 }

@@ -23,7 +23,6 @@ const ROLES: [(&str, &[&str]); 3] = [
     ("broker", &["local_roots"]),
 ];
 
-/// Check this machine's configuration files and the paths that they refer to.
 pub(crate) fn check_machine(config_dir: &Path) -> Vec<Finding> {
     let (mut findings, running) = (Vec::new(), running());
     for (role, options) in ROLES {
@@ -49,12 +48,10 @@ pub(crate) fn check_machine(config_dir: &Path) -> Vec<Finding> {
     findings
 }
 
-/// Check the limits of the local Coffer processes whose pid passes `wanted`.
 pub(super) fn processes(wanted: impl Fn(u32) -> bool) -> Vec<Finding> {
     running().into_iter().filter(|(pid, _)| wanted(*pid)).filter_map(|(pid, name)| limits(pid, &name)).collect()
 }
 
-/// The directories that the given options name in a configuration.
 fn directories(text: &str, options: &[&str]) -> Result<Vec<PathBuf>> {
     let table: toml::Table =
         toml::from_str(text).map_err(|error| Error::invalid(error.to_string().trim().replace('\n', " ")))?;

@@ -140,7 +140,6 @@ async fn inspect_table(session: &mut Session, database: &str, table: &str) -> Re
     })
 }
 
-/// Every port listed in the SHOW rows.
 fn ports(shown: &ClusterStatus) -> Vec<Port> {
     let of = |rows: &[Row], kind: &str, name: &str, ports: &[(&'static str, &str)]| -> Vec<Port> {
         let mut found = Vec::new();

@@ -19,7 +19,6 @@ pub(super) struct Writer {
     view: FileSystemView,
 }
 
-/// The process's view of the file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum FileSystemView {
     /// The text of `/proc/PID/mountinfo`.

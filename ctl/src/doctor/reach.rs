@@ -12,17 +12,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Number of ports probed concurrently.
 const CONCURRENT_PROBES: usize = 32;
-/// Clock skew at which a warning is reported.
 const CLOCK_WARNING_MS: i64 = 2_000;
 /// Clock skew at which a problem is reported. S3 signatures fail at 15 minutes.
 const CLOCK_PROBLEM_MS: i64 = 60_000;
 
-/// A certificate that expires within this time gets a warning.
 pub(super) const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
 
-/// A port of a node.
 #[derive(Debug, Clone)]
 pub(crate) struct Port {
     /// The node, such as `backend h:9050`.
@@ -33,7 +29,6 @@ pub(crate) struct Port {
     pub(crate) address: String,
 }
 
-/// TLS settings for the probes.
 #[derive(Debug)]
 pub(crate) struct Certificates {
     pub(crate) authority: Authority,
@@ -135,7 +130,6 @@ fn judge_handshake(about: &str, went: std::io::Result<()>) -> Finding {
     }
 }
 
-/// Check a node's clock over plain HTTP.
 async fn probe_plain_http(port: &Port, about: &str) -> Option<Finding> {
     let open = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&port.address)).await.ok()?.ok()?;
     Some(judge_answer(port, about, fetch_clock_skew(&port.address, open).await))

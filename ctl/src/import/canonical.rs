@@ -54,7 +54,6 @@ fn float(value: f64) -> u64 {
     mix(Tag::Float as u64, if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() })
 }
 
-/// A timestamp without the zeros at the end of its fraction.
 fn without_trailing_zeros(mut text: &[u8]) -> &[u8] {
     if !text.contains(&b'.') {
         return text;

@@ -13,10 +13,8 @@ use coffer_stdx::{Error, Result};
 use futures::StreamExt;
 use tokio::sync::oneshot;
 
-/// Rows are sent in batches of about this size.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The rows of one query, and the checksum of those read so far.
 struct Reader {
     rows: RowStream,
     kinds: Vec<Kind>,
@@ -50,7 +48,6 @@ impl Reader {
     }
 }
 
-/// The checksum of a chunk, read with the select list `columns`.
 pub(super) async fn checksum(server: &Server, table: &Table, columns: &str, chunk: &str) -> Result<Checksum> {
     let mut reader = Reader::open(server, table, columns, chunk).await?;
     while reader.next().await?.is_some() {}

@@ -102,7 +102,6 @@ impl Journal {
         Ok((journal, saved))
     }
 
-    /// Add a record durably.
     pub(super) fn append(&self, record: &Record) -> Result<()> {
         let mut line = serde_json::to_vec(record).map_err(|error| Error::bug(format!("journal record: {error}")))?;
         line.push(b'\n');

@@ -130,7 +130,6 @@ async fn connect(args: &ImportArgs) -> Result<(Server, Server)> {
     Ok((source, target))
 }
 
-/// The source's tables that `--tables` names, or all of them.
 fn select(listed: Option<Vec<Listed>>, args: &ImportArgs) -> Result<Vec<Listed>> {
     let missing = |what: String| Error::invalid(format!("the source has no {what}, or the account may not see it"));
     let mut listed = listed.ok_or_else(|| missing(format!("database {}", args.database)))?;

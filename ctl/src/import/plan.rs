@@ -7,7 +7,6 @@ use super::{mysql, olap, target};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 
-/// How a table's copy begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Start {
     Create,

@@ -9,7 +9,6 @@ use std::collections::HashMap;
 /// Timeout for reading a chunk: three days, the same as for its load.
 pub(super) const CHUNK_TIMEOUT_S: u32 = 259_200;
 
-/// One database of one server.
 #[derive(Debug, Clone)]
 pub(super) struct Server {
     pub(super) login: Login,

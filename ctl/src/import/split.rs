@@ -19,10 +19,8 @@ const MAX_RANGES: u64 = 4_096;
 const SAMPLES_PER_RANGE: u64 = 16;
 /// Longer values are not used as bounds.
 const MAX_BOUND_BYTES: u32 = 255;
-/// Maximum number of columns sampled to choose a split key.
 const MAX_KEYS_TRIED: usize = 3;
 
-/// The chunks of `table` at `server`, of about `chunk_rows` rows each.
 pub(super) async fn split(server: &Server, table: &Table, chunk_rows: u64) -> Result<Vec<String>> {
     let (mut session, name) = (server.session(), server.qualified(&table.name));
     let mut partitions = Vec::new();

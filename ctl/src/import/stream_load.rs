@@ -76,7 +76,6 @@ impl Client {
         Ok(Client { frontend, authorization: format!("Basic {credentials}"), authority })
     }
 
-    /// Fail unless the frontend's HTTP port responds.
     pub(super) async fn check(&self) -> Result<()> {
         let mut url = self.frontend.clone();
         url.set_path("/api/health");

@@ -75,7 +75,6 @@ impl Table {
         format!("CREATE TABLE {} {}", qualified(database, &self.name), self.definition)
     }
 
-    /// The select list at the source.
     pub(super) fn source_columns(&self) -> String {
         self.columns.iter().map(|column| column.select.as_str()).collect::<Vec<_>>().join(", ")
     }

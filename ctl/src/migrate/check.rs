@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 /// Attempts to compare a whole table, which a concurrent load invalidates, before comparing by partition.
 const WHOLE_TABLE_TRIES: usize = 2;
 
-/// Compare every table and view.
 pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &State) -> Result<Vec<Compared>> {
     let mut compared = Vec::new();
     for (table, snapshot) in &state.snapshot {
@@ -42,7 +41,6 @@ async fn definition(at: &mut Cluster, database: &str, view: &str) -> Result<Opti
     }
 }
 
-/// Compares one table between the two clusters.
 struct TableComparison<'a> {
     source: &'a mut Cluster,
     target: &'a mut Cluster,

@@ -19,7 +19,6 @@ const FIRST_VERSION: u64 = 1;
 /// Column types by column name.
 pub(super) type Columns = BTreeMap<String, String>;
 
-/// The result of comparing a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub(super) enum Outcome {
@@ -41,13 +40,14 @@ pub(super) enum Outcome {
     /// The partition was dropped from the source.
     Dropped,
     /// Columns of the source table were added, dropped or changed after the snapshot.
-    AlteredAfter { what: Vec<String> },
+    AlteredAfter {
+        what: Vec<String>,
+    },
     /// The target was modified after the restore.
     TargetChanged {
         /// The change at the source, if it changed too.
         source: Option<Box<Outcome>>,
     },
-    /// The partition is missing from the target.
     Missing,
 }
 
@@ -62,7 +62,6 @@ impl Outcome {
         !matches!(self, Outcome::Equal | Outcome::TargetChanged { source: None }) && !self.is_wrong()
     }
 
-    /// The outcome as text for the report.
     pub(super) fn describe(&self) -> String {
         match self {
             Outcome::Equal => "equal".to_owned(),
@@ -82,12 +81,10 @@ impl Outcome {
     }
 }
 
-/// One partition's entry in the report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Compared {
     pub(super) table: String,
     pub(super) partition: String,
-    /// The partition's version in the snapshot.
     pub(super) snapshot_version: Option<u64>,
     /// The partition's current version at the source.
     pub(super) source_version: Option<u64>,
@@ -100,7 +97,6 @@ pub(super) struct Compared {
 }
 
 impl Compared {
-    /// An entry without versions or row counts.
     fn new(table: &str, partition: &str, outcome: Outcome) -> Compared {
         let (table, partition) = (table.to_owned(), partition.to_owned());
         Compared {
@@ -218,7 +214,6 @@ pub(super) fn added_after_plan(table: &str, source: &Partitions) -> Vec<Compared
 /// Name and value pairs to compare: `rows` first, then the checksum of each column.
 pub(super) type Fingerprint = Vec<(String, String)>;
 
-/// The names whose values differ between two fingerprints.
 pub(super) fn differences(source: &Fingerprint, target: &Fingerprint) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for (name, value) in source {

@@ -45,7 +45,6 @@ pub(super) async fn list(
     kinds.into_iter().flat_map(entries).collect()
 }
 
-/// The list as a section of a report.
 pub(super) fn lines(entries: &[String]) -> Vec<String> {
     if entries.is_empty() {
         return Vec::new();

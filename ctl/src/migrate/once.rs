@@ -23,7 +23,6 @@ const EXIT_SOURCE_CHANGED: u8 = 3;
 /// Maximum label prefix. Leaves room for a suffix within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 185;
 
-/// Start or resume the migration.
 pub(super) async fn run(
     args: &MigrateArgs,
     request: Request,
@@ -89,7 +88,6 @@ struct Run {
 }
 
 impl Run {
-    /// Inspect both clusters and build the plan, including any objections.
     async fn plan(&mut self, request: &Request, label: &str) -> Result<plan::Plan> {
         let database = &request.database;
         let mut from = self.source.inspect(database, &request.repository).await?;
@@ -187,7 +185,6 @@ impl Run {
         )))
     }
 
-    /// The migrated tables that exist at the target.
     async fn tables_at_target(&mut self, state: &State) -> Result<Vec<String>> {
         let database = &state.request.database;
         self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{database}`")).await?;

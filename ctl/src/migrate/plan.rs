@@ -4,7 +4,6 @@ use super::properties;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Percentage of the target's free space that a migration may use.
 const MAX_SPACE_PERCENT: u64 = 90;
 
 /// The migration's options. They are saved in the state file, so they contain no passwords.
@@ -21,14 +20,12 @@ pub(super) struct Request {
     pub(super) database: String,
     /// The requested tables; empty for all.
     pub(super) tables: Vec<String>,
-    /// Properties of RESTORE.
     pub(super) restore_properties: Vec<(String, String)>,
 }
 
 /// A partition, as SHOW PARTITIONS prints it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Partition {
-    /// The partition id in this cluster.
     pub(super) id: u64,
     pub(super) version: u64,
     /// Whether the partition has a committed load that is not visible yet.
@@ -63,7 +60,6 @@ pub(super) struct Side {
     pub(super) place: Option<RepositoryStatus>,
     /// Tables and views of the database; `None` when there is no such database.
     pub(super) tables: Option<BTreeMap<String, Partitions>>,
-    /// View definitions by name.
     pub(super) views: BTreeMap<String, String>,
     /// The backup or restore that is running in the database, if any.
     pub(super) busy: Option<String>,
@@ -92,7 +88,6 @@ pub(super) struct Plan {
     pub(super) target_bytes: u64,
     /// Reasons why the migration cannot run. It starts only if there are none.
     pub(super) objections: Vec<String>,
-    /// Informational notes for the operator.
     pub(super) notes: Vec<String>,
 }
 

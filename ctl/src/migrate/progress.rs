@@ -16,7 +16,6 @@ use std::path::Path;
 /// Format version of the state file.
 const FORMAT: u32 = 2;
 
-/// How far a migration got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Step {
@@ -30,10 +29,8 @@ pub(super) enum Step {
     Restored,
 }
 
-/// Statistics of a finished job.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct JobStats {
-    /// Total bytes of the job.
     pub(super) bytes: u64,
     /// Row count; backups only.
     pub(super) rows: u64,
@@ -45,7 +42,6 @@ pub(super) struct JobStats {
 }
 
 impl JobStats {
-    /// Read the statistics from the SHOW row of a finished job.
     pub(super) fn of(row: &Row) -> JobStats {
         let number = |column: &str| row.get(column).parse::<u64>().unwrap_or(0);
         let time = |column: &str| row.get(column).parse::<jiff::civil::DateTime>().ok();
@@ -56,7 +52,6 @@ impl JobStats {
     }
 }
 
-/// A table at the source just before BACKUP was sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TableBeforeBackup {
     pub(super) columns: Columns,
@@ -76,13 +71,10 @@ pub(super) struct State {
     pub(super) step: Step,
     #[serde(default)]
     pub(super) timestamp: Option<String>,
-    /// Statistics of the backup, once it has finished.
     #[serde(default)]
     pub(super) backup: Option<JobStats>,
-    /// Statistics of the restore, once it has finished.
     #[serde(default)]
     pub(super) restore: Option<JobStats>,
-    /// The tables before the backup.
     #[serde(default)]
     pub(super) before: BTreeMap<String, TableBeforeBackup>,
     /// The snapshot's partitions by table; recorded after the restore.
@@ -107,7 +99,6 @@ impl State {
         }
     }
 
-    /// Load the state of an earlier run, if there is one.
     pub(super) fn load(path: &Path) -> Result<Option<State>> {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
@@ -159,14 +150,12 @@ impl State {
         )))
     }
 
-    /// Write the state file durably.
     pub(super) fn save(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_string_pretty(self).map_err(|error| Error::bug(format!("state: {error}")))?;
         fsx::write_durably(path, text.as_bytes())
     }
 }
 
-/// A job's state, as reported by its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobStatus {
     /// The cluster has no job with this label.
@@ -177,10 +166,8 @@ pub(super) enum JobStatus {
     Cancelled,
 }
 
-/// The next action for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Send the statement.
     Send,
     /// Wait for the job.
     Follow,

@@ -2,7 +2,6 @@
 //!
 //! It mirrors `fe/backup/src/submit/restore/properties.rs`, which is authoritative.
 
-/// Keys and values, as given.
 type Properties = [(String, String)];
 
 const NUMBER: &str = "replication_num";

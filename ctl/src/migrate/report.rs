@@ -16,7 +16,6 @@ Do the same at the target. Or move those tables anew: stop their loads, drop or 
 with --tables, a new --dir and, if you gave one, a new --label. The same command again only compares.
 To move a database that is taking writes, use --cutover.";
 
-/// The overall result across all partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Verdict {
@@ -59,7 +58,6 @@ impl Verdict {
     }
 }
 
-/// The final report of a migration.
 #[derive(Debug, Serialize)]
 pub(super) struct Report<'a> {
     pub(super) result: Verdict,
@@ -68,7 +66,6 @@ pub(super) struct Report<'a> {
     pub(super) timestamp: &'a str,
     pub(super) backup: &'a JobStats,
     pub(super) restore: &'a JobStats,
-    /// The result for every partition.
     pub(super) partitions: &'a [Compared],
     /// Partitions that changed at the source after the snapshot and must be reloaded or checked.
     pub(super) later: Vec<&'a Compared>,

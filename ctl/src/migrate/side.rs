@@ -56,7 +56,6 @@ impl Cluster {
         self.query(&format!("DROP SNAPSHOT `{label}` ON `{repository}`")).await.map(drop)
     }
 
-    /// Collect the cluster state that planning needs.
     pub(super) async fn inspect(&mut self, database: &str, repository: &str) -> Result<Side> {
         let frontends = self.query("SHOW FRONTENDS").await?;
         let first = |column: &str| frontends.first().map(|row| row.get(column).to_owned()).unwrap_or_default();
@@ -167,7 +166,6 @@ impl Cluster {
         Ok(self.query(&show).await?.first().map(|row| row.get("Details").to_owned()).unwrap_or_default())
     }
 
-    /// The state of the last job that a SHOW statement lists.
     pub(super) async fn job_status(&mut self, show: &str) -> Result<JobStatus> {
         let state = self.query(show).await?.last().map(|row| row.get("State").to_owned());
         Ok(match state.as_deref() {

@@ -16,7 +16,6 @@ pub(super) struct Mark {
     pub(super) rows: Option<u64>,
 }
 
-/// Marks by partition name.
 pub(super) type Marks = BTreeMap<String, Mark>;
 
 /// Parse the marks of each table from the Details of SHOW SNAPSHOT. `None` if the list is absent, as it is for large

@@ -24,7 +24,6 @@ impl From<Verdict> for ExitCode {
     }
 }
 
-/// A command's result in both output formats.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) text: String,
@@ -32,7 +31,6 @@ pub(super) struct Outcome {
     pub(super) verdict: Verdict,
 }
 
-/// Format a size, such as `1.50 MiB`.
 pub(super) fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }

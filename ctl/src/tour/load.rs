@@ -14,7 +14,6 @@ use tokio::sync::mpsc;
 /// Chunks of text buffered ahead of the network.
 const CHUNKS_AHEAD: usize = 8;
 
-/// A stream load client for one database.
 #[derive(Debug, Clone)]
 pub struct Loader {
     client: Client,
@@ -24,10 +23,8 @@ pub struct Loader {
     database: String,
 }
 
-/// One load request.
 #[derive(Debug, Clone, Copy)]
 pub struct Part<'a> {
-    /// The table to generate and load.
     pub table: Table,
     /// The TPC-H scale factor.
     pub scale: f64,
@@ -35,7 +32,6 @@ pub struct Part<'a> {
     pub part: u32,
     /// The number of parts that the table is generated in.
     pub parts: u32,
-    /// The label of the stream load.
     pub label: &'a str,
 }
 

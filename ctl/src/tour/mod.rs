@@ -19,7 +19,6 @@ use tables::Table;
 
 const REPOSITORY: &str = "tour_repo";
 
-/// The cluster, database and repository that the tour uses.
 #[derive(Debug)]
 pub struct TourConfig {
     /// The frontend's MySQL address and credentials.

@@ -5,7 +5,6 @@ use coffer_stdx::{Error, Result};
 use std::fmt::Write;
 use tpchgen::generators::{LineItemGenerator, OrderGenerator};
 
-/// Approximate size of the chunks in which text is emitted.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// One load request carries about this much text.
 const PART_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
@@ -14,7 +13,6 @@ const MAX_PARTS: u32 = 8;
 /// First and last year of TPC-H dates.
 const YEARS: std::ops::RangeInclusive<u32> = 1992..=1998;
 
-/// A table of the tour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Table {
     /// `lineitem`, partitioned by month of the ship date.
@@ -27,7 +25,6 @@ impl Table {
     /// Both tables, in load order.
     pub const ALL: [Table; 2] = [Table::LineItem, Table::Orders];
 
-    /// The table's SQL name.
     pub fn name(self) -> &'static str {
         match self {
             Table::LineItem => "lineitem",
@@ -104,7 +101,6 @@ impl Table {
         self.create_with(database, &partitions, buckets, replicas)
     }
 
-    /// The CREATE TABLE statement without partitions.
     pub fn create_unpartitioned(self, database: &str, buckets: u32, replicas: usize) -> String {
         self.create_with(database, "", buckets, replicas)
     }

@@ -243,7 +243,6 @@ impl World {
         self.state.backups.get(&self.job).map_or_else(|| self.state.restores[&self.job].cleaned, |job| job.cleaned)
     }
 
-    /// Why the job was cancelled.
     pub(super) fn cause(&self) -> Option<String> {
         let error = match self.state.backups.get(&self.job) {
             Some(job) => &job.error,

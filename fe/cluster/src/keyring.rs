@@ -28,13 +28,11 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
-/// The length of a key in bytes.
 pub const KEY_BYTES: usize = 32;
 const MAX_KEYS: usize = 64;
 const SEALED: &str = "sealed:1:";
 const ID: &str = "coffer 2026-11 id of a metadata key";
 
-/// The keys of this frontend.
 pub struct Keyring {
     path: PathBuf,
     /// A second key file, read in addition to `path`.
@@ -198,7 +196,6 @@ impl Keyring {
     }
 }
 
-/// Whether a property is a secret that is not sealed.
 pub fn is_plain_secret(name: &str, value: &str) -> bool {
     is_secret_key(name) && !value.is_empty() && id_of(value).is_none()
 }

@@ -56,7 +56,7 @@ pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Resu
     })
 }
 
-/// Opens the store for a spec from `Backends::storage`, and returns it with the repository's credential.
+/// Opens the store for a spec from `Backends::storage_spec`, and returns it with the repository's credential.
 pub async fn connect(spec: &StorageSpec, access: &LocalAccess) -> Result<(Arc<dyn Store>, Credential)> {
     let (spec, key) = keyed::split(spec);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;

@@ -44,7 +44,6 @@ pub enum Purpose<'a> {
 /// The task on whose behalf a repository is opened.
 #[derive(Clone, Copy)]
 pub struct JobTask<'a> {
-    /// The job.
     pub job: JobId,
     /// The task's name in the logs of brokers.
     pub name: &'a str,
@@ -54,7 +53,6 @@ pub struct JobTask<'a> {
     pub first_handle: &'a OnceLock<coffer_repo::Repository>,
 }
 
-/// Opens repositories from this frontend.
 #[derive(Clone, Copy)]
 pub struct Repositories<'a> {
     meta: &'a Meta,
@@ -63,7 +61,6 @@ pub struct Repositories<'a> {
 }
 
 impl<'a> Repositories<'a> {
-    /// An opener that uses this frontend's brokers, keys and local roots.
     pub fn new(meta: &'a Meta, backends: &'a Backends, config: &'a Config) -> Repositories<'a> {
         Repositories { meta, backends, config }
     }

@@ -30,7 +30,6 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
-    /// The values without overrides.
     pub const DEFAULT: Timeouts =
         Timeouts { move_after_ms: 15_000, settle_ms: 10_000, repository_ms: 18_000, broker_call_ms: 12_000 };
 

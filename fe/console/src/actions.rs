@@ -6,7 +6,6 @@ use crate::sql;
 use axum::response::{IntoResponse, Redirect, Response};
 use coffer_stdx::Result;
 
-/// Maximum characters of a statement quoted in its notice.
 const MAX_SHOWN_CHARS: usize = 300;
 
 /// Runs the statement and redirects with a notice. Errors are left to the caller to display.

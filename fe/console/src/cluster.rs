@@ -3,10 +3,8 @@
 use async_trait::async_trait;
 use coffer_stdx::Result;
 
-/// A logged-in account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The user name.
     pub user: String,
     /// The address that the login came from.
     pub host: String,
@@ -14,10 +12,8 @@ pub struct Identity {
     pub account: Option<String>,
 }
 
-/// The result of a statement.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// The result rows, if any.
     pub table: Table,
     /// What SHOW WARNINGS would list.
     pub warnings: Vec<String>,
@@ -26,7 +22,6 @@ pub struct Outcome {
 /// Authenticates users and runs statements for the console.
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
-    /// Checks a password.
     async fn log_in(&self, user: &str, password: &str, host: &str) -> Result<Identity>;
 
     /// Runs a SHOW statement for a page. Pages refresh every few seconds, so it is not audited.
@@ -36,7 +31,6 @@ pub trait Cluster: Send + Sync + 'static {
     async fn execute(&self, who: &Identity, sql: &str) -> Result<Outcome>;
 }
 
-/// A result set.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
     columns: Vec<String>,

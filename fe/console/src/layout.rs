@@ -37,7 +37,6 @@ pub(crate) struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Renders the page with its content, or with the error instead.
     pub(crate) fn render(self, visit: &Visit, content: Result<Markup>) -> Response {
         self.render_form(visit, content, None)
     }
@@ -112,7 +111,6 @@ pub(crate) fn problem(error: &Error) -> Markup {
     html! { div.notice.bad role="alert" { p.lines { (error.message()) } } }
 }
 
-/// A POST form with the CSRF token and these hidden fields.
 pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content: Markup) -> Markup {
     html! {
         form method="post" action=(action) {
@@ -167,7 +165,6 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Ite
     }
 }
 
-/// A time, or `absent` in its place.
 pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
     html! { @if let Some(time) = cell { time { (time) } } @else { span.muted { (absent) } } }
 }

@@ -21,7 +21,6 @@ pub(crate) struct Notice {
 #[derive(Debug, Clone)]
 pub(crate) struct Session {
     pub(crate) who: Identity,
-    /// The CSRF token, which every form must send back.
     pub(crate) csrf: String,
     pub(crate) notice: Option<Notice>,
     created: Instant,

@@ -33,7 +33,6 @@ impl State {
         self.users.get(&name.key()).ok_or_else(|| unknown(operation, &name.to_string()))
     }
 
-    /// Whether there is a role of this name.
     pub fn is_role(&self, role: &str) -> bool {
         built_in_role(role).is_some() || self.roles.contains_key(role)
     }

@@ -1,8 +1,6 @@
 //! All commands that change the replicated state. The leader fills in times. `apply` allocates ids from
 //! [`State::next_id`](crate::state::State::next_id), in an order that depends only on the command.
 
-#![allow(missing_docs, reason = "fields are named after the catalog objects they become")]
-
 pub mod write;
 
 use crate::account::User;
@@ -128,7 +126,6 @@ pub enum Command {
         #[serde(default)]
         leave: bool,
     },
-    /// A change to accounts, roles or their privileges.
     Account(AccountChange),
     SetUser {
         name: String,
@@ -208,7 +205,6 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         passed_over: Vec<String>,
     },
-    /// An upload task is done.
     UploadDone {
         job: JobId,
         part: u32,
@@ -227,7 +223,6 @@ pub enum Command {
         from: BackendId,
         to: Vec<(TabletId, BackendId)>,
     },
-    /// Download tasks are done.
     DownloadDone {
         job: JobId,
         parts: Vec<u32>,
@@ -252,7 +247,6 @@ pub enum Command {
         error: JobError,
         now_ms: u64,
     },
-    /// Records that a job's cleanup is complete.
     JobCleaned {
         job: JobId,
     },
@@ -271,7 +265,6 @@ pub enum Command {
         change: ScheduleChange,
         now_ms: u64,
     },
-    /// A step of a VERIFY or REPAIR job.
     Verify {
         change: VerifyChange,
         now_ms: u64,
@@ -372,33 +365,25 @@ pub enum ScheduleChange {
 pub enum DrainChange {
     /// DECOMMISSION (`on`) or CANCEL DECOMMISSION. Refused if no backend would remain.
     Decommission {
-        /// The backends to mark or unmark.
         backends: Vec<BackendId>,
         /// True to decommission, false to cancel.
         on: bool,
     },
     /// Replaces replicas with their copies. Swaps that no longer apply are skipped.
     Swap {
-        /// The swaps to apply.
         swaps: Vec<ReplicaSwap>,
         /// Whether to apply all swaps or none.
         together: bool,
     },
     /// Drop a marked backend that nothing refers to; refused (Conflict) otherwise.
-    Remove {
-        /// The backend to remove.
-        backend: BackendId,
-    },
+    Remove { backend: BackendId },
 }
 
 /// The replacement of a replica by a complete copy on another backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSwap {
-    /// The table id.
     pub table: TableId,
-    /// The partition id.
     pub partition: PartitionId,
-    /// The tablet id.
     pub tablet: TabletId,
     /// The version that was copied: the visible one, or that of the last commit when the replica is lost.
     pub version: u64,
@@ -487,7 +472,6 @@ impl std::fmt::Debug for NewRepository {
     }
 }
 
-/// The parameters of a new BACKUP job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewBackup {
     pub db: DbId,
@@ -547,10 +531,8 @@ pub enum RestoreStep {
     Finished,
 }
 
-/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The command was applied.
     Done,
     /// The command created an object with this id.
     Created(u64),
@@ -559,7 +541,11 @@ pub enum Outcome {
     /// One outcome for each command of a group.
     Group(Vec<Outcome>),
     /// Refused; nothing changed.
-    Refused { kind: String, message: String, number: u16 },
+    Refused {
+        kind: String,
+        message: String,
+        number: u16,
+    },
 }
 
 impl Outcome {

@@ -13,11 +13,9 @@ use coffer_proto::ids::{BackendId, DbId, TableId};
 pub struct PartitionRef<'a> {
     /// The database of a table that is not in the recycle bin.
     pub db: Option<DbId>,
-    /// The partition's table.
     pub table: TableId,
     /// The colocation group of a table that is not in the recycle bin.
     pub group: Option<&'a str>,
-    /// The partition itself.
     pub partition: &'a Partition,
 }
 
@@ -35,7 +33,6 @@ impl PartitionRef<'_> {
     }
 }
 
-/// The remaining references to a backend.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leftovers {
     /// Number of replicas of live tables.
@@ -74,7 +71,6 @@ impl State {
         live.chain(dropped)
     }
 
-    /// The remaining references to a backend.
     pub fn leftovers(&self, backend: BackendId) -> Leftovers {
         let mut left = Leftovers::default();
         for placed in self.all_partitions() {

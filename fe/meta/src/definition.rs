@@ -1,7 +1,5 @@
 //! The part of [`Command`](crate::command::Command) that ALTER TABLE, RECOVER, views and the recycle bin need.
 
-#![allow(missing_docs, reason = "fields are named after the catalog objects they become")]
-
 use crate::catalog::view::View;
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use coffer_table::{KeyRange, Schema};
@@ -11,7 +9,6 @@ use std::collections::BTreeMap;
 /// Where the tablets of one partition go: backends per bucket.
 pub type Placement = Vec<Vec<BackendId>>;
 
-/// A partition to create.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewPartition {
     pub name: String,
@@ -20,7 +17,6 @@ pub struct NewPartition {
     pub placement: Placement,
 }
 
-/// A change to catalog definitions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Definition {
     AddPartitions {
@@ -64,7 +60,6 @@ pub enum Definition {
         #[serde(default)]
         views: Option<NewTexts>,
     },
-    /// `Command::CreateDatabase` with properties.
     CreateDatabase {
         name: String,
         properties: BTreeMap<String, String>,
@@ -149,7 +144,6 @@ pub struct NewTexts {
     pub texts: Vec<NewText>,
 }
 
-/// One view's query before and after the rewrite.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewText {
     pub view: TableId,

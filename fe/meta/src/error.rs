@@ -8,7 +8,6 @@ pub use coffer_stdx::error::{Context, Error, ErrorKind, Reason, Result};
 
 /// MySQL error numbers.
 pub mod number {
-    #![allow(missing_docs, reason = "each is named after the function below that uses it")]
     pub const DATABASE_EXISTS: u16 = 1007;
     pub const DATABASE_NOT_THERE: u16 = 1008;
     pub const DATABASE_DENIED: u16 = 1044;
@@ -46,7 +45,6 @@ pub mod number {
     pub const QUERY_TIMEOUT: u16 = 3024;
 }
 
-/// A statement names a database that does not exist.
 pub fn unknown_database(name: &str) -> Error {
     Error::not_found(format!("Unknown database '{name}'")).numbered(number::UNKNOWN_DATABASE)
 }
@@ -56,7 +54,6 @@ pub fn no_database() -> Error {
     Error::invalid("No database selected").numbered(number::NO_DATABASE)
 }
 
-/// A table that does not exist.
 pub fn unknown_table(name: &str) -> Error {
     Error::not_found(format!("Unknown table '{name}'")).numbered(number::UNKNOWN_TABLE)
 }
@@ -69,17 +66,14 @@ pub fn pattern_too_long() -> Error {
     ))
 }
 
-/// A column that does not exist.
 pub fn unknown_column(column: &str, table: &str) -> Error {
     Error::not_found(format!("Unknown column '{column}' in '{table}'")).numbered(number::UNKNOWN_COLUMN)
 }
 
-/// A partition that does not exist.
 pub fn unknown_partition(partition: &str, table: &str) -> Error {
     Error::not_found(format!("Unknown partition {partition} in table {table}"))
 }
 
-/// CREATE DATABASE of an existing database.
 pub fn database_exists(name: &str) -> Error {
     Error::already_exists(format!("Can't create database '{name}'; database exists")).numbered(number::DATABASE_EXISTS)
 }
@@ -107,27 +101,22 @@ pub fn standby_database(name: &str) -> Error {
     .numbered(number::READ_ONLY_DATABASE)
 }
 
-/// CREATE TABLE of an existing table.
 pub fn table_exists(name: &str) -> Error {
     Error::already_exists(format!("Table '{name}' already exists")).numbered(number::TABLE_EXISTS)
 }
 
-/// BACKUP to, RESTORE from or SHOW of a repository that does not exist.
 pub fn unknown_repository(name: &str) -> Error {
     Error::not_found(format!("Repository {name} does not exist"))
 }
 
-/// A repository names a broker that does not exist.
 pub fn unknown_broker(name: &str) -> Error {
     Error::not_found(format!("broker does not exist: {name}"))
 }
 
-/// A statement that cannot be parsed.
 pub fn syntax(message: impl Into<String>) -> Error {
     Error::invalid(message).numbered(number::SYNTAX)
 }
 
-/// A statement for which the user lacks a privilege.
 pub fn privilege_needed(privilege: &str) -> Error {
     Error::denied(format!(
         "Access denied; you need (at least one of) the ({privilege}) privilege(s) for this operation"
@@ -142,12 +131,10 @@ pub fn login_denied(user: &str, host: &str, password: bool) -> Error {
         .numbered(number::LOGIN_DENIED)
 }
 
-/// The user lacks the required privileges on a database.
 pub fn database_denied(who: &str, database: &str) -> Error {
     Error::denied(format!("Access denied for user {who} to database '{database}'")).numbered(number::DATABASE_DENIED)
 }
 
-/// The user may not run `command` on a table.
 pub fn table_denied(command: &str, who: &str, table: &str) -> Error {
     Error::denied(format!("{command} command denied to user {who} for table '{table}'")).numbered(number::TABLE_DENIED)
 }

@@ -9,23 +9,16 @@ use crate::state::State;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::Serialize;
 
-/// An active job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunningJob {
-    /// The job id.
     pub id: JobId,
-    /// The job's label.
     pub label: String,
-    /// The job's kind.
     pub kind: JobKind,
 }
 
-/// Which statement made a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobKind {
-    /// BACKUP.
     Backup,
-    /// RESTORE.
     Restore,
     /// VERIFY or REPAIR.
     Verify,
@@ -51,11 +44,8 @@ impl JobKind {
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(untagged)]
 pub enum JobRef<'a> {
-    /// A BACKUP job.
     Backup(&'a BackupJob),
-    /// A RESTORE job.
     Restore(&'a RestoreJob),
-    /// A VERIFY or REPAIR job.
     Verify(&'a VerifyJob),
 }
 
@@ -66,7 +56,6 @@ pub(super) enum JobMut<'a> {
 }
 
 impl<'a> JobRef<'a> {
-    /// The kind.
     pub fn kind(self) -> JobKind {
         match self {
             JobRef::Backup(_) => JobKind::Backup,
@@ -102,7 +91,6 @@ impl<'a> JobRef<'a> {
         }
     }
 
-    /// The database the job runs in, if it has one.
     pub fn database(self) -> Option<DbId> {
         match self {
             JobRef::Backup(job) => Some(job.db),
@@ -111,7 +99,6 @@ impl<'a> JobRef<'a> {
         }
     }
 
-    /// The repository the job reads or writes.
     pub fn repository(self) -> RepositoryId {
         match self {
             JobRef::Backup(job) => job.repository,
@@ -247,12 +234,10 @@ impl State {
         kinds.into_iter().flatten()
     }
 
-    /// The jobs that are neither finished nor cancelled.
     pub fn active_jobs(&self) -> impl Iterator<Item = JobRef<'_>> {
         self.jobs().filter(|job| job.is_active())
     }
 
-    /// The job with this id.
     pub fn job(&self, id: JobId) -> Option<JobRef<'_>> {
         JobKind::ALL.into_iter().find_map(|kind| match kind {
             JobKind::Backup => self.backups.get(&id).map(JobRef::Backup),
@@ -266,7 +251,6 @@ impl State {
         self.active_jobs().find(|job| job.database() == Some(db)).map(RunningJob::from)
     }
 
-    /// A running job that uses a repository.
     pub fn running_job_on(&self, repository: RepositoryId) -> Option<RunningJob> {
         self.active_jobs().find(|job| job.repository() == repository).map(RunningJob::from)
     }

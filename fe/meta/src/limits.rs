@@ -4,13 +4,10 @@
 pub use crate::compat::in_limits::*;
 use std::time::Duration;
 
-/// Maximum databases per cluster.
 pub const MAX_DATABASES: usize = 10_000;
-/// Maximum tables per database.
 pub const MAX_TABLES_PER_DATABASE: usize = 100_000;
 /// Maximum columns per table.
 pub const MAX_COLUMNS: usize = 4_096;
-/// Maximum partitions per table.
 pub const MAX_PARTITIONS_PER_TABLE: usize = 20_000;
 /// Maximum recycle bin entries with the same kind, parent and name. Bounds memory when a script keeps dropping and
 /// recreating an object. Above the limit, an entry from the middle is erased before it expires.
@@ -21,33 +18,24 @@ pub const MAX_BUCKETS: u32 = 10_000;
 pub const MAX_TABLETS_PER_STATEMENT: usize = 200_000;
 /// Maximum replicas per tablet.
 pub const MAX_REPLICAS: u32 = 16;
-/// Maximum backends per cluster.
 pub const MAX_BACKENDS: usize = 1_000;
-/// Maximum frontends per cluster.
 pub const MAX_FRONTENDS: usize = 64;
 /// The largest frontend id. The id forms the low bits of the term that backends and brokers see.
 pub const MAX_FRONTEND_ID: u64 = (1 << FRONTEND_ID_BITS) - 1;
-/// Width of a frontend id in bits.
 pub const FRONTEND_ID_BITS: u32 = 12;
 /// Maximum outcomes kept to deduplicate retried statements. Enough for all that arrive while one waits for a leader.
 pub const MAX_KEPT_REQUESTS: usize = 16_384;
-/// How long statement outcomes are kept for retries, in milliseconds.
 pub const KEEP_REQUESTS_MS: u64 = 10 * 60 * 1_000;
 /// Maximum brokers per cluster, across all groups.
 pub const MAX_BROKERS: usize = 1_000;
-/// Maximum repositories per cluster.
 pub const MAX_REPOSITORIES: usize = 1_000;
-/// Maximum backup schedules per cluster.
 pub const MAX_SCHEDULES: usize = 256;
-/// Maximum snapshots in a schedule's ledger.
 pub const MAX_LEDGER_SNAPSHOTS: usize = 100_000;
 /// Maximum labels that one log entry adds to or removes from a ledger.
 pub const MAX_LEDGER_CHANGE: usize = 5_000;
 /// Maximum characters of an error message that a schedule records.
 pub const MAX_SCHEDULE_ERROR_CHARS: usize = 1_000;
-/// Maximum accounts per cluster.
 pub const MAX_USERS: usize = 10_000;
-/// Maximum roles per cluster.
 pub const MAX_ROLES: usize = 1_000;
 /// Maximum scopes on which one account or role holds privileges.
 pub const MAX_GRANTS: usize = 10_000;
@@ -63,7 +51,6 @@ pub const MAX_TABLETS_PER_JOB: usize = 300_000;
 pub const TABLETS_PER_JOB_CEILING: usize = 1_000_000;
 /// Ended backup and restore jobs kept per database, for SHOW.
 pub const MAX_ENDED_JOBS_PER_DATABASE: usize = 10;
-/// Maximum concurrent VERIFY and REPAIR jobs.
 pub const MAX_RUNNING_VERIFICATIONS: usize = 16;
 /// Ended VERIFY and REPAIR jobs kept for SHOW: this many manual ones, and this many scheduled ones.
 pub const MAX_ENDED_VERIFICATIONS: usize = 50;
@@ -78,7 +65,6 @@ pub const MAX_TEXT_BYTES: usize = 64 << 10;
 
 /// How long a proposal may take to enter the log before the statement fails.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Interval between the leader's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_millis(150);
 /// Timeout for one AppendEntries round trip, after which it is resent. Much longer than the heartbeat interval, because
 /// replies are slow on a busy machine and a leader that gets none steps down.
@@ -99,7 +85,6 @@ pub const LEADER_SILENT: Duration = Duration::from_secs(3);
 pub const LEADER_WAIT: Duration = Duration::from_secs(15);
 /// Timeout for one read index request to the leader.
 pub const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Retry interval for operations that need a leader.
 pub const LEADER_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Startup completes after this time even if no leader has contacted the frontend.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(5);

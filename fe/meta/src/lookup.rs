@@ -18,28 +18,20 @@ use std::collections::BTreeSet;
 
 pub use crate::jobs::{JobKind, RunningJob};
 
-/// A tablet's location in the catalog.
 #[derive(Debug, Clone, Copy)]
 pub struct TabletPlace<'a> {
-    /// The tablet's database.
     pub database: &'a Database,
-    /// The tablet's table.
     pub table: &'a Table,
-    /// The tablet's partition.
     pub partition: &'a Partition,
-    /// The tablet.
     pub tablet: &'a Tablet,
-    /// The tablet's bucket number.
     pub bucket: usize,
 }
 
 impl State {
-    /// The backup schedule with this name.
     pub fn find_schedule(&self, name: &str) -> Option<&Schedule> {
         self.schedules.values().find(|schedule| schedule.spec.name == name)
     }
 
-    /// The database with this name.
     pub fn find_database(&self, name: &str) -> Option<&Database> {
         self.databases.values().find(|database| database.name == name)
     }
@@ -95,23 +87,19 @@ impl State {
         Ok(())
     }
 
-    /// A table by ids.
     pub fn table_by_id(&self, db: DbId, table: TableId) -> Option<(&Database, &Table)> {
         let database = self.databases.get(&db)?;
         Some((database, database.tables.get(&table)?))
     }
 
-    /// The repository with this name.
     pub fn find_repository(&self, name: &str) -> Option<&Repository> {
         self.repositories.values().find(|repository| repository.name == name)
     }
 
-    /// The repository with this name, or a not-found error.
     pub fn repository(&self, name: &str) -> Result<&Repository> {
         self.find_repository(name).ok_or_else(|| error::unknown_repository(name))
     }
 
-    /// The frontend at an address.
     pub fn frontend_at(&self, host: &str, port: u16) -> Option<&Frontend> {
         self.frontends.values().find(|frontend| frontend.host == host && frontend.port == port)
     }
@@ -121,7 +109,6 @@ impl State {
         (1..self.next_frontend).contains(&frontend) && !self.frontends.contains_key(&frontend)
     }
 
-    /// The backend added under this address.
     pub fn backend_at(&self, host: &str, port: u16) -> Option<&Backend> {
         self.backends.values().find(|backend| backend.host == host && backend.port == port)
     }
@@ -184,7 +171,6 @@ impl State {
         })
     }
 
-    /// Finds a tablet's location in the catalog.
     pub fn tablet(&self, id: TabletId) -> Option<TabletPlace<'_>> {
         for database in self.databases.values() {
             for table in database.tables.values() {

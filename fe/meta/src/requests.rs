@@ -15,12 +15,10 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Whether no outcome is recorded.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// The recorded outcome of a request.
     pub fn answer(&self, request: &str) -> Option<&Outcome> {
         self.answers.get(request)
     }

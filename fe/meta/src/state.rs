@@ -38,9 +38,7 @@ pub struct State {
     /// Outcomes of recent statements, for deduplicating retries.
     #[serde(default, skip_serializing_if = "Requests::is_empty")]
     pub requests: Requests,
-    /// Backends by id.
     pub backends: BTreeMap<BackendId, Backend>,
-    /// Broker groups by name.
     pub brokers: BTreeMap<String, BrokerGroup>,
     /// Repositories by id. Names are unique.
     pub repositories: BTreeMap<RepositoryId, Repository>,
@@ -70,7 +68,6 @@ pub struct State {
     /// VERIFY and REPAIR jobs by id; the last few are kept when ended.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub verifications: Map<JobId, VerifyJob>,
-    /// The latest verification results of each repository.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repository_health: BTreeMap<RepositoryId, RepositoryHealth>,
     /// The recycle bin, keyed by the id of the dropped object.

@@ -11,7 +11,6 @@ use datafusion::common::Result;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Name of the only catalog.
 pub(crate) const CATALOG: &str = "internal";
 
 /// Views that were planned for a statement, by database and name.
@@ -36,7 +35,6 @@ impl ViewSlots {
     }
 }
 
-/// All databases of a statement.
 #[derive(Debug)]
 pub(crate) struct Catalog {
     databases: BTreeMap<String, Arc<Database>>,

@@ -26,7 +26,6 @@ pub(super) const EXACT_SCALE: i8 = 18;
 const DATETIME_DIGITS: u8 = 14;
 const SECOND_US: i64 = 1_000_000;
 
-/// Whether this is DATE or DATETIME.
 pub fn has_date(kind: &DataType) -> bool {
     matches!(kind, DataType::Date32 | DataType::Date64 | DataType::Timestamp(..))
 }

@@ -25,7 +25,6 @@ pub fn declared_fraction(field: &Field) -> Option<u8> {
     field.metadata().get(FRACTION)?.parse().ok()
 }
 
-/// The columns of a result.
 pub fn columns(schema: &Schema) -> Vec<Column> {
     schema.fields().iter().map(|field| column(field)).collect()
 }
@@ -72,7 +71,6 @@ fn column(field: &Field) -> Column {
     column
 }
 
-/// The rows of a batch.
 pub fn rows(batch: &RecordBatch) -> Result<Vec<Row>> {
     let mut rows: Vec<Row> = (0..batch.num_rows()).map(|_| Row::with_capacity(batch.num_columns())).collect();
     for array in batch.columns() {

@@ -33,7 +33,6 @@ impl Engine {
         Engine::over(meta, Arc::new(Flight::new(Arc::new(backends))), config)
     }
 
-    /// An engine that runs each query in a worker process.
     pub fn with_workers(meta: Meta, backends: Backends, config: &Config) -> Result<Engine> {
         Ok(Engine { meta, runner: Runner::Workers(Workers::new(Arc::new(backends), config)?) })
     }

@@ -20,7 +20,6 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// A batch with one integer column `n`.
 pub(super) fn ints(values: &[i32]) -> RecordBatch {
     let array = Arc::new(Int32Array::from(values.to_vec())) as _;
     RecordBatch::try_from_iter_with_nullable([("n", array, true)]).unwrap()

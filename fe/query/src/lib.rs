@@ -97,14 +97,11 @@ const SAME_NAMES: &str = "require unique expression names";
 /// Number of top memory consumers named in an out-of-memory error.
 const NAMED_CONSUMERS: usize = 3;
 
-/// The user and session settings of a query.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Caller {
     /// The user, for `user()` and for privilege checks.
     pub who: Who,
-    /// The current database.
     pub database: Option<String>,
-    /// The connection id.
     pub connection: u32,
     /// The value of `version()`.
     #[serde(skip)]
@@ -162,7 +159,6 @@ impl Executor {
         (*self.base).borrow()
     }
 
-    /// Plan a statement and start it. The rows come from the stream.
     async fn query(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
         let executor = self.clone();
         on_deep_stack(self.lane.handle().clone(), async move {

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 /// The planner's access to the catalog.
 #[async_trait]
 pub(super) trait Metadata: Send + Sync {
-    /// Resolve names to tables and views.
     async fn lookup(&self, lookup: Lookup) -> Result<Pinned>;
 }
 

@@ -12,7 +12,6 @@ use datafusion::sql::sqlparser::ast::{ObjectName, ObjectNamePart, Query, Select,
 use std::collections::{HashMap, VecDeque};
 use std::ops::ControlFlow;
 
-/// Refuse a statement whose CTEs expand beyond the limit.
 pub(super) fn check_statement(parsed: &mut Parsed) -> Result<()> {
     let mut expansion = Expansion::default();
     parsed.visit(&mut expansion);

@@ -6,7 +6,6 @@ use datafusion::common::config::{ConfigNonZeroUsize, ExecutionOptions};
 /// Spill files that one merge reads at a time. Without a bound, one partition's merge takes the whole pool and the other
 /// partitions fail.
 pub(super) const MERGE_FAN_IN: usize = 4;
-/// Minimum number of execution partitions.
 pub(super) const MIN_PARTITIONS: usize = 2;
 const POOL_BYTES_PER_PARTITION: usize = 16 << 20;
 const POOL_BYTES_PER_BATCH_ROW: usize = 64 << 10;

@@ -30,7 +30,6 @@ pub(super) fn spell_out(parsed: &mut Parsed, columns: Vec<Vec<Column>>) {
     parsed.visit(&mut SpellOut(columns.into_iter()));
 }
 
-/// Whether an item is a wildcard without REPLACE or RENAME.
 fn is_star(item: &SelectItem) -> bool {
     matches!(item, SelectItem::Wildcard(options) | SelectItem::QualifiedWildcard(_, options)
         if options.opt_replace.is_none() && options.opt_rename.is_none())

@@ -11,7 +11,6 @@ use futures::{StreamExt, TryStreamExt};
 
 /// A running query. Dropping it ends the query.
 pub struct QueryStream {
-    /// The columns, for the protocol.
     pub columns: Vec<Column>,
     schema: SchemaRef,
     pub(super) batches: Batches,
@@ -23,17 +22,14 @@ impl QueryStream {
         QueryStream { columns: columns(&schema, headings), schema, batches }
     }
 
-    /// The Arrow schema of the batches.
     pub fn schema(&self) -> SchemaRef {
         SchemaRef::clone(&self.schema)
     }
 
-    /// The result as Arrow batches.
     pub fn into_batches(self) -> BoxStream<'static, Result<RecordBatch>> {
         self.batches
     }
 
-    /// The result as chunks of rows.
     pub fn into_rows(self) -> BoxStream<'static, Result<Vec<Row>>> {
         self.into_slices(encode::ROWS_PER_CHUNK).and_then(|slice| std::future::ready(encode::rows(&slice))).boxed()
     }
@@ -48,7 +44,6 @@ impl QueryStream {
     }
 }
 
-/// The columns of a result; `headings` as in [`QueryStream::new`].
 fn columns(schema: &Schema, headings: Option<Vec<String>>) -> Vec<Column> {
     let mut columns = encode::columns(schema);
     if let Some(headings) = headings.filter(|headings| headings.len() == columns.len()) {

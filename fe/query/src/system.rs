@@ -23,7 +23,6 @@ const CHARACTER_SET: &str = "utf8mb4";
 /// The name of the one constraint of AGGREGATE and UNIQUE KEY tables.
 const KEY: &str = "unique_key";
 
-/// DataFusion's schema provider for `information_schema`.
 #[derive(Debug)]
 pub(crate) struct System {
     pinned: Arc<Pinned>,

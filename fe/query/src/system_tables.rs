@@ -120,7 +120,6 @@ pub(super) fn columns_of(table: &str) -> Option<Vec<&'static str>> {
     Some(columns.split_whitespace().collect())
 }
 
-/// The name of every column of every table.
 pub(super) fn column_names() -> impl Iterator<Item = &'static str> {
     TABLES.iter().flat_map(|(_, columns)| columns.split_whitespace().map(|column| column.trim_end_matches('#')))
 }

@@ -42,7 +42,6 @@ pub(super) struct QueryRuntime {
 }
 
 impl QueryRuntime {
-    /// Starts one worker thread per core.
     pub(super) fn new() -> Result<QueryRuntime> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
@@ -69,12 +68,10 @@ impl QueryRuntime {
         }
     }
 
-    /// The runtime handle on which to plan and start queries.
     pub(super) fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Spawns a query and returns the stream of its batches.
     pub(super) fn run(&self, mut batches: SendableRecordBatchStream) -> Running {
         let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
         let schema = batches.schema();

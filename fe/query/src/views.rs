@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 /// Maximum views that one statement may read, directly or indirectly.
 const MAX_VIEWS: usize = 64;
-/// Maximum length of a view's stored query.
 const MAX_KEPT_BYTES: usize = 1 << 20;
 
 /// A view that a statement reads, directly or indirectly. Its dependencies are listed before it.
@@ -44,7 +43,6 @@ pub(super) struct ResolvedView {
 pub struct Described {
     /// The query text, with every table name qualified.
     pub query: String,
-    /// The columns, with the query's names and types.
     pub columns: Vec<Column>,
     /// Database and name of every view that the query reads, directly or indirectly.
     pub views: Vec<(String, String)>,
@@ -137,7 +135,6 @@ async fn plan_either_way(context: &SessionContext, mut parsed: Parsed) -> Result
     plan.map_err(|error| from_engine(&error))
 }
 
-/// Renames the plan's columns to the view's column names.
 fn renamed(plan: LogicalPlan, view: &View) -> Result<LogicalPlan> {
     let columns = plan.schema().columns();
     if columns.len() != view.columns.len() {
@@ -187,7 +184,6 @@ impl Executor {
         .await
     }
 
-    /// The query with each star expanded to its current columns.
     async fn without_stars(&self, request: &Request, metadata: &dyn Metadata, query: &str) -> Result<String> {
         let mut parsed = statement::parse(query)?;
         let mut columns = Vec::new();

@@ -25,7 +25,6 @@ pub(super) struct Barrier {
 }
 
 impl Barrier {
-    /// Starts the task that serves waiting reads.
     pub(super) fn start(core: Core) -> Barrier {
         let (asks, waiting) = mpsc::channel(MAX_WAITING);
         let (trouble, seen) = watch::channel(None);

@@ -42,7 +42,6 @@ impl Meta {
     }
 }
 
-/// Opens the directory and starts Raft.
 async fn open(opening: Opening) -> Result<Meta> {
     let dir = opening.dir.clone();
     let home = Arc::new(match MetaDir::find(&dir)? {

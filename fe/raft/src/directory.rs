@@ -24,7 +24,6 @@ use std::path::{Path, PathBuf};
 const FORMAT: u32 = 1;
 /// Marks a directory whose log may be empty.
 const NEW: &str = "new";
-/// The id of the first frontend of a cluster.
 pub const FIRST_NODE: NodeId = 1;
 
 /// An open metadata directory. Dropping it releases the lock.
@@ -159,7 +158,6 @@ impl MetaDir {
 }
 
 impl Identity {
-    /// The identity in a directory, if it has one.
     pub(super) fn read(dir: &Path) -> Result<Option<Identity>> {
         let path = dir.join("identity");
         let bytes = match std::fs::read(&path) {

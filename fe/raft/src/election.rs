@@ -30,10 +30,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(1_200);
 const CALLBACK_TIMEOUT: Duration = Duration::from_millis(800);
 /// Range of the delay before a voter that refused is asked again, in milliseconds.
 const RETRY_DELAY_MS: (u64, u64) = (50, 150);
-/// Minimum interval between log messages about failed pre-votes.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Handles a pre-vote request.
 pub(super) async fn answer(core: &Core, request: &v1::PreVoteRequest) -> Result<v1::PreVoteReply> {
     let asker = request.peer.as_ref().map_or(0, |peer| peer.from);
     let theirs: Option<LogId> = serde_json::from_slice(&request.last)
@@ -54,7 +52,6 @@ pub(super) trait PreVoteClient: Send + Sync + 'static {
     fn ask(&self, voter: (NodeId, &str), last: Option<LogId>) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// Sends pre-vote requests over gRPC.
 pub(super) struct GrpcPreVoteClient {
     pub(super) peers: Peers,
     /// This frontend's address, at which voters check that they can reach it.
@@ -68,7 +65,6 @@ impl PreVoteClient for GrpcPreVoteClient {
     }
 }
 
-/// Converts a pre-vote reply into a grant or a refusal.
 fn interpret_reply(answer: Result<v1::PreVoteReply>) -> Result<()> {
     match answer {
         Ok(reply) if reply.yes => Ok(()),

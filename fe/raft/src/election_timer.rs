@@ -7,13 +7,11 @@ use openraft::Raft;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A handle to the election state, shared by all clones.
 #[derive(Clone)]
 pub(super) struct ElectionTimer {
     election: Arc<Mutex<ElectionState>>,
 }
 
-/// The id of the last local log entry.
 pub(super) fn last_log_id(raft: &Raft<TypeConfig>) -> Option<LogId> {
     raft.data_metrics().borrow().last_log
 }

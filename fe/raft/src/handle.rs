@@ -39,24 +39,18 @@ pub struct Meta {
 /// A frontend's startup parameters.
 #[derive(Debug, Clone, Default)]
 pub struct Opening {
-    /// The metadata directory.
     pub dir: PathBuf,
     /// The "host:port" at which other nodes reach this frontend's gRPC service.
     pub address: String,
     /// gRPC address of a frontend of the cluster to join, for the first start.
     pub helper: Option<String>,
-    /// Port of the MySQL service.
     pub mysql_port: u16,
-    /// Port of the HTTP service.
     pub http_port: u16,
-    /// When the process started, milliseconds since the epoch.
     pub started_ms: u64,
 }
 
-/// Where the leader is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leader {
-    /// This frontend is the leader.
     Here,
     /// Another frontend is the last known leader.
     At(NodeId, String),
@@ -162,7 +156,6 @@ impl Meta {
         self.barrier_within(limits::LEADER_WAIT).await
     }
 
-    /// Like [`Meta::barrier`], with a custom timeout.
     pub async fn barrier_within(&self, wait: Duration) -> Result<()> {
         match &self.log {
             Log::Memory { .. } => Ok(()),
@@ -250,7 +243,6 @@ impl Meta {
         self.shared.complain(text);
     }
 
-    /// The id of this frontend in Raft.
     pub fn node_id(&self) -> NodeId {
         self.node_id
     }

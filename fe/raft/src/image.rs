@@ -43,7 +43,6 @@ enum Kind {
     /// A database without its tables.
     Database = 3,
     Table = 4,
-    /// A load.
     Transaction = 5,
     Backup = 6,
     Restore = 7,

@@ -16,11 +16,8 @@ use openraft::{BasicNode, ChangeMembers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Poll interval while an added frontend has not started or caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay before a failed step is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Timeout for one membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A frontend's desired membership, according to the catalog.
@@ -46,15 +43,14 @@ enum Step {
     /// Remove all dropped voters in one change. Removing them one by one could leave a configuration without a live
     /// majority.
     RemoveVoters(BTreeSet<NodeId>),
-    /// Remove dropped learners.
     RemoveLearners(BTreeSet<NodeId>),
-    /// Add a new frontend as a learner.
-    AddLearner { id: NodeId, address: String },
-    /// Promote a learner to voter.
+    AddLearner {
+        id: NodeId,
+        address: String,
+    },
     Promote(NodeId),
     /// Nothing can be done yet; poll again.
     Wait,
-    /// The membership matches the catalog.
     UpToDate,
 }
 
@@ -109,7 +105,6 @@ fn plan(
     if waits { Step::Wait } else { Step::UpToDate }
 }
 
-/// Reconciles the membership with the catalog until shutdown.
 pub async fn supervise(meta: Meta, shutdown: Shutdown) {
     let Some((core, _)) = meta.core() else { return };
     meta.while_leading(&shutdown, || run(&meta, core)).await;
@@ -170,13 +165,11 @@ async fn take(core: &Core, step: Step) -> Result<()> {
     changed.map(drop).map_err(|error| Error::unavailable(error.to_string()))
 }
 
-/// The ids of the current voters.
 pub fn voters(meta: &Meta) -> BTreeSet<NodeId> {
     let Some((core, _)) = meta.core() else { return BTreeSet::new() };
     core.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
 }
 
-/// Waits until none of `ids` is a member.
 pub async fn wait_until_removed(meta: &Meta, ids: &[NodeId]) -> Result<()> {
     let Some((core, _)) = meta.core() else { return Ok(()) };
     let wait = core.raft.wait(Some(CHANGE_TIMEOUT));

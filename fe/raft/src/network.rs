@@ -27,7 +27,6 @@ use tokio::task::JoinHandle;
 const BATCH_BYTES: usize = 2 << 20;
 /// The size above which a message is sent in the background.
 const LARGE_BYTES: usize = 256 << 10;
-/// Timeout for a large message.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between the heartbeats that accompany a large message.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -64,7 +63,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// A connection to one frontend.
 pub(super) struct Connection {
     endpoint: Endpoint,
     large: Option<Large>,

@@ -77,7 +77,6 @@ impl Offline {
         Ok(Offline { dir: dir.to_owned(), identity, state, meta, snapshot_reaches, committed, vote, _lock: lock })
     }
 
-    /// The state.
     pub fn state(&self) -> &State {
         &self.state
     }

@@ -28,10 +28,8 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// A frontend's failure record expires when it has not been called for this long.
 const SILENCE_EXPIRY: Duration = Duration::from_secs(3);
 
-/// How long a successful reachability check is cached.
 const REACHABILITY_TTL: Duration = Duration::from_secs(1);
 
-/// Minimum interval between log messages about refusals.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The client for other frontends. Clones share channels.
@@ -102,7 +100,6 @@ impl Peers {
         Peers { inner: Arc::new(inner) }
     }
 
-    /// The cluster this frontend belongs to.
     pub fn cluster_id(&self) -> &str {
         &self.inner.cluster_id
     }
@@ -160,7 +157,6 @@ impl Peers {
         self.await_reply(address, limit, sent).await.map(|reply| reply.body)
     }
 
-    /// Requests the status of the frontend at this address.
     pub async fn status(&self, address: &str, limit: Duration) -> Result<v1::FrontendStatus> {
         let request = v1::StatusRequest { peer: Some(self.head(0)) };
         let mut client = self.client(address)?;

@@ -38,7 +38,6 @@ pub(super) enum PreVoteRefusal {
     Voted(NodeId),
     /// The voter has entries that the candidate lacks.
     LongerLog,
-    /// The voter cannot reach the candidate.
     Unreached(String),
 }
 
@@ -54,7 +53,6 @@ impl fmt::Display for PreVoteRefusal {
 }
 
 impl ElectionState {
-    /// Starts measuring silence at `now`.
     pub(super) fn new(now: Instant) -> ElectionState {
         ElectionState { silent: Duration::ZERO, looked: now, voted: None }
     }
@@ -114,7 +112,6 @@ pub(super) enum ElectionAction {
     Wait,
     /// Start an election immediately, because there is no other voter.
     Stand,
-    /// Run a pre-vote.
     PreVote,
 }
 

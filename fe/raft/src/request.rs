@@ -26,7 +26,6 @@ pub struct Request {
 }
 
 impl Request {
-    /// The statement with this id.
     pub fn new(id: impl Into<String>) -> Request {
         Request { id: id.into(), step: AtomicU32::new(0), preparatory_steps: AtomicU32::new(0) }
     }

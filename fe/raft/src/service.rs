@@ -27,14 +27,12 @@ use tonic::{Request, Response, Status, Streaming};
 /// The body size in bytes above which entries are decoded on a blocking thread.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// The service, ready to be added to a server.
 pub fn service(meta: Meta) -> PeerServer<Service> {
     PeerServer::new(Service { meta })
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Answers [`Peer`] calls.
 pub struct Service {
     meta: Meta,
 }

@@ -74,7 +74,6 @@ impl Shared {
         change(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Publishes the applied index to watchers.
     pub(super) fn announce(&self, index: u64) {
         self.applied.send_replace(index);
     }

@@ -12,11 +12,9 @@ use std::time::Duration;
 /// Statistics of the snapshots that this frontend has written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotFigures {
-    /// Snapshots written since startup.
     pub written: u64,
     /// Size of the last snapshot in bytes.
     pub bytes: u64,
-    /// Time taken to write the last snapshot.
     pub took: Duration,
     /// How long the last snapshot blocked changes to the state.
     pub held_up: Duration,
@@ -24,16 +22,13 @@ pub struct SnapshotFigures {
     pub running: bool,
 }
 
-/// Log and snapshot statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Batches of the log made durable, one fsync each.
     pub fsyncs: u64,
-    /// Log entries written.
     pub entries: u64,
     /// Bytes of log entries written.
     pub bytes: u64,
-    /// Snapshot statistics.
     pub snapshots: SnapshotFigures,
 }
 

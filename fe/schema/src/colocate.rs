@@ -16,11 +16,8 @@ use coffer_table::ColumnType;
 /// What a table must have in common with its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shape {
-    /// Buckets per partition.
     pub buckets: u32,
-    /// Replicas per bucket.
     pub replicas: u32,
-    /// Names and types of the distribution columns.
     pub columns: Vec<(String, ColumnType)>,
 }
 
@@ -36,7 +33,6 @@ impl Shape {
     }
 }
 
-/// The group of a table.
 pub fn group_of(table: &Table) -> Option<&str> {
     table.group()
 }

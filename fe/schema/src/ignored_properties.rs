@@ -51,7 +51,6 @@ const INERT: [(&str, Shape); 43] = [
     ("variant_enable_flatten_nested", Shape::Bool),
     ("write_quorum", Shape::OneOf("write quorum", &["MAJORITY", "ONE", "ALL"])),
 ];
-/// Keys whose values are not checked.
 const UNCHECKED: [&str; 43] = [
     "allow_async_write_back",
     "auto_analyze_policy",
@@ -97,7 +96,6 @@ const UNCHECKED: [&str; 43] = [
     "vertical_compaction_num_columns_per_group",
     "warehouse",
 ];
-/// Prefixes of keys whose values are not checked.
 const UNCHECKED_PREFIXES: [&str; 4] = ["changelog.", "data_sort.", "datacache.", "flat_json."];
 /// Keys or key prefixes that would change a table's rows, each with the values that turn it off and an alternative.
 const UNSUPPORTED: [(&str, &[&str], &str); 6] = [

@@ -17,7 +17,6 @@ pub const STEP_PREFIX: &str = "p_";
 pub struct Moment {
     /// Days since 1970-01-01.
     pub days: i32,
-    /// Hour of the day.
     pub hour: u32,
 }
 

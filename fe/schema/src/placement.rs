@@ -19,10 +19,8 @@ const NEARLY_FULL: u64 = 90;
 /// rounded to quarters.
 const QUARTERS: u64 = 4;
 
-/// A backend that may receive tablets.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
-    /// The backend's id.
     pub backend: BackendId,
     /// The backend's host. Backends with the same host share a failure domain.
     pub host: &'a str,
@@ -30,7 +28,6 @@ pub struct Candidate<'a> {
     pub tablets: u64,
     /// The total disk capacity; 0 if unknown.
     pub total_bytes: u64,
-    /// The free disk space.
     pub available_bytes: u64,
 }
 
@@ -89,7 +86,6 @@ impl Places {
         Places::among(&backends.into_iter().map(unknown).collect::<Vec<_>>())
     }
 
-    /// Creates a placer for these candidates.
     pub fn among(candidates: &[Candidate<'_>]) -> Places {
         let most = candidates.iter().map(|candidate| candidate.available_bytes).max().unwrap_or(0);
         let weight = |candidate: &Candidate<'_>| {
@@ -119,22 +115,18 @@ impl Places {
         Places { heap, constants, hosts: hosts.len(), turn: 0 }
     }
 
-    /// How many backends there are.
     pub fn len(&self) -> usize {
         self.heap.len()
     }
 
-    /// Whether a backend is a candidate.
     pub fn has(&self, backend: BackendId) -> bool {
         self.constants.contains_key(&backend)
     }
 
-    /// Whether two candidates run on the same host.
     pub fn same_host(&self, one: BackendId, other: BackendId) -> bool {
         self.constants.get(&one).zip(self.constants.get(&other)).is_some_and(|(one, other)| one.host == other.host)
     }
 
-    /// Whether there are no candidates.
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()
     }
@@ -183,7 +175,6 @@ impl Places {
     }
 }
 
-/// The error for having fewer live backends than replicas.
 pub fn too_few(replicas: u32, alive: usize) -> Error {
     Error::unavailable(format!(
         "replication num should be less than the number of available backends. replication num is {replicas}, available \

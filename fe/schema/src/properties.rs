@@ -20,7 +20,6 @@ const DYNAMIC: &str = "dynamic_partition.";
 
 /// Valid only on UNIQUE KEY tables. Rows with equal keys are merged on read whatever its value.
 const MERGE_ON_WRITE: &str = "enable_unique_key_merge_on_write";
-/// The property that lists the columns with bloom filters.
 pub const BLOOM_FILTER_COLUMNS: &str = "bloom_filter_columns";
 
 /// The largest period offset that a property may have. `max_dynamic_partition_num` limits the number of partitions.
@@ -48,7 +47,6 @@ const DYNAMIC_KEYS: [(&str, Shape); 17] = [
     ("time_zone", Shape::Text),
 ];
 
-/// The validated properties of CREATE TABLE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableProperties {
     /// The requested replica count; if `None`, the caller picks a default.

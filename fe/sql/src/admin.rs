@@ -60,7 +60,6 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Err(known::refuse(cursor))
 }
 
-/// Parses the rest of ADMIN SHOW REPLICA.
 fn replicas(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let status = cursor.need_one_of(&["STATUS", "DISTRIBUTION"])? == "STATUS";
     cursor.need("FROM")?;

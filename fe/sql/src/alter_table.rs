@@ -8,7 +8,6 @@ use crate::{create_table, names};
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Parses the rest of ALTER TABLE.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let table: ObjectName = cursor.object_name("a table name")?;
     if cursor.eat("SET") {
@@ -58,7 +57,6 @@ fn refuse(cursor: &Cursor<'_>) -> Error {
     cursor.expected("SET, ADD PARTITION, DROP PARTITION or RENAME")
 }
 
-/// Parses the rest of MODIFY PARTITION.
 fn modify_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let all = [Token::LParen, Token::Mul, Token::RParen];
     let names = if all.iter().enumerate().all(|(at, token)| cursor.nth(at) == token) {
@@ -77,7 +75,6 @@ fn modify_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     Ok(TableChange::ModifyPartitions { names, properties })
 }
 
-/// Parses the rest of ADD PARTITION.
 fn add_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let if_not_exists = cursor.is("IF");
     let partition = crate::partition_by::partition_after_word(cursor)?;
@@ -169,7 +166,6 @@ fn place(cursor: &mut Cursor<'_>) -> Result<Place> {
     if cursor.eat("AFTER") { cursor.name("a column name").map(Place::After) } else { Ok(Place::Same) }
 }
 
-/// Parses the rest of REPLACE WITH TABLE.
 fn replace(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let with = cursor.name("a table name")?;
     let mut swap = true;

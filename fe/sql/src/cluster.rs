@@ -6,7 +6,6 @@ use crate::{known, names};
 use coffer_fe_meta::error::{Error, Result};
 use std::collections::BTreeSet;
 
-/// Parses the rest of ALTER SYSTEM.
 pub(super) fn alter_system(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let change = if cursor.eat_all(&["ADD", "BACKEND"]) {
         let added = addresses(cursor)?;
@@ -44,7 +43,6 @@ pub(super) fn alter_system(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Cluster(ClusterStatement::AlterSystem(change)))
 }
 
-/// Parses the rest of CANCEL DECOMMISSION BACKEND.
 pub(super) fn cancel_decommission(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Cluster(ClusterStatement::AlterSystem(AlterSystem::CancelDecommission(backends(cursor)?))))
 }

@@ -38,7 +38,6 @@ fn not_supported(what: &str) -> Error {
     Error::not_supported(format!("{what} in CREATE TABLE is not supported"))
 }
 
-/// Parses the rest of CREATE TABLE.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_not_exists = cursor.if_not_exists();
     let table = cursor.object_name("a table name")?;

@@ -63,7 +63,6 @@ const RESERVED: [&str; 38] = [
     "WITH",
 ];
 
-/// A position in the tokens of one statement.
 pub(super) struct Cursor<'a> {
     sql: &'a str,
     /// The tokens, without whitespace and comments.
@@ -177,12 +176,10 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The current token, if it is an unquoted word.
     pub(super) fn peek_word(&self) -> Option<&str> {
         self.nth_word(0)
     }
 
-    /// Whether the token `n` positions ahead is `word`.
     pub(super) fn is_nth(&self, n: usize, word: &str) -> bool {
         self.nth_word(n).is_some_and(|found| found.eq_ignore_ascii_case(word))
     }
@@ -299,7 +296,6 @@ impl<'a> Cursor<'a> {
         Ok(text)
     }
 
-    /// Parses an integer.
     pub(super) fn number<N: std::str::FromStr>(&mut self, what: &str) -> Result<N> {
         let number = match self.peek() {
             Token::Number(digits, false) => digits.parse().ok(),
@@ -410,12 +406,10 @@ impl<'a> Cursor<'a> {
         if self.eat_one_of(&["FROM", "IN"]) { self.name(what).map(Some) } else { Ok(None) }
     }
 
-    /// Fails if any tokens remain.
     pub(super) fn end(&self) -> Result<()> {
         if self.at_end() { Ok(()) } else { Err(self.expected("end of statement")) }
     }
 
-    /// The remaining text of the statement.
     pub(super) fn rest(&self) -> &'a str {
         &self.sql[self.offset()..]
     }
@@ -475,7 +469,6 @@ fn locator(sql: &str) -> impl FnMut(Location) -> usize {
     }
 }
 
-/// A syntax error at a byte of `sql`.
 fn syntax_at(sql: &str, offset: usize, why: &str) -> Error {
     let (before, near) = sql.split_at(offset);
     let line = before.matches('\n').count() + 1;

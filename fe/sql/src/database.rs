@@ -27,7 +27,6 @@ pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }))
 }
 
-/// Parses the rest of DROP DATABASE.
 pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     let name = cursor.name("a database name")?;

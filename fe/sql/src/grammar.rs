@@ -23,7 +23,6 @@ const SHIFT: u8 = 25;
 const BIT_XOR: u8 = 42;
 const UNARY: u8 = 45;
 
-/// The SQL dialect for parsing queries.
 #[derive(Debug)]
 pub struct Grammar;
 

@@ -11,7 +11,6 @@
 mod account;
 mod admin;
 mod alter_table;
-#[allow(missing_docs, reason = "field names say what the grammar in the variant's comment shows")]
 pub mod ast;
 mod backup;
 mod broker_load;
@@ -78,7 +77,6 @@ pub fn index(definition: &str) -> Result<ast::Index> {
     cursor.end().map(|()| index)
 }
 
-/// Parses a comma-separated list of column names.
 pub fn column_list(text: &str) -> Result<Vec<String>> {
     let mut cursor = Cursor::new(text)?;
     let names = cursor.list(|cursor| cursor.name("a column name"))?;

@@ -6,15 +6,12 @@
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_table::name::is_name_char;
 
-/// The pattern for labels.
 pub const LABEL_PATTERN: &str = "^[-_A-Za-z0-9:]{1,128}$";
 /// The pattern for database, partition, repository and broker names.
 pub const COMMON_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9-_]{0,63}$";
-/// The pattern for table names.
 pub const TABLE_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9-_]*$";
 /// Maximum characters of a table name.
 pub const MAX_TABLE_NAME: usize = 64;
-/// The pattern for column names.
 pub const COLUMN_PATTERN: &str = "^[_a-zA-Z@0-9][.a-zA-Z0-9_+-/?@#$%^&*\"\\s,:]{0,255}$";
 /// The variable that turns on non-ASCII names in Doris.
 pub const UNICODE_NAMES: &str = "enable_unicode_name_support";
@@ -22,7 +19,6 @@ pub const UNICODE_NAMES: &str = "enable_unicode_name_support";
 pub const ANY_SCRIPT: &str = "(non-ASCII letters are allowed too)";
 const RESERVED_PARTITION_PREFIX: &str = "placeholder_";
 
-/// Validates a snapshot or load label.
 pub fn check_label(label: &str) -> Result<()> {
     let good = |c: char| is_name_char(c) || c == ':';
     if (1..=128).contains(&label.chars().count()) && label.chars().all(good) {
@@ -31,7 +27,6 @@ pub fn check_label(label: &str) -> Result<()> {
     Err(Error::invalid(format!("Label format error. regex: {LABEL_PATTERN}, label: {label} {ANY_SCRIPT}")))
 }
 
-/// Validates a database name.
 pub fn check_database(name: &str) -> Result<()> {
     if is_common(name) {
         return Ok(());
@@ -42,7 +37,6 @@ pub fn check_database(name: &str) -> Result<()> {
     .numbered(number::BAD_DATABASE_NAME))
 }
 
-/// Validates a table name.
 pub fn check_table(name: &str) -> Result<()> {
     if is_word(name) && name.chars().count() <= MAX_TABLE_NAME {
         return Ok(());
@@ -54,7 +48,6 @@ pub fn check_table(name: &str) -> Result<()> {
     .numbered(number::BAD_TABLE_NAME))
 }
 
-/// Validates a partition name.
 pub fn check_partition(name: &str) -> Result<()> {
     if name.get(..RESERVED_PARTITION_PREFIX.len()).is_some_and(|p| p.eq_ignore_ascii_case(RESERVED_PARTITION_PREFIX)) {
         return Err(Error::invalid(format!(
@@ -64,7 +57,6 @@ pub fn check_partition(name: &str) -> Result<()> {
     check_common("partition", name)
 }
 
-/// Validates the name of a repository, broker or other object.
 pub fn check_common(what: &str, name: &str) -> Result<()> {
     if is_common(name) {
         return Ok(());
@@ -72,7 +64,6 @@ pub fn check_common(what: &str, name: &str) -> Result<()> {
     Err(Error::invalid(format!("Incorrect {what} name '{name}'. The name must match '{COMMON_PATTERN}' {ANY_SCRIPT}")))
 }
 
-/// Validates a column name.
 pub fn check_column(name: &str) -> Result<()> {
     let first = |c: char| c.is_alphanumeric() || matches!(c, '_' | '@');
     let other =
@@ -96,7 +87,6 @@ fn is_common(name: &str) -> bool {
 
 const RESERVED_DATABASES: [&str; 3] = ["information_schema", "mysql", "__internal_schema"];
 
-/// Rejects a database name that is reserved for the system.
 pub fn check_not_reserved(name: &str) -> Result<()> {
     if RESERVED_DATABASES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
         return Err(coffer_fe_meta::error::database_exists(name));

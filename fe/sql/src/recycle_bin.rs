@@ -38,7 +38,6 @@ pub(super) fn recover(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::RecycleBin(RecycleBinStatement::Recover(Recover { kind, name, database, id, as_name, table })))
 }
 
-/// Parses the rest of DROP CATALOG RECYCLE BIN.
 pub(super) fn erase(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.need("WHERE")?;
     let place = cursor.expected("'DbId', 'TableId' or 'PartitionId'");

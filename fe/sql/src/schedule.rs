@@ -18,7 +18,6 @@ const UNITS: [([&str; 2], ScheduleUnit); 5] = [
 ];
 const NAME: &str = "a schedule name";
 
-/// Whether a BACKUP SCHEDULE statement starts at the cursor.
 pub(super) fn starts(cursor: &Cursor<'_>) -> bool {
     cursor.is_one_of(&VERBS) && cursor.is_nth(1, "BACKUP") && cursor.is_nth(2, "SCHEDULE")
 }

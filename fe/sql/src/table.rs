@@ -5,7 +5,6 @@ use crate::cursor::Cursor;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Parses the rest of DROP TABLE.
 pub(super) fn drop_table(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     let table = cursor.object_name("a table name")?;
@@ -15,7 +14,6 @@ pub(super) fn drop_table(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Table(TableStatement::DropTable { table, if_exists, force: cursor.eat("FORCE") }))
 }
 
-/// Parses the rest of TRUNCATE.
 pub(super) fn truncate(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.eat("TABLE");
     let table = cursor.object_name("a table name")?;

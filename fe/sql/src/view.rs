@@ -48,7 +48,6 @@ pub(super) fn create(cursor: &mut Cursor<'_>, alter: bool, or_replace: bool) -> 
     })))
 }
 
-/// Parses the rest of DROP VIEW.
 pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     Ok(Statement::View(ViewStatement::DropView { view: cursor.object_name("a view name")?, if_exists }))

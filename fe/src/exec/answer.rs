@@ -2,14 +2,11 @@
 
 use coffer_fe_query::QueryStream;
 
-/// The result of one statement.
 #[derive(Debug)]
 pub enum Answer {
-    /// Success without a result set.
     Done(Done),
     /// A small result set of text, such as that of SHOW.
     Rows(RowSet),
-    /// The streamed rows of a query.
     Stream(QueryStream),
 }
 
@@ -30,7 +27,6 @@ impl Answer {
         Answer::Done(Done::default())
     }
 
-    /// Success with a warning.
     pub fn warned(warning: impl Into<String>) -> Answer {
         Answer::Done(Done { warnings: vec![warning.into()], ..Done::default() })
     }
@@ -44,14 +40,12 @@ impl Answer {
 /// Named columns and rows of text; `None` is SQL NULL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RowSet {
-    /// The column names.
     pub columns: Vec<String>,
     /// The rows, each with one cell per column.
     pub rows: Vec<Vec<Option<String>>>,
 }
 
 impl RowSet {
-    /// Creates an empty result set.
     pub fn new<S: Into<String>>(columns: impl IntoIterator<Item = S>) -> RowSet {
         RowSet { columns: columns.into_iter().map(Into::into).collect(), rows: Vec::new() }
     }

@@ -21,21 +21,15 @@ pub struct Context {
     pub backends: Backends,
     /// Load transactions.
     pub loads: Loads,
-    /// The query engine.
     pub engine: Engine,
-    /// Running jobs.
     pub jobs: Jobs,
-    /// Authenticates users.
     pub login: Login,
-    /// The audit log.
     pub audit: Audit,
-    /// The frontend's configuration.
     pub config: Arc<Config>,
     /// The latest dynamic partition check of each table.
     pub dynamics: Dynamics,
     /// Open connections.
     pub processes: Processes,
-    /// When this process started, milliseconds since the epoch.
     pub started_ms: u64,
 }
 

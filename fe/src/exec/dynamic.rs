@@ -23,7 +23,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(crate) struct CheckStatus {
     /// When a partition was last created or dropped, in milliseconds; 0 if never.
     pub(crate) updated_ms: u64,
-    /// When the table was last checked.
     pub(crate) checked_ms: u64,
     /// Why a partition could not be created; empty if there was no error.
     pub(crate) create_error: String,
@@ -31,7 +30,6 @@ pub(crate) struct CheckStatus {
     pub(crate) drop_error: String,
 }
 
-/// The dynamic partition status of each checked table. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Dynamics {
     seen: Arc<Mutex<BTreeMap<TableId, CheckStatus>>>,

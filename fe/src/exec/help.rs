@@ -14,7 +14,6 @@ use std::sync::LazyLock;
 const CONTENTS: &str = "Contents";
 const EXAMPLE: &str = "## Example";
 
-/// The help page of one statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
     /// The topic's name, such as `CREATE REPOSITORY`.
@@ -23,7 +22,6 @@ pub struct Topic {
     pub category: &'static str,
     /// The statement's purpose, syntax, properties and privileges.
     pub description: String,
-    /// Example statements.
     pub example: String,
 }
 
@@ -39,7 +37,6 @@ impl Topic {
     }
 }
 
-/// Every topic by name.
 pub static TOPICS: LazyLock<BTreeMap<&'static str, Topic>> =
     LazyLock::new(|| FILES.iter().map(|text| read(text)).map(|topic| (topic.name, topic)).collect());
 
@@ -64,7 +61,6 @@ fn plain(markdown: &str) -> String {
     format!("{}\n", text.trim())
 }
 
-/// HELP.
 pub fn help(wanted: &str) -> RowSet {
     let wanted = wanted.trim().trim_end_matches(';');
     if wanted.is_empty() || wanted.eq_ignore_ascii_case(CONTENTS) {

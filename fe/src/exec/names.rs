@@ -4,10 +4,8 @@ pub use crate::compat::in_names::*;
 
 use coffer_fe_meta::error::{Error, Result};
 
-/// Name of the built-in, read-only system database.
 pub const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// Whether `name` is a read-only system database.
 pub fn is_system_database(name: &str) -> bool {
     name.eq_ignore_ascii_case(INFORMATION_SCHEMA)
 }

@@ -21,7 +21,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Interval between scans for tables that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each table's properties at its last check, and the time of that check.
@@ -91,7 +90,6 @@ async fn expire(context: &Context, db: DbId, table: TableId) {
     }
 }
 
-/// Brings one table's dynamic partitions up to date.
 async fn maintain_table(context: &Context, db: DbId, id: TableId) {
     let state = context.meta.view(State::clone);
     let Some((_, table)) = state.table_by_id(db, id) else { return };

@@ -20,7 +20,6 @@ use coffer_fe_sql::ast::{
 use std::collections::BTreeSet;
 use std::iter;
 
-/// The privileges that a statement requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Need<'a> {
     /// Only a login. Statements that read tables or list objects check privileges during execution.
@@ -42,7 +41,6 @@ enum Need<'a> {
     SeeDatabase(Option<&'a str>),
     /// The table must be visible to the user; error 1142.
     SeeTable(&'a ObjectName),
-    /// An account statement, checked by [`check_account_statement`].
     Account(&'a AccountStatement),
 }
 
@@ -257,12 +255,10 @@ fn renamed_database<'a>(name: &'a str, to: &'a str) -> Need<'a> {
     Need::All(vec![on_old(Alter), on_old(Drop), Need::OnDatabase(Create, Some(to))])
 }
 
-/// Refuse a statement for which the user of the session lacks a privilege.
 pub fn check(context: &Context, session: &Session, statement: &Statement) -> Result<()> {
     context.meta.view(|state| decide(state, &session.who(), session.database.as_deref(), statement))
 }
 
-/// Refuse a user without ADMIN.
 pub fn need_admin(context: &Context, session: &Session) -> Result<()> {
     context.meta.view(|state| global(&state.rights(&session.who())?, &[Admin]))
 }
@@ -320,7 +316,6 @@ fn meets(state: &State, rights: &Rights<'_>, who: &Who, current: Option<&str>, n
     }
 }
 
-/// Whether `who` is logged in as the account `name`.
 fn is_own(state: &State, who: &Who, name: &AccountName) -> bool {
     state.account(who).is_some_and(|(key, _)| key == name.key())
 }
@@ -394,7 +389,6 @@ fn check_shadowing(state: &State, rights: &Rights<'_>, name: &AccountName) -> Re
     others.try_for_each(|other| check_account_change(state, rights, &other))
 }
 
-/// Checks the privileges to alter or drop another account.
 fn check_account_change(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
     global(rights, &[Admin])?;
     match state.rights_of(&Grantee::User(name.clone()), "ALTER USER") {
@@ -404,7 +398,6 @@ fn check_account_change(state: &State, rights: &Rights<'_>, name: &AccountName) 
     }
 }
 
-/// Checks the privileges for GRANT or REVOKE.
 fn check_grant(state: &State, rights: &Rights<'_>, what: &Granted, current: Option<&str>) -> Result<()> {
     match what {
         Granted::Roles(roles) => {

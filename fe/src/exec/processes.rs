@@ -15,7 +15,6 @@ pub struct Processes {
     open: Arc<Mutex<BTreeMap<u32, Process>>>,
 }
 
-/// One connection.
 #[derive(Debug, Clone)]
 pub struct Process {
     /// The user; empty before the login is complete.
@@ -24,9 +23,7 @@ pub struct Process {
     pub account: Option<String>,
     /// Whether the login is complete.
     pub admitted: bool,
-    /// The client's address.
     pub host: String,
-    /// Current database.
     pub database: Option<String>,
     /// The running statement, with secrets masked.
     pub statement: Option<String>,
@@ -41,7 +38,6 @@ pub struct Process {
 }
 
 impl Process {
-    /// Whether the connection is logged in as `account`.
     pub fn is_of(&self, account: Option<&str>) -> bool {
         account.is_some() && self.account.as_deref() == account
     }
@@ -110,7 +106,6 @@ impl Processes {
         Ok(())
     }
 
-    /// Unregisters a connection.
     pub fn close(&self, connection: u32) {
         self.lock().remove(&connection);
     }

@@ -42,7 +42,6 @@ pub(super) async fn parsing<T: Send + 'static>(
     task.await.map_err(|error| Error::bug(format!("parse a statement: {error}")))?
 }
 
-/// Executes a SELECT.
 pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<Answer> {
     let mut caller = caller(session);
     if sql.to_ascii_lowercase().contains(PROCESSLIST) {
@@ -58,7 +57,6 @@ pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<An
     context.engine.query(&caller, sql).await.map(Answer::Stream)
 }
 
-/// The result columns of a SELECT.
 pub async fn columns(context: &Context, session: &Session, sql: &str) -> Result<Vec<Column>> {
     context.engine.columns(&caller(session), sql).await
 }

@@ -125,7 +125,6 @@ fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> 
     }
 }
 
-/// DROP CATALOG RECYCLE BIN.
 pub(super) async fn erase(context: &Context, kind: BinKind, id: u64) -> Result<Answer> {
     let word = match kind {
         BinKind::Database => "Database",

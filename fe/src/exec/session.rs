@@ -5,18 +5,14 @@ use coffer_stdx::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One client's session.
 #[derive(Debug, Clone, Default)]
 pub struct Session {
     /// Connection id, as shown by SHOW PROCESSLIST.
     pub connection: u32,
-    /// The user, as authenticated.
     pub user: String,
-    /// The client's address.
     pub host: String,
     /// The logged-in account (see `User::ticket`). If `None`, the best match for user and host is used.
     pub account: Option<String>,
-    /// The current database.
     pub database: Option<String>,
     /// Variables that were SET, by lower-case name.
     pub variables: BTreeMap<String, String>,
@@ -39,12 +35,10 @@ pub struct Unclear {
     pub text: String,
     /// The session's current database at the time.
     pub database: Option<String>,
-    /// The request id.
     pub request: String,
 }
 
 impl Session {
-    /// A new session.
     pub fn new(connection: u32, user: impl Into<String>, host: impl Into<String>) -> Session {
         Session { connection, user: user.into(), host: host.into(), ..Session::default() }
     }

@@ -46,9 +46,7 @@ const UNSUPPORTED_SQL_MODES: [&str; 11] = [
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// ON or OFF.
     Switch,
-    /// An integer.
     Number,
     Text,
     /// Read-only.

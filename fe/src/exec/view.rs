@@ -23,7 +23,6 @@ use coffer_table::Column;
 /// MySQL error number for a view whose column list and query differ in length.
 const WRONG_LIST: u16 = 1353;
 
-/// CREATE [OR REPLACE] VIEW.
 pub(super) async fn create(context: &Context, session: &Session, create: &CreateView) -> Result<Answer> {
     let name = &create.view.name;
     let current = session.database.as_deref();

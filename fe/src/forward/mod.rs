@@ -32,7 +32,6 @@ use deadline::WaitBudget;
 use route::Place;
 use tokio::time::Instant;
 
-/// Outcome of one attempt to run a statement on the leader.
 enum Attempt {
     /// The leader returned a result.
     Answered(Result<Answer>),

@@ -20,14 +20,12 @@ use tonic::{Request, Response, Status};
 
 const ROWS_PER_MESSAGE: usize = 1_000;
 
-/// The service, ready to be added to a server.
 pub fn service(context: Context) -> LeaderServer<Service> {
     LeaderServer::new(Service { context })
         .max_decoding_message_size(limits::MAX_FORWARDED_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Answers [`leader_server::Leader`] calls.
 pub struct Service {
     context: Context,
 }

@@ -22,7 +22,6 @@ use tonic::{Request, Response, Status};
 /// Loads create partitions only until the table has this many.
 const MAX_AUTO_PARTITIONS: usize = 4_096;
 
-/// The service, ready to be added to a server.
 pub fn service(loads: Loads) -> OpenLoadsServer<Loads> {
     OpenLoadsServer::new(loads)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)

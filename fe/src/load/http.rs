@@ -22,7 +22,6 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-/// The routes, to be merged into the frontend's.
 pub fn routes(loads: Loads) -> Router {
     Router::new()
         .route("/api/{db}/{table}/_stream_load", put(redirect))
@@ -116,7 +115,6 @@ fn escaped(text: &str, keep: fn(u8) -> bool) -> String {
     out
 }
 
-/// A 401 response that asks for Basic authentication.
 pub fn unauthorized(error: &Error) -> Response {
     let mut response = failed(StatusCode::UNAUTHORIZED, error);
     response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"coffer\""));

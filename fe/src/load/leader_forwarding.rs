@@ -11,7 +11,6 @@ use tonic::{Extensions, Request};
 
 /// Timeout for a forwarded call whose caller set none.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
-/// Metadata key that marks a forwarded request.
 const FORWARDED_HEADER: &str = "coffer-passed-on";
 
 /// A client for the leader, or `None` if this frontend is the leader.

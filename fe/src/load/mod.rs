@@ -72,14 +72,10 @@ const MAX_REQUEST_ID_BYTES: usize = 64;
 /// How long a backend may take to accept a connection before the next one is tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request to begin a load.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Begin {
-    /// Database name.
     pub database: String,
-    /// Table name.
     pub table: String,
-    /// The load's label.
     pub label: String,
     /// Seconds within which the load must commit; 0 uses the configured default.
     pub timeout_s: u32,
@@ -204,7 +200,6 @@ impl Loads {
         Ok(v1::LoadPlan { timeout_s: timeout_s as u32, ..self.plan_of(id)? })
     }
 
-    /// The effective timeout for a requested one; 0 selects the configured default.
     fn timeout_s(&self, asked: u32) -> u64 {
         match u64::from(asked) {
             0 => self.shared.config.load_timeout_s.get(),
@@ -212,7 +207,6 @@ impl Loads {
         }
     }
 
-    /// The current load plan of a transaction.
     fn plan_of(&self, id: TransactionId) -> Result<v1::LoadPlan> {
         let addresses = self.shared.backends.addresses();
         let mut plan = self.shared.meta.view(|state| {

@@ -19,13 +19,11 @@ const GRACE_WHILE_UNREACHABLE: Duration = Duration::from_secs(60);
 pub(super) struct Claims {
     /// The loads of this frontend's INSERT statements.
     pub(super) local: Vec<u64>,
-    /// One entry for each backend of the cluster.
     pub(super) backends: Vec<Coordinated>,
     /// The maximum age of a reachable backend's report.
     pub(super) heartbeat_timeout: Duration,
 }
 
-/// Tracks how long each load has had no known coordinator.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     since: HashMap<TransactionId, Instant>,

@@ -24,7 +24,6 @@ pub(super) fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Checks the quorum of every written tablet.
 pub(super) fn decide(table: &Table, written: &[TabletWritten]) -> Result<Verdict> {
     let known: BTreeMap<TabletId, _> =
         table.tablets().map(|(partition, tablet)| (tablet.id, (partition, tablet))).collect();

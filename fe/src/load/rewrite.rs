@@ -34,7 +34,6 @@ pub(crate) enum Removed {
 }
 
 impl Loads {
-    /// Creates a table and begins its first load.
     pub(crate) async fn begin_with_table(
         &self,
         table: NewTable,

@@ -6,7 +6,6 @@ use coffer_proto::ids::{PartitionId, TransactionId};
 
 pub(super) use coffer_fe_cluster::replica::fixtures::{state, table};
 
-/// A committed transaction with this id, commit sequence number and partition versions.
 pub(super) fn committed(id: u64, sequence: u64, versions: &[(u64, u64)]) -> Transaction {
     let versions = versions.iter().map(|(partition, version)| (PartitionId(*partition), *version)).collect();
     Transaction {

@@ -16,20 +16,17 @@ use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// The service, ready to be added to a server.
 pub fn service(loads: Loads) -> FrontendServer<Service> {
     FrontendServer::new(Service { loads })
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Answers [`Frontend`] calls.
 pub struct Service {
     loads: Loads,
 }
 
 impl Service {
-    /// Writes the commit or abort of a two-phase load to the audit log.
     fn audit_second_phase(&self, request: &v1::EndLoadRequest, host: &str, took: Duration, error: Option<&Error>) {
         let deed = if request.commit { "COMMIT" } else { "ABORT" };
         let which = match request.transaction_id {

@@ -18,7 +18,6 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 
 impl Loads {
-    /// The first phase: precommits the load.
     pub(super) async fn precommit(&self, id: TransactionId, request: &v1::FinishLoadRequest) -> Result<()> {
         let verdict = self.decide(id, request)?;
         let now_ms = now_ms();

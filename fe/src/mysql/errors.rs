@@ -58,7 +58,6 @@ const SHOWN_BYTES: usize = 511;
 const FIRST_BYTES: usize = 140;
 const GAP: &str = " ... ";
 
-/// Converts an error for a MySQL client.
 pub fn to_server_error(error: &Error) -> ServerError {
     let number = number_of(error);
     ServerError::new(number, state_of(number), shown(error.message()))

@@ -34,7 +34,6 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// High bits of a connection id that identify the frontend.
 const FRONTEND_BITS: u32 = 4;
 
-/// The MySQL server of this process.
 #[derive(Clone)]
 pub struct Server {
     context: Context,
@@ -47,7 +46,6 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server that runs statements with `context`.
     pub fn new(context: Context, metrics: Metrics, shutdown: Shutdown) -> Server {
         let options = ServerOptions {
             version: variables::SERVER_VERSION.to_owned(),

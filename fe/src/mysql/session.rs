@@ -47,7 +47,6 @@ struct Limit {
 impl Limit {
     const NONE: Limit = Limit { name: "", after: Duration::ZERO, end: None };
 
-    /// The deadline for a statement that starts now.
     fn begin(session: &Session) -> Limit {
         let Some((name, after)) = exec::variables::time_limit(session) else { return Limit::NONE };
         Limit { name, after, end: tokio::time::Instant::now().checked_add(after) }
@@ -229,7 +228,6 @@ fn note(context: &Context, session: &Session, sql: &str, took: Duration, error: 
     });
 }
 
-/// Whether an error would occur with any parameter values.
 fn is_independent_of_parameters(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Denied | ErrorKind::Limit)
 }

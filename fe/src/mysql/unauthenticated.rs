@@ -23,7 +23,6 @@ struct Open {
     /// Connections in arrival order.
     clients: BTreeMap<u64, PendingLogin>,
     accepted: u64,
-    /// When the limit warning was last logged.
     last_warning: Option<Instant>,
 }
 

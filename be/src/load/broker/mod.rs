@@ -24,13 +24,11 @@ const MAX_REQUEST_BYTES: usize = 3 * MAX_MESSAGE_BYTES;
 
 type Update = Result<v1::LoadFilesProgress, Status>;
 
-/// The `Files` service.
 #[derive(Debug)]
 pub struct FilesService {
     deps: StreamDeps,
 }
 
-/// The service, ready to be added to a server.
 pub fn service(deps: StreamDeps) -> FilesServer<FilesService> {
     FilesServer::new(FilesService { deps }).max_decoding_message_size(MAX_REQUEST_BYTES)
 }

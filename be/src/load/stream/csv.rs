@@ -74,7 +74,6 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// Number of fields.
     pub fn width(&self) -> usize {
         self.fields.len()
     }
@@ -95,7 +94,6 @@ impl Record<'_> {
 }
 
 impl Reader {
-    /// Create a reader for the CSV dialect `shape`.
     pub fn new(shape: Shape) -> Reader {
         Reader::with_columns(shape, &[])
     }
@@ -124,7 +122,6 @@ impl Reader {
         self.preamble.names()
     }
 
-    /// Append the next chunk of the file.
     pub fn feed(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.start);
         self.scanned -= self.start;
@@ -139,7 +136,6 @@ impl Reader {
         }
     }
 
-    /// Mark the end of the input.
     pub fn finish(&mut self) {
         self.ended = true;
     }

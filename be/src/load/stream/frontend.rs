@@ -19,7 +19,6 @@ const COMMIT: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
 /// If the abort is lost, the leader sees from heartbeats that the load has no coordinator, and aborts it.
 const ABORT: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
 
-/// Open a transaction.
 pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<v1::LoadPlan> {
     Policy::CALL
         .run(|| async {
@@ -51,7 +50,6 @@ pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64>
     ended.await.map(|reply| reply.transaction_id)
 }
 
-/// Abort a transaction.
 pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
     let request = v1::AbortLoadRequest { transaction_id, reason: reason.to_owned() };
     let aborted = ABORT

@@ -19,7 +19,6 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-/// The HTTP routes for loads.
 pub fn routes(deps: StreamDeps) -> Router {
     Router::new()
         .route("/api/{db}/{table}/_stream_load", put(stream_load))

@@ -57,7 +57,6 @@ impl Intake {
         }
     }
 
-    /// Bytes read.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -33,14 +33,11 @@ use crate::load::rejects::ErrorLogs;
 use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
-/// The dependencies of stream loads.
 #[derive(Debug, Clone)]
 pub struct StreamDeps {
-    /// The dependencies shared by all kinds of load.
     pub load: LoadDeps,
     /// The error logs that list filtered rows.
     pub error_logs: ErrorLogs,
-    /// The backend's configuration, for the body size limit.
     pub config: Arc<Config>,
     /// Lets shutdown wait for running loads.
     pub shutdown: Shutdown,

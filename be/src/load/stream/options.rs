@@ -7,18 +7,14 @@ use super::words::{Words, where_clause};
 use coffer_stdx::{Error, Result};
 use coffer_table::{Predicate, zone};
 
-/// The options of a stream load.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Options {
     /// `label`; generated if absent.
     pub label: Option<String>,
     /// `comment`; echoed in the reply.
     pub comment: String,
-    /// The `format` header.
     pub format: Format,
-    /// The `compress_type` header.
     pub compression: Compression,
-    /// The CSV dialect.
     pub shape: Shape,
     /// `columns`: names of the file's columns in file order; absent: the table's columns.
     pub columns: Option<Vec<String>>,
@@ -45,18 +41,13 @@ pub struct Options {
     pub timezone: String,
 }
 
-/// The file format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Format {
-    /// Delimited text.
     Csv,
-    /// JSON.
     Json(Json),
-    /// Parquet.
     Parquet,
 }
 
-/// Pairs of a table column name and its assigned value.
 pub type Assignments = Vec<(String, Assigned)>;
 
 /// The value that `columns` assigns to a table column.
@@ -66,20 +57,14 @@ pub enum Assigned {
     Copy(String),
     /// A constant, written as in a load file; `None` is NULL.
     Constant(Option<String>),
-    /// An [`Expression`].
     Computed(String),
 }
 
-/// How the body is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
-    /// Uncompressed.
     Plain,
-    /// gzip.
     Gzip,
-    /// LZ4 frames.
     Lz4,
-    /// Zstandard.
     Zstd,
 }
 
@@ -99,9 +84,7 @@ pub struct Json {
 /// The CSV dialect: how text is split into rows and fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shape {
-    /// The field separator.
     pub separator: Vec<u8>,
-    /// The row delimiter.
     pub delimiter: Vec<u8>,
     /// The quote character around fields that may contain separators and delimiters.
     pub enclose: Option<u8>,

@@ -29,7 +29,6 @@ const CHUNKS: usize = 4;
 /// Capacity of the queue of batches for the router.
 const BATCHES: usize = 2;
 
-/// The bytes of a file.
 pub(crate) trait Body: Send {
     /// The next chunk; `None` at the end.
     fn next_chunk(&mut self) -> impl Future<Output = Result<Option<Bytes>>> + Send;

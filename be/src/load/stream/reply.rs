@@ -4,7 +4,6 @@
 use coffer_stdx::{Error, ErrorKind};
 use serde::Serialize;
 
-/// The reply of a stream load.
 #[derive(Debug, Clone, Serialize, Default)]
 #[serde(rename_all = "PascalCase")]
 pub struct Reply {
@@ -12,30 +11,23 @@ pub struct Reply {
     pub txn_id: i64,
     /// The label, supplied or generated.
     pub label: String,
-    /// The header `comment`.
     pub comment: String,
     /// `"true"` for a two-phase load, otherwise `"false"`.
     pub two_phase_commit: &'static str,
-    /// The outcome of the load.
     pub status: Outcome,
     /// With `Label Already Exists`: RUNNING, PRECOMMITTED or FINISHED.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub existing_job_status: Option<&'static str>,
     /// `OK`, or the error message.
     pub message: String,
-    /// Rows in the file.
     pub number_total_rows: u64,
-    /// Rows loaded into the table.
     pub number_loaded_rows: u64,
     /// Rows rejected as invalid.
     pub number_filtered_rows: u64,
     /// Rows that `where` excluded.
     pub number_unselected_rows: u64,
-    /// Bytes of the body.
     pub load_bytes: u64,
-    /// Total time.
     pub load_time_ms: u64,
-    /// Time to open the transaction.
     pub begin_txn_time_ms: u64,
     /// Always 0: the plan comes with the transaction.
     pub stream_load_put_time_ms: u64,
@@ -53,7 +45,6 @@ pub struct Reply {
     pub denied: bool,
 }
 
-/// How a load ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Default)]
 pub enum Outcome {
     /// Committed and visible.
@@ -93,7 +84,6 @@ impl Reply {
         }
     }
 
-    /// Mark the load as failed with `error`.
     pub fn fail(mut self, error: &Error) -> Reply {
         self.status = Outcome::Fail;
         self.denied = error.kind() == ErrorKind::Denied;
@@ -101,7 +91,6 @@ impl Reply {
         self
     }
 
-    /// The JSON text.
     pub fn json(&self) -> String {
         // Strings and numbers always serialise.
         serde_json::to_string_pretty(self).unwrap_or_default() + "\n"

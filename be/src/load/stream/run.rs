@@ -14,18 +14,13 @@ use coffer_proto::v1;
 use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};
 
-/// A stream load request.
 #[derive(Debug)]
 pub struct Request {
-    /// The database named in the URL path.
     pub database: String,
-    /// The table named in the URL path.
     pub table: String,
     /// User and password, for the frontend to check.
     pub credentials: Credentials,
-    /// The client's address.
     pub client: String,
-    /// The options from the headers.
     pub options: Options,
     /// The `http://host:port` at which the client reached this backend.
     pub base_url: String,
@@ -34,13 +29,10 @@ pub struct Request {
 /// A user name and a password that is redacted when printed.
 #[derive(Debug, Clone)]
 pub struct Credentials {
-    /// The user name.
     pub user: String,
-    /// The user's password.
     pub password: coffer_stdx::secret::Secret,
 }
 
-/// Load the body and return the reply.
 pub async fn run(deps: &StreamDeps, request: Request, intake: &mut Intake) -> Reply {
     let began = Instant::now();
     let label = request.options.label.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string());

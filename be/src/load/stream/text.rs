@@ -127,7 +127,6 @@ pub struct TextParser {
 }
 
 impl TextParser {
-    /// Create a parser for one file with these options.
     pub fn new(schema: Arc<Schema>, options: &Options) -> Result<TextParser> {
         let file_columns = options
             .columns

@@ -17,12 +17,10 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Start tokenizing `text`, the value of `header`.
     pub fn new(header: &'static str, text: &'a str) -> Words<'a> {
         Words { header, text, rest: text.trim(), read_number: false }
     }
 
-    /// Whether all input has been consumed.
     pub fn at_end(&self) -> bool {
         self.rest.is_empty()
     }

@@ -12,17 +12,14 @@ use std::time::Duration;
 
 /// Approximate size of the tablet files at scale factor 1.
 const BYTES_AT_ONE: f64 = 190_000_000.0;
-/// Size of one load's input text.
 const LOAD_BYTES: u64 = 512 << 20;
 
-/// Upload and download times of one tool.
 #[derive(Debug, Default)]
 struct Times {
     up: Vec<Duration>,
     down: Vec<Duration>,
 }
 
-/// Selects the upload or the download times.
 type TimesSelector = fn(&Times) -> &Vec<Duration>;
 
 pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {

@@ -67,7 +67,6 @@ async fn forward(mut client: TcpStream, server: String, link: Link) -> io::Resul
     tokio::try_join!(carry(from_client, to_server, link), carry(from_server, to_client, link)).map(drop)
 }
 
-/// Forwards one direction of a connection.
 async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) -> io::Result<()> {
     let (send, mut in_flight) = mpsc::channel::<(Instant, Bytes)>(QUEUE);
     let read = async move {

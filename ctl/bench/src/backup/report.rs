@@ -4,7 +4,6 @@ use crate::common::{Wanted, mebibytes, median, memory_limit, seconds};
 use coffer_ctl::screen;
 use std::time::Duration;
 
-/// Everything that is printed at the end.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     /// The time limit at which other tools are stopped.
@@ -31,7 +30,6 @@ impl Report {
         !self.stopped_at.is_zero() && median(times) >= self.stopped_at
     }
 
-    /// Records the ratio of two median times against its target.
     pub(super) fn ratio(&mut self, what: &str, one: &[Duration], other: &[Duration], wanted: Wanted) {
         let ratio = median(one).as_secs_f64() / median(other).as_secs_f64().max(1e-9);
         let verdict = if wanted.holds(ratio) { "ok" } else { "MISSED" };

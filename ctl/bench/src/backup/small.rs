@@ -18,7 +18,6 @@ const FEW: u32 = 10;
 const TRANSFERS: usize = 32;
 const COLUMNS: [&str; 3] = ["k", "id", "payload"];
 
-/// Partition and bucket counts of the table with many tablets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Shape {
     partitions: u32,
@@ -50,7 +49,6 @@ struct Times {
     peer_back: Vec<Duration>,
 }
 
-/// Runs the transfer benchmark and the hard link benchmark.
 pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     let shape = Shape::of(stage.args.tablets);
     let payload = rows::payload(stage.args.file.0);
@@ -173,7 +171,6 @@ async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     stage.drop_table("many").await
 }
 
-/// Waits until the backends have removed the cancelled job's snapshots.
 async fn wait_for_snapshot_cleanup(stage: &Stage<'_>) -> Result<()> {
     let folders: Vec<_> = stage.data().iter().filter_map(|data| Some(data.parent()?.join("snapshot"))).collect();
     let deadline = Instant::now() + Duration::from_secs(stage.args.limit);

@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 pub(super) const DATABASE: &str = "bench";
 const REPOSITORY: &str = "bench_repo";
 
-/// State shared by all parts of the benchmark.
 pub(super) struct Stage<'a> {
     pub(super) args: &'a BackupBenchArgs,
     pub(super) home: &'a Home,
@@ -83,7 +82,6 @@ impl Stage<'_> {
         Ok(took)
     }
 
-    /// Restore a table under another name.
     pub(super) async fn restore(&mut self, label: &str, table: &str, alias: &str, tree: &Tree) -> Result<Duration> {
         let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
         let rows = self.session.query(&show).await?;
@@ -146,7 +144,6 @@ impl Stage<'_> {
         screen::line(&format!("{what:<16} {:>7.2} s  {cpu}", took.as_secs_f64()));
     }
 
-    /// Uploads a tree with another tool.
     pub(super) async fn peer_up(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
         let folder = self.folder(folder);
         // Create the parent folder, because not every tool does.
@@ -175,7 +172,6 @@ impl Stage<'_> {
         format!("{}/peers/{folder}", self.run)
     }
 
-    /// Time a call of another tool and print its row.
     async fn timed(
         &self,
         peer: &Peer,

@@ -26,7 +26,6 @@ struct Cost {
     times: Vec<Duration>,
 }
 
-/// The costs of the statements at a given snapshot count.
 struct Costs {
     backup: Cost,
     show: Cost,

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 /// The broker counts as idle after this long without a request.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
-/// A repository's storage usage.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     /// Total size of data and metadata.

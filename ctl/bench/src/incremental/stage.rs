@@ -70,7 +70,6 @@ impl<'a> Stage<'a> {
         self.backup(CHAIN, label, "incremental").await
     }
 
-    /// Back up to [`BASELINE`].
     pub(super) async fn full(&mut self, label: &str) -> Result<Duration> {
         self.backup(BASELINE, label, "full").await
     }

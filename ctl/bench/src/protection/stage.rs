@@ -91,7 +91,6 @@ impl<'a> Stage<'a> {
         Ok(self.job(&statement, "SHOW RESTORE FROM bench").await?.0)
     }
 
-    /// Drop the copy, optionally after comparing its rows.
     pub(super) async fn drop_restored(&mut self, repository: &str, compare: bool) -> Result<()> {
         if compare && self.fingerprint("restored").await? != self.fingerprint("measured").await? {
             return Err(Error::corrupt(format!(

@@ -15,7 +15,6 @@ pub(crate) struct Files {
     pub(crate) count: usize,
     /// Size of each file in bytes.
     pub(crate) size: u64,
-    /// Total size in bytes.
     pub(crate) bytes: u64,
 }
 
@@ -50,7 +49,6 @@ impl Files {
         (0..self.count).map(name)
     }
 
-    /// File count and size, for display.
     pub(crate) fn describe(&self) -> String {
         let (count, size) = (self.count, self.size);
         if size.is_multiple_of(1 << 20) {
@@ -60,7 +58,6 @@ impl Files {
         }
     }
 
-    /// Fail unless the directory `other` holds identical files.
     pub(crate) fn compare(&self, other: &Path) -> Result<()> {
         for name in self.names() {
             let (ours, theirs) = (self.dir.join(&name), other.join(&name));
@@ -72,11 +69,9 @@ impl Files {
     }
 }
 
-/// The files to transfer, and the transfer settings.
 #[derive(Debug)]
 pub(crate) struct Workload {
     pub(crate) files: Files,
-    /// Number of concurrent streams.
     pub(crate) streams: usize,
     /// This run's folder in the storage location.
     pub(crate) run: String,

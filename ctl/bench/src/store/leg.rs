@@ -13,12 +13,7 @@ use std::time::{Duration, Instant};
 /// A client whose transfers are timed.
 #[derive(Debug)]
 pub(crate) enum Contender {
-    Ours {
-        /// Name in the results table.
-        name: &'static str,
-        /// The store, opened on the benchmark's location.
-        store: Arc<dyn Store>,
-    },
+    Ours { name: &'static str, store: Arc<dyn Store> },
     Peer(Peer),
 }
 
@@ -31,7 +26,6 @@ impl Contender {
         Contender::Peer(peer)
     }
 
-    /// Name in the results table.
     pub(crate) fn name(&self) -> &str {
         match self {
             Contender::Ours { name, .. } => name,
@@ -44,7 +38,6 @@ impl Contender {
         matches!(self, Contender::Peer(_))
     }
 
-    /// Upload the files to `folder` in the location and return the elapsed time.
     pub(crate) async fn upload(&self, load: &Workload, folder: &str) -> Result<Duration> {
         if let Contender::Peer(peer) = self {
             peer.prepare(folder).await?;

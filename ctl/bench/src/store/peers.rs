@@ -17,13 +17,10 @@ pub(crate) enum Direction {
     Down,
 }
 
-/// Builds a tool's command-line arguments.
 type Arguments = fn(call: &Call<'_>) -> Vec<String>;
 
-/// The storage location, and the search path for the tools.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PeerOptions<'a> {
-    /// The storage URL.
     pub(crate) location: &'a str,
     pub(crate) properties: &'a [(String, String)],
     /// Directories to search for tools before PATH.
@@ -33,7 +30,6 @@ pub(crate) struct PeerOptions<'a> {
 /// An external tool.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    /// Name in the results table.
     pub(crate) name: String,
     program: PathBuf,
     /// Environment variables, including credentials, which other local users could read if passed as arguments.
@@ -45,7 +41,6 @@ pub(crate) struct Peer {
     arguments: Arguments,
 }
 
-/// The inputs from which a tool's arguments are built.
 #[derive(Debug)]
 struct Call<'a> {
     way: Direction,
@@ -70,7 +65,6 @@ pub(crate) fn find(names: &[String], args: &PeerOptions<'_>) -> Result<Vec<Peer>
         .collect()
 }
 
-/// Find a program in `--peers-dir`, or else on PATH.
 fn program(name: &str, args: &PeerOptions<'_>) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = args.peers_dir.iter().cloned().chain(std::env::split_paths(&path));

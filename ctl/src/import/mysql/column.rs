@@ -45,7 +45,6 @@ pub(super) struct SourceColumn {
     pub(super) longest_bytes: u64,
 }
 
-/// The column at the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mapped {
     pub(super) sql_type: String,

@@ -23,7 +23,6 @@ pub(super) struct SourceTable {
     pub(super) name: String,
     pub(super) comment: String,
     pub(super) bytes: u64,
-    /// The output of SHOW CREATE TABLE.
     pub(super) create: String,
     pub(super) columns: Vec<SourceColumn>,
     pub(super) indexes: Vec<Index>,

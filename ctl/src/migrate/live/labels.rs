@@ -6,7 +6,6 @@ use crate::migrate::database::{self, Properties, STANDBY_OWNER, get};
 use coffer_ddl::properties::quoted;
 use coffer_stdx::Result;
 
-/// Number of loads read per statement.
 const PAGE_ROWS: usize = 50_000;
 /// Number of labels sent per statement; the target accepts 10,000.
 const BATCH_LABELS: usize = 5_000;

@@ -24,7 +24,6 @@ pub(super) struct Link {
     pub(super) target: Cluster,
     pub(super) request: Request,
     pub(super) claim: Claim,
-    /// The prefix of every snapshot label.
     pub(super) label_start: String,
     /// With `--accounts`: the accounts that the last pass could not copy.
     pub(super) accounts: Option<Vec<String>>,
@@ -33,7 +32,6 @@ pub(super) struct Link {
     is_prepared: bool,
 }
 
-/// The result of the checks.
 pub(super) struct Checked {
     pub(super) plan: Plan,
     identity: String,
@@ -146,13 +144,11 @@ pub(super) async fn alter(cluster: &mut Cluster, database: &str, change: &Change
     cluster.query(&change.statement(database)).await.map(drop)
 }
 
-/// Reads a database's properties, with a timeout.
 pub(super) async fn inspect(cluster: &mut Cluster, database: &str) -> Result<Properties> {
     let late = format!("the {} did not answer within {} s", cluster.role, INSPECT_TIMEOUT.as_secs());
     tokio::time::timeout(INSPECT_TIMEOUT, cluster.properties(database)).await.map_err(|_| Error::timeout(late))?
 }
 
-/// A random id of 16 hexadecimal digits.
 pub(super) fn random_id() -> String {
     format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }

@@ -159,7 +159,6 @@ pub(super) fn set_owner(target: &Properties, owner: &str) -> Change {
     Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &[(STANDBY_OWNER, owner)])
 }
 
-/// The purpose for which a run claims the standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Follower,
@@ -168,7 +167,6 @@ pub(super) enum Role {
 }
 
 impl Role {
-    /// The role of the standby's owner.
     pub(super) fn of_owner(target: &Properties) -> Option<Role> {
         let word = get(target, STANDBY_OWNER).split(' ').next()?;
         [Role::Follower, Role::Cutover].into_iter().find(|role| role.word() == word)
@@ -216,7 +214,6 @@ impl Claim {
         }
     }
 
-    /// The owner name for the next pass.
     pub(super) fn next_owner(&mut self) -> String {
         self.passes += 1;
         format!("{} {} {}", self.role.word(), self.run, self.passes)

@@ -15,7 +15,6 @@ use coffer_stdx::{Error, Result};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// Time between checks for the end of another job.
 const IDLE_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Serialize)]
@@ -68,7 +67,6 @@ impl Link {
         })
     }
 
-    /// With `--accounts`, updates the accounts on the target.
     pub(super) async fn copy_accounts(&mut self) -> Result<()> {
         if self.accounts.is_some() {
             let standby = self.target.properties(&self.request.database).await?;

@@ -10,7 +10,6 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// Files of one tablet that are downloaded at once.
 const FILES_AT_ONCE: usize = 4;
 
 /// A tablet whose files are downloaded and verified. They are removed on drop.

@@ -19,7 +19,6 @@ pub(super) struct PartLimit {
 
 pub(super) const PART_LIMIT: PartLimit = PartLimit { bytes: 1 << 30, rows: 64 << 20 };
 
-/// Totals of the written files.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Written {
     pub(super) rows: u64,

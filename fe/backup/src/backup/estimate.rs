@@ -17,13 +17,10 @@ use std::collections::BTreeMap;
 /// One partition of a planned backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionEstimate {
-    /// The table's name.
     pub table: String,
-    /// The partition's name.
     pub partition: String,
     /// The label of the base snapshot.
     pub base: Option<String>,
-    /// Bytes to upload.
     pub new_bytes: u64,
     /// Bytes that the repository already has.
     pub reused_bytes: u64,

@@ -31,7 +31,6 @@ use coffer_stdx::Error;
 use replicas::{Availability, Choice, Load, ReplicaSelector, rotated_replicas};
 use std::collections::{BTreeMap, HashMap};
 
-/// Maximum tablets per snapshot task.
 const SNAPSHOT_BATCH: usize = 5_000;
 /// Maximum tablets per upload task, and so per manifest part. Each task has a fixed cost of a dozen requests and some
 /// fsyncs; this many tablets of a few small files roughly fill a pack.
@@ -47,7 +46,6 @@ const SWEEP_AFTER_MS: u64 = 10 * 60_000;
 /// Interval between further sweeps while leftovers are still possible.
 const SWEEP_AGAIN_MS: u64 = 60 * 60_000;
 
-/// Returns the next actions for a backup job.
 pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state.is_over() {
         return clean_up(job, memory, facts);

@@ -114,7 +114,6 @@ fn can(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> A
 
 pub(crate) enum Choice {
     Take(BackendId),
-    /// No replica is available yet.
     Wait,
     /// No replica will become available.
     Never(Error),

@@ -44,7 +44,6 @@ struct SavedSchedule {
 pub struct Change {
     /// ROLE, USER, REPOSITORY or SCHEDULE.
     pub kind: &'static str,
-    /// The object's name.
     pub name: String,
     /// CREATE, REPLACE, UNCHANGED, KEEP, SKIP or DROP.
     pub action: &'static str,
@@ -59,11 +58,9 @@ pub struct Options {
     pub overwrite: bool,
     /// Whether the caller holds NODE_PRIV, which is required to grant that privilege or to change its holders.
     pub holds_node: bool,
-    /// The current time, in milliseconds since the epoch.
     pub now_ms: u64,
 }
 
-/// A planned restore.
 #[derive(Default)]
 pub struct Plan {
     /// The command. Repository properties are in plain text, and schedules have no id yet.
@@ -94,7 +91,6 @@ impl Content {
         Ok(content)
     }
 
-    /// Plans restoring this snapshot into `state`.
     pub fn plan(&self, state: &State, options: Options) -> Plan {
         let mut plan = self.plan_accounts(state, None, options);
         self.repositories.iter().for_each(|saved| plan.add_repository(state, saved, options.now_ms));

@@ -15,7 +15,6 @@ use std::fmt;
 pub enum Action {
     /// Change the replicated state. A plan with a proposal has no other action, so the next plan sees the change.
     Propose(Command),
-    /// Start a task. An [`Event`] reports its result.
     Start(Task),
     /// Stop a task that is no longer needed.
     Stop(Key),
@@ -32,9 +31,7 @@ pub enum Key {
     Upload(u32),
     /// Remove the hard links of a recorded upload, identified by its part number.
     Unlink(u32),
-    /// Write `__meta`.
     Meta,
-    /// Write `__info`.
     Info,
     /// Check disk space and create the restore directories on one backend.
     Prepare(BackendId),
@@ -90,10 +87,8 @@ impl Key {
     }
 }
 
-/// A task to run, with its backend and tablets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// Identifies the task within its job.
     pub key: Key,
     /// The backend that runs the task; `None` if this frontend runs it.
     pub backend: Option<BackendId>,
@@ -101,14 +96,10 @@ pub struct Task {
     pub tablets: Vec<(TabletId, u64)>,
 }
 
-/// Reports that a task ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The task that ended.
     pub key: Key,
-    /// The end time, in milliseconds since the epoch.
     pub now_ms: u64,
-    /// The task's result or error.
     pub outcome: Result<Fact>,
 }
 
@@ -122,7 +113,6 @@ pub enum Fact {
         /// The sizes of the snapshots that were created.
         sizes: BTreeMap<TabletId, Counts>,
     },
-    /// The manifest part of an upload.
     Uploaded(ManifestPart),
     /// The file name of `__meta`.
     Meta(String),
@@ -134,8 +124,6 @@ pub enum Fact {
     Listed(Listing),
     /// The ids of the packs that failed their check.
     Checked(Vec<String>),
-    /// The result of a verification.
     Concluded(VerifyResult),
-    /// Success without a result value.
     Done,
 }

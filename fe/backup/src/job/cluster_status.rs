@@ -12,14 +12,11 @@ pub const GIVE_UP_AFTER_MS: u64 = 120_000;
 /// How long a backup waits for the only backend with a finished snapshot. The links survive a reboot.
 pub const AWAIT_HOLDER_MS: u64 = 15 * 60_000;
 
-/// The health of a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// The backend accepts tasks.
     Up,
     /// The backend does not respond.
     Down {
-        /// Downtime so far, in milliseconds.
         for_ms: u64,
         /// A message that names the backend and the failure.
         cause: String,
@@ -31,7 +28,6 @@ pub enum Health {
 /// The cluster status as seen by one planning pass.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
-    /// The current time, in milliseconds since the epoch.
     pub now_ms: u64,
     /// When this driver took over the job, by the same clock. Clocks may differ by days between leaders or across a
     /// restart, so times from different leaders are never compared.
@@ -52,17 +48,14 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The health of a backend; `Gone` if it is unknown.
     pub fn health(&self, backend: BackendId) -> &Health {
         self.backends.get(&backend).unwrap_or(&Health::Gone)
     }
 
-    /// The time at which a job with this timeout expires.
     pub fn deadline(&self, timeout_s: u64) -> u64 {
         self.began_ms.saturating_add(timeout_s.saturating_mul(1_000).saturating_sub(self.spent_ms))
     }
 
-    /// Whether the backend accepts tasks.
     pub fn up(&self, backend: BackendId) -> bool {
         *self.health(backend) == Health::Up
     }

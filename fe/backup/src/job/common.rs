@@ -8,7 +8,6 @@ use coffer_fe_meta::command::Command;
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_stdx::Error;
 
-/// Maximum concurrent tasks of one job per backend.
 pub(crate) const TASKS_PER_BACKEND: usize = 4;
 
 /// Delay before a leader first records a job's elapsed time. Shorter jobs need no such log entry.

@@ -13,17 +13,14 @@ struct TabletLinks {
     bytes: u64,
 }
 
-/// The locations of a job's tablet snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links(HashMap<TabletId, TabletLinks>);
 
 impl Links {
-    /// The backends that have the snapshot of a tablet.
     pub fn of(&self, tablet: TabletId) -> &[BackendId] {
         self.0.get(&tablet).map_or(&[], |made| &made.on)
     }
 
-    /// Whether a backend has the snapshot of a tablet.
     pub fn has(&self, tablet: TabletId, backend: BackendId) -> bool {
         self.of(tablet).contains(&backend)
     }

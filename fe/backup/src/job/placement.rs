@@ -12,15 +12,12 @@ use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Maximum tablets per download task.
 const DOWNLOAD_BATCH: usize = 500;
 /// Maximum estimated schema bytes per download task. Each tablet in a task carries its table's schema.
 pub(crate) const SCHEMA_BYTES: usize = 4 << 20;
 
-/// One download task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// The backend that runs the download.
     pub backend: BackendId,
     /// New tablets with their versions.
     pub tablets: Vec<(TabletId, u64)>,

@@ -26,9 +26,7 @@ pub(crate) const CLEANUP_TRIES: u32 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// A retry may succeed.
     Transient,
-    /// Data is missing or corrupt.
     BadData,
     /// A retry would fail in the same way.
     Permanent,
@@ -54,7 +52,6 @@ const CLASSES: [(ErrorKind, Class); 14] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Retry after a backoff.
     Retry,
     /// The backend's replicas of the task's tablets are unusable; switch to others.
     OtherReplica,
@@ -62,7 +59,6 @@ pub(crate) enum Verdict {
     LinkAgain,
     /// Repeat the download, which the backend has lost, for example with its disk.
     DownloadAgain,
-    /// Skip the task.
     Skip,
     FailJob,
 }

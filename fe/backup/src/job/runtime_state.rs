@@ -24,9 +24,7 @@ const MAX_REASON_CHARS: usize = 400;
 /// The state of one task, from its first start until the job discards it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskMemory {
-    /// The backend that runs the task.
     pub backend: Option<BackendId>,
-    /// Whether the task is running.
     pub running: bool,
     /// Failed attempts since the last success.
     pub failures: u32,
@@ -36,13 +34,11 @@ pub struct TaskMemory {
     pub retry_at: u64,
     /// The last error; cleared on success.
     pub error: Option<Error>,
-    /// The task's tablets.
     pub tablets: Vec<TabletId>,
     /// Files transferred across all attempts.
     pub stored: u64,
 }
 
-/// The in-memory state of one job.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Memory {
     /// Running and failed tasks.
@@ -76,21 +72,16 @@ pub struct Memory {
     pub(crate) timeouts: Timeouts,
 }
 
-/// Whether a task may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readiness {
-    /// The task may start now.
     Ready,
-    /// The task is already running.
     Running,
     /// The task failed and may be retried at this time.
     After(u64),
-    /// The task has finished.
     Done,
 }
 
 impl Memory {
-    /// Whether a task may start.
     pub fn readiness(&self, key: Key, now_ms: u64) -> Readiness {
         if self.done.contains(&key) {
             return Readiness::Done;
@@ -112,7 +103,6 @@ impl Memory {
         self.failures(key) > 0
     }
 
-    /// How many tasks run on a backend.
     pub fn running_on(&self, backend: BackendId) -> usize {
         self.tasks.values().filter(|task| task.running && task.backend == Some(backend)).count()
     }
@@ -134,7 +124,6 @@ impl Memory {
         words
     }
 
-    /// Records that a task was started.
     pub fn started(&mut self, task: &Task) {
         let entry = self.tasks.entry(task.key).or_default();
         entry.running = true;
@@ -156,12 +145,10 @@ impl Memory {
         self.stalled = StalledBackends::default();
     }
 
-    /// Discards the state of a stopped task.
     pub fn stopped(&mut self, key: Key) {
         self.tasks.remove(&key);
     }
 
-    /// Records the result of a task.
     pub fn observe(&mut self, event: Event) {
         let Some(task) = self.tasks.get_mut(&event.key) else { return };
         task.running = false;

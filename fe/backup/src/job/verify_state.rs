@@ -23,20 +23,17 @@ pub struct Listing {
 pub struct Batch {
     /// The position of the last pack.
     pub last: u64,
-    /// The total size of the packs.
     pub bytes: u64,
 }
 
 /// A verification's in-memory state. A new leader starts from the default and the job's checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verifying {
-    /// The current inventory.
     pub listing: Option<Listing>,
     /// The finished batches of the current inventory.
     pub checked: BTreeSet<u32>,
     /// The ids of the packs that failed their check.
     pub suspects: BTreeSet<String>,
-    /// The final result, once known.
     pub result: Option<VerifyResult>,
 }
 

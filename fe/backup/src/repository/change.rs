@@ -29,16 +29,13 @@ use std::time::Duration;
 /// How long DROP REPOSITORY waits for cancelled backups to clean up.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result of CREATE REPOSITORY.
 #[derive(Debug, Default)]
 pub struct Created {
     /// Says which existing repository was attached; empty otherwise.
     pub info: String,
-    /// Warnings for the client.
     pub warnings: Vec<String>,
 }
 
-/// CREATE [READ ONLY] REPOSITORY.
 pub async fn create(context: &Context, statement: CreateRepository) -> Result<Created> {
     let if_not_exists = statement.if_not_exists;
     context.meta.view(|state| check_names(state, &statement.properties))?;

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum files, tablets and partitions in a full listing. Each adds about 100 bytes to the result.
 const MAX_LISTED: u64 = 10_000;
 
-/// The listing that SHOW SNAPSHOT prints.
 #[derive(Debug, Serialize)]
 pub struct Directory {
     /// The repository's folder, relative to its location.
@@ -68,7 +67,6 @@ struct File {
 type Tablets = BTreeMap<u64, Vec<Tablet>>;
 
 impl Directory {
-    /// Reads the listing of a snapshot.
     pub async fn read(repository: &Repository, id: &SnapshotId, info: &SnapshotInfo) -> Result<Directory> {
         let root = repository.layout().root();
         let below = |path: &str| path.strip_prefix(root).unwrap_or(path).trim_start_matches('/').to_owned();

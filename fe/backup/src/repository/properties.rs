@@ -65,7 +65,6 @@ pub fn of_broker(properties: Properties) -> Result<RateChange> {
     }
 }
 
-/// Formats rate limits as properties.
 pub fn limit_properties(limits: Option<RateLimits>) -> Properties {
     let pairs = limits.map(|limits| [(UPLOAD, limits.upload), (DOWNLOAD, limits.download)]);
     pairs.into_iter().flatten().map(|(key, limit)| (key.to_owned(), limit.to_string())).collect()

@@ -66,7 +66,6 @@ pub(crate) fn replace(
 }
 
 enum Takeover {
-    /// Move the tablets to these backends.
     MoveTo(Vec<(TabletId, BackendId)>),
     /// The backend may come back.
     Wait,

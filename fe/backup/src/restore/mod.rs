@@ -32,7 +32,6 @@ const READER_FAILURES: u32 = 3;
 /// How long purged tablets stay after the job has finished, for queries that began before the switch.
 const PURGE_AFTER_MS: u64 = 60_000;
 
-/// Returns the next actions for a restore job.
 pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state.is_over() {
         return clean_up(job, memory, facts);

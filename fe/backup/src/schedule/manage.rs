@@ -73,7 +73,6 @@ pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<
     Ok(snapshots.into_iter().map(|(label, _)| label).collect())
 }
 
-/// Applies a change to the schedule with this name.
 pub async fn propose(context: &Context, name: &str, change: ScheduleChange) -> Result<()> {
     let id = context.meta.view(|state| state.find_schedule(name).map(|schedule| schedule.id.clone()));
     let id = id.ok_or_else(|| unknown(name))?;
@@ -81,7 +80,6 @@ pub async fn propose(context: &Context, name: &str, change: ScheduleChange) -> R
     Ok(())
 }
 
-/// The error for a schedule that does not exist.
 pub fn unknown(name: &str) -> Error {
     Error::not_found(format!("Backup schedule '{name}' does not exist; see SHOW BACKUP SCHEDULES"))
 }

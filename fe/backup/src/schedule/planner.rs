@@ -16,16 +16,12 @@ const MAX_RETENTION_RETRY_MS: u64 = 300_000;
 /// A retry that has been due for this long without being planned is obsolete.
 const FORGET_RETRY_MS: u64 = 60_000;
 
-/// One step for one schedule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Task {
-    /// The schedule's id.
     pub schedule: String,
-    /// What to do.
     pub step: Step,
 }
 
-/// What a [`Task`] does.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// Move the cursor to the time of planning.
@@ -37,7 +33,6 @@ pub enum Step {
     },
     /// Submit a queued run.
     Start {
-        /// The database's name.
         database: String,
         /// Identifies the run.
         ticket: u64,

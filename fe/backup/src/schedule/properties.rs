@@ -32,12 +32,9 @@ enum FullEvery {
     Millis(u64),
 }
 
-/// Parsed properties.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// What retention keeps.
     pub policy: Policy,
-    /// The timeout of each job, if set.
     pub timeout_s: Option<u64>,
     /// Continuous verification reads every byte once in this period.
     pub verify_every_ms: Option<u64>,

@@ -18,13 +18,10 @@ pub enum Period {
     Run,
     /// Hours. A repeated hour counts twice.
     Hour,
-    /// Calendar days.
     Day,
     /// Weeks from Monday.
     Week,
-    /// Calendar months.
     Month,
-    /// Calendar years.
     Year,
 }
 

@@ -128,7 +128,6 @@ pub fn repository_name(state: &State, spec: &ScheduleSpec) -> String {
     state.repositories.get(&spec.repository).map(|repository| repository.name.clone()).unwrap_or_default()
 }
 
-/// The CREATE statement of a schedule.
 pub fn create_text(state: &State, spec: &ScheduleSpec) -> String {
     let scope = match &spec.database {
         Some(database) => format!("DATABASE {}", identifier(database)),

@@ -13,7 +13,6 @@ const SECOND_US: i64 = 1_000_000;
 const MAX_INTERVAL_DAYS: u64 = 3_660;
 const MAX_CRON_BYTES: usize = 512;
 
-/// The name of a schedule's time zone.
 pub fn zone_of(schedule: &Schedule) -> &str {
     schedule.spec.properties.get(TIME_ZONE).map_or("UTC", String::as_str)
 }
@@ -80,7 +79,6 @@ pub(crate) fn slot_after(schedule: &Schedule, after_ms: u64) -> Option<u64> {
     u64::try_from(next).ok()?.checked_mul(1_000)
 }
 
-/// The length of `count` units in seconds.
 pub(super) fn interval_s(count: u64, unit: &str) -> Result<u64> {
     let unit_s = match unit.to_ascii_lowercase().as_str() {
         "s" | "second" | "seconds" => 1,

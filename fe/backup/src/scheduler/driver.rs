@@ -373,7 +373,6 @@ fn finishes(command: &Command) -> bool {
     )
 }
 
-/// Logs a job's state change.
 fn log_command(job: JobId, command: &Command) {
     match command {
         Command::AdvanceBackup { from, to, .. } => tracing::info!(job = job.0, %from, to = to.name(), "backup goes on"),

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
-/// Maximum concurrent reads of manifest parts.
 const READS: usize = 4;
 /// Maximum bytes of records that the leader caches per job.
 const KEPT_RECORD_BYTES: usize = 128 << 20;

@@ -27,7 +27,6 @@ const MIN_GRACE_MS: u64 = 60_000;
 pub enum Status {
     /// The newest backup is known to be damaged.
     Damaged,
-    /// There is no backup.
     Unprotected,
     /// The newest backup is too old.
     Overdue,
@@ -42,7 +41,6 @@ pub enum Status {
 }
 
 impl Status {
-    /// The status as printed by SHOW.
     pub fn name(self) -> &'static str {
         match self {
             Status::Damaged => "DAMAGED",
@@ -59,20 +57,15 @@ impl Status {
 /// A finished backup, which may have been dropped since.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// The finish time, in milliseconds since the epoch.
     pub finished_ms: u64,
-    /// The repository that the backup was written to.
     pub repository: RepositoryId,
-    /// The snapshot's label.
     pub label: String,
-    /// The snapshot's timestamp.
     pub timestamp: String,
 }
 
 /// The newest backup that may still exist.
 #[derive(Debug, Clone)]
 pub struct Newest {
-    /// The cluster's record of the backup.
     pub backup: Candidate,
     /// The backup's entry in the repository listing, or the error from reading it.
     pub listed: Result<Listed, String>,

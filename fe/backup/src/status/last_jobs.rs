@@ -6,7 +6,6 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 use std::collections::BTreeMap;
 
-/// The outcome of a database's most recently ended jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LastJobs {
     /// When the newest BACKUP with rows finished, milliseconds since the epoch.

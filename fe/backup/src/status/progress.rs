@@ -12,25 +12,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A task's progress, as printed by SHOW.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskProgress {
-    /// The backend that runs the task.
     pub backend: Option<BackendId>,
-    /// Whether the task is running.
     pub running: bool,
     /// The task's last error; cleared on success.
     pub error: Option<String>,
     /// The task's last reported progress.
     pub progress: Progress,
-    /// Number of tablets in the task.
     pub tablets: usize,
 }
 
-/// A job's progress, as printed by SHOW.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct JobProgress {
-    /// Running and failed tasks.
     pub tasks: BTreeMap<Key, TaskProgress>,
     /// Bytes of the finished downloads or checks reported to this leader.
     pub downloaded: u64,
@@ -91,7 +85,6 @@ struct Transfer {
 }
 
 impl Board {
-    /// Adds a rate sample if one is due.
     fn measure(&mut self) {
         let Some(transfer) = &mut self.transfer else { return };
         let at = transfer.began.elapsed();
@@ -153,7 +146,6 @@ impl ProgressBoard {
         }
     }
 
-    /// Records a backend's progress report for a task.
     pub fn report(&self, job: JobId, key: Key, progress: &Progress) {
         let mut jobs = self.jobs();
         let Some(board) = jobs.get_mut(&job) else { return };
@@ -169,7 +161,6 @@ impl ProgressBoard {
         jobs.get(&job).and_then(|board| board.shown.tasks.get(&key)).map_or(0, |task| task.progress.files_done)
     }
 
-    /// Removes a job that this frontend no longer runs.
     pub fn forget(&self, job: JobId) {
         self.jobs().remove(&job);
     }

@@ -17,7 +17,6 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// Whether the last sample is old enough for another.
     pub(crate) fn is_due(&self, at: Duration) -> bool {
         self.samples.back().is_none_or(|(last, _)| at.saturating_sub(*last) >= SAMPLE_INTERVAL)
     }

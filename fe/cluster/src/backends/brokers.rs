@@ -13,7 +13,6 @@ use std::time::Duration;
 /// A broker that takes longer to answer a ping counts as dead.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A broker's status, as printed by SHOW BROKER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerStatus {
     /// Whether the last ping was answered.
@@ -24,11 +23,9 @@ pub struct BrokerStatus {
     pub last_update_ms: u64,
     /// The last ping's error; empty if it succeeded.
     pub error: String,
-    /// The broker's software version.
     pub version: String,
     /// The used and total bytes of the broker's memory budget.
     pub memory: (u64, u64),
-    /// Requests being served.
     pub running: u32,
     /// Requests that wait for memory.
     pub waiting: u32,
@@ -123,7 +120,6 @@ impl Brokers {
         (Activity { asker: uploads, ..up }, Activity { asker: downloads, ..down })
     }
 
-    /// The number of live brokers in a group.
     pub fn alive(&self, name: &str) -> u64 {
         let first = (name.to_owned(), String::new());
         let of_name = self.known();

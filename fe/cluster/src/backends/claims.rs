@@ -8,7 +8,6 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{JobId, TabletId};
 use std::collections::BTreeSet;
 
-/// The claimed tablets of one state.
 #[derive(Debug, Default)]
 pub struct Claims {
     next_id: u64,
@@ -16,7 +15,6 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Collects the tablets that `state` claims.
     pub fn of(state: &State) -> Claims {
         Claims { next_id: state.next_id, tablets: state.claimed_tablets() }
     }

@@ -26,9 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-/// How long a backend has to answer Hello.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Capacity of a stream's outgoing message queue.
 const DOWN_MESSAGES: usize = 64;
 const REDIAL: Policy = Policy { attempts: u32::MAX, first_ms: 100, max_ms: 2_000 };
 

@@ -17,7 +17,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum concurrent checks.
 const MAX_CONCURRENT_CHECKS: usize = 8;
 /// Debounce delay that merges a burst of changes into one round of checks.
 const DEBOUNCE: Duration = Duration::from_millis(200);
@@ -28,12 +27,9 @@ pub(super) struct Health {
     faults: Mutex<BTreeMap<RepositoryId, Fault>>,
 }
 
-/// A failed repository check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// The time of the check, in milliseconds since the epoch.
     pub at_ms: u64,
-    /// The error message.
     pub message: String,
 }
 

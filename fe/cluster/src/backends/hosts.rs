@@ -17,7 +17,6 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Addresses = BTreeSet<IpAddr>;
 
-/// A cache of resolved host names.
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     known: RwLock<BTreeMap<String, Addresses>>,
@@ -28,7 +27,6 @@ fn address(host: &str) -> Option<IpAddr> {
 }
 
 impl Hosts {
-    /// Whether two host names or addresses refer to the same machine.
     pub(super) fn same_machine(&self, host: &str, other: &str) -> bool {
         // Poisoning is harmless: nothing panics under the lock.
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);

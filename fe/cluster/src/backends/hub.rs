@@ -26,16 +26,12 @@ const EVENTS_KEPT: usize = 1_024;
 pub enum Event {
     /// The backend registered.
     Up {
-        /// The backend's id.
         backend: BackendId,
         /// Loads written on the backend but neither published nor discarded.
         staged: Vec<TransactionId>,
     },
     /// The backend's control stream broke.
-    Down {
-        /// The backend's id.
-        backend: BackendId,
-    },
+    Down { backend: BackendId },
 }
 
 #[derive(Debug)]

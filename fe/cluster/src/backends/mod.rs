@@ -132,7 +132,6 @@ impl Backends {
         self.hub.registry.tablet_stat(tablet, backend)
     }
 
-    /// The known state of one replica.
     pub fn replica(&self, tablet: TabletId, backend: BackendId) -> Replica {
         self.hub.registry.replica(tablet, backend)
     }
@@ -203,7 +202,6 @@ impl Backends {
         storage::addresses(&self.hub.brokers, &state.brokers, name, near, turn)
     }
 
-    /// The keyring that encrypts and decrypts repository secrets.
     pub fn keyring(&self) -> &Keyring {
         &self.hub.keyring
     }
@@ -244,7 +242,6 @@ impl Backends {
         self.run_with_progress(backend, task_id, work, |_| ()).await
     }
 
-    /// Like [`Backends::run`], but calls `on_progress` with each progress report.
     pub async fn run_with_progress(
         &self,
         backend: BackendId,

@@ -14,16 +14,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// Whether a backend is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
     /// The backend's control stream is up.
     Up,
     /// The backend is in the cluster but does not respond.
-    Down {
-        /// The downtime so far.
-        since: Duration,
-    },
+    Down { since: Duration },
     /// Not part of the cluster, or this frontend does not lead.
     Unknown,
 }
@@ -44,7 +40,6 @@ pub enum Coordinated {
 pub struct BackendStatus {
     /// The backend's address, as "host:port".
     pub address: String,
-    /// Whether the control stream is up.
     pub alive: bool,
     /// The process start time, in milliseconds since the epoch; 0 if the backend never registered.
     pub start_ms: u64,
@@ -52,19 +47,12 @@ pub struct BackendStatus {
     pub heartbeat_ms: u64,
     /// When the last full tablet report completed, in milliseconds since the epoch; 0 if none has.
     pub report_ms: u64,
-    /// The backend's software version.
     pub version: String,
-    /// The backend's HTTP port.
     pub http_port: u32,
-    /// Number of CPU cores.
     pub cpu_cores: u32,
-    /// Bytes of memory.
     pub memory_bytes: u64,
-    /// Number of tablets on the backend.
     pub tablet_count: u64,
-    /// The backend's data directories.
     pub disks: Vec<v1::Disk>,
-    /// Number of running tasks.
     pub running_tasks: u32,
     /// Why the backend is down; empty if it is alive.
     pub error: String,
@@ -91,14 +79,11 @@ pub struct TabletSums {
     pub replica_bytes: u64,
 }
 
-/// The known state of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replica {
     /// The backend is down, or has not reported since it connected.
     Unknown,
-    /// The backend does not have the replica.
     Missing,
-    /// The replica is damaged.
     Bad,
     /// The replica is healthy and at this version.
     At(u64),
@@ -127,7 +112,6 @@ impl BackendEntry {
     }
 }
 
-/// All backends this frontend knows of.
 #[derive(Debug)]
 pub struct Registry {
     known: Mutex<BTreeMap<BackendId, BackendEntry>>,
@@ -180,7 +164,6 @@ impl Registry {
         self.changes.subscribe()
     }
 
-    /// The number of backends whose stream is up.
     pub fn alive(&self) -> u64 {
         self.known().values().filter(|known| known.status.alive).count() as u64
     }
@@ -209,7 +192,6 @@ impl Registry {
         self.touch();
     }
 
-    /// Records that a backend has registered.
     pub fn up(&self, backend: BackendId, said: &v1::Registered) {
         self.update(backend, |known| {
             known.down_since = None;
@@ -248,7 +230,6 @@ impl Registry {
         }
     }
 
-    /// Records a heartbeat.
     pub fn heartbeat(&self, backend: BackendId, said: v1::BackendHeartbeat) {
         let mut turned = false;
         self.update(backend, |known| {
@@ -266,7 +247,6 @@ impl Registry {
         }
     }
 
-    /// Records one part of a tablet report.
     pub fn report(&self, backend: BackendId, said: v1::TabletReport) {
         self.update(backend, |known| {
             if said.first {
@@ -352,17 +332,14 @@ impl Registry {
         backends.iter().any(|backend| known.get(backend).is_none_or(untried))
     }
 
-    /// The ids of all backends.
     pub fn ids(&self) -> Vec<BackendId> {
         self.known().keys().copied().collect()
     }
 
-    /// A backend's last reported status.
     pub fn status(&self, backend: BackendId) -> Option<BackendStatus> {
         self.known().get(&backend).map(|known| known.status.clone())
     }
 
-    /// Whether a backend is up and, if not, for how long it has been down.
     pub fn presence(&self, backend: BackendId) -> Presence {
         match self.known().get(&backend) {
             None => Presence::Unknown,
@@ -383,12 +360,10 @@ impl Registry {
         self.known().values().map(of).collect()
     }
 
-    /// What one backend reported about one tablet.
     pub fn tablet_stat(&self, tablet: TabletId, backend: BackendId) -> Option<v1::TabletStat> {
         self.known().get(&backend)?.tablets.get(&tablet).cloned()
     }
 
-    /// The known state of one replica.
     pub fn replica(&self, tablet: TabletId, backend: BackendId) -> Replica {
         replica(&self.known(), tablet, backend)
     }

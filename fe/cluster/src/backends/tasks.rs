@@ -15,12 +15,9 @@ use tokio::sync::{Notify, watch};
 /// earlier run of the same id.
 const MAX_STRAY_CANCELS: u32 = 5;
 
-/// A task's progress and result.
 #[derive(Debug, Clone, Default)]
 pub struct TaskState {
-    /// The last progress.
     pub progress: Option<v1::Progress>,
-    /// The result, once it has arrived.
     pub result: Option<Result<Option<v1::task_result::Output>>>,
 }
 
@@ -51,7 +48,6 @@ struct Inner {
     queues: HashMap<BackendId, Queue>,
 }
 
-/// All pending tasks.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     inner: Arc<Mutex<Inner>>,
@@ -67,7 +63,6 @@ impl Default for Tasks {
     }
 }
 
-/// A caller's handle to a pending task.
 #[derive(Debug)]
 pub struct Handle {
     tasks: Tasks,
@@ -78,12 +73,10 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// The task's current state.
     pub fn state(&mut self) -> TaskState {
         self.state.borrow_and_update().clone()
     }
 
-    /// Waits for the task's state to change.
     pub async fn changed(&mut self) {
         // The sender lives in the queue until a result was sent, and the result is read before waiting again.
         let _ = self.state.changed().await;
@@ -102,7 +95,6 @@ impl Tasks {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the task queue of a backend in the catalog.
     pub fn open(&self, backend: BackendId) {
         self.inner().queues.entry(backend).or_default();
     }
@@ -204,7 +196,6 @@ impl Tasks {
         Arc::clone(&self.inner().queues.entry(backend).or_default().notify)
     }
 
-    /// Whether [`Tasks::next`] would return a message.
     pub fn has_next(&self, backend: BackendId) -> bool {
         self.inner().queues.get(&backend).is_some_and(|queue| !queue.cancels.is_empty() || !queue.unsent.is_empty())
     }
@@ -251,7 +242,6 @@ impl Tasks {
         }
     }
 
-    /// Records a task's progress report.
     pub fn progress(&self, backend: BackendId, said: v1::TaskProgress) {
         let inner = self.inner();
         if let Some(pending) = inner.queues.get(&backend).and_then(|queue| queue.pending.get(&said.id)) {

@@ -18,7 +18,6 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Creates the state with no held tables and no moves.
     pub fn new(meta: Meta, backends: Backends, config: Arc<Config>) -> Replicas {
         Replicas { meta, backends, config, holds: Holds::default(), moved: Arc::default() }
     }

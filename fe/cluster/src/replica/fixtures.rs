@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 
 /// The database of [`state`].
 pub const DB: DbId = DbId(1);
-/// The id of [`table`].
 pub const TABLE: TableId = TableId(2);
 
 /// A table of partitions with tablets, each on all `backends`.

@@ -34,10 +34,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 const MAX_LAGGING_SCANS: u32 = 6;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// Identifies a replica by tablet and backend.
 pub type Place = (TabletId, BackendId);
 
-/// A replica that needs repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Fault {
     place: Place,
@@ -51,16 +49,12 @@ struct Fault {
     sources: Vec<BackendId>,
 }
 
-/// The result of a repair copy.
 #[derive(Debug)]
 pub struct Ended {
-    /// The replica.
     pub place: Place,
-    /// Whether the repair succeeded.
     pub result: Result<()>,
 }
 
-/// This leader's replica repairs.
 #[derive(Debug, Default)]
 pub struct Repairs {
     /// Each faulty replica's state at the last scan, and for how many earlier scans it was unchanged.
@@ -102,7 +96,6 @@ impl Repairs {
         }
     }
 
-    /// Queues the faults that are due for repair.
     fn queue_due_faults(
         &mut self,
         mut faults: Vec<Fault>,

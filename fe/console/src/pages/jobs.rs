@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Maximum databases whose jobs are read for one page. Those with a running job come first.
 const MAX_DATABASES: usize = 100;
-/// Maximum damaged partitions listed per job.
 const MAX_DAMAGED_PARTITIONS: usize = 20;
 
 #[derive(Debug, Clone, Copy)]

@@ -82,7 +82,6 @@ fn card(kind: &Kind, columns: &[String], row: Row<'_>) -> Markup {
     }
 }
 
-/// Turns a column name such as `MemoryUsed` into the heading `Memory used`.
 fn heading(column: &str) -> String {
     let mut text = String::new();
     for letter in column.chars() {

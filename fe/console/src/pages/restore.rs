@@ -12,7 +12,6 @@ use std::collections::HashSet;
 
 /// The field with the fingerprint of the plan that the operator saw.
 const CONFIRMED: &str = "confirmed";
-/// Maximum plan rows shown.
 const MAX_PLAN_ROWS: usize = 1_000;
 
 pub(crate) async fn review_or_submit(visit: Visit) -> Response {

@@ -9,7 +9,6 @@ use std::fmt;
 
 type Privileges = BTreeSet<Privilege>;
 
-/// The scope on which a privilege is granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
     /// `*.*`
@@ -39,16 +38,13 @@ impl fmt::Display for Scope {
 pub struct Grants {
     /// Privileges on `*.*`.
     pub global: Privileges,
-    /// Privileges on databases, by name.
     pub databases: BTreeMap<String, Privileges>,
     /// Privileges on tables, by database and table name.
     pub tables: BTreeMap<String, BTreeMap<String, Privileges>>,
-    /// Privileges on resources, by name.
     pub resources: BTreeMap<String, Privileges>,
 }
 
 impl Grants {
-    /// Create grants with these privileges on `*.*`.
     pub fn global(privileges: &[Privilege]) -> Grants {
         Grants { global: privileges.iter().copied().collect(), ..Grants::default() }
     }
@@ -59,7 +55,6 @@ impl Grants {
         usize::from(!self.global.is_empty()) + self.databases.len() + tables + self.resources.len()
     }
 
-    /// Whether nothing is granted.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -74,7 +69,6 @@ impl Grants {
         }
     }
 
-    /// Grant privileges on a scope.
     pub fn add(&mut self, scope: &Scope, privileges: &Privileges) {
         let held = match scope {
             Scope::Global => &mut self.global,
@@ -122,7 +116,6 @@ fn is(scope: &Scope, name: &str, table: Option<&str>) -> bool {
 /// A role created with CREATE ROLE.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// The role's privileges.
     #[serde(default)]
     pub grants: Grants,
     /// The id of the cluster that the role was copied from. Later copies from that cluster replace or drop it.
@@ -143,7 +136,6 @@ pub struct User {
     /// Privileges granted directly to the user.
     #[serde(default)]
     pub grants: Grants,
-    /// The names of the user's roles.
     #[serde(default)]
     pub roles: BTreeSet<String>,
     /// Distinguishes the account from earlier and later ones of the same name. A cluster's initial accounts have none.
@@ -161,17 +153,14 @@ impl User {
         self.id.map_or_else(|| key.to_owned(), |id| format!("{key}#{id}"))
     }
 
-    /// The password digests.
     pub fn digests(&self) -> Digests {
         Digests { sha1: self.sha1, sha256: self.sha256 }
     }
 
-    /// Whether there is a password.
     pub fn has_password(&self) -> bool {
         self.digests() != Digests::default()
     }
 
-    /// Replace the password digests.
     pub fn set_password(&mut self, digests: Digests) {
         (self.sha1, self.sha256) = (digests.sha1, digests.sha256);
     }

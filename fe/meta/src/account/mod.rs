@@ -30,10 +30,8 @@ pub const ROOT: &str = "root";
 pub const NAME_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9._-]{0,63}$";
 const MAX_HOST_BYTES: usize = 255;
 
-/// An account name, `'user'@'host'`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AccountName {
-    /// The user name.
     pub user: String,
     /// A pattern of addresses: `%` and `_` as in LIKE, or `localhost`.
     pub host: String,
@@ -69,7 +67,6 @@ impl AccountName {
         is_name && !self.host.eq_ignore_ascii_case("localhost")
     }
 
-    /// Whether this is the built-in root account.
     pub fn is_root(&self) -> bool {
         self.user == ROOT && self.host == ANY_HOST
     }
@@ -81,7 +78,6 @@ impl fmt::Display for AccountName {
     }
 }
 
-/// Validate a user or role name.
 pub fn check_name(what: &str, name: &str) -> Result<()> {
     let rest = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.len() <= 64 && name.bytes().all(rest) {
@@ -93,9 +89,7 @@ pub fn check_name(what: &str, name: &str) -> Result<()> {
 /// The target of a GRANT or REVOKE.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grantee {
-    /// An account.
     User(AccountName),
-    /// A role.
     Role(String),
 }
 
@@ -118,7 +112,6 @@ pub struct Digests {
 }
 
 impl Digests {
-    /// Compute the digests of a password.
     pub fn of(password: &NewPassword) -> Digests {
         match password {
             NewPassword::Clear(text) if text.reveal().is_empty() => Digests::default(),
@@ -152,7 +145,6 @@ impl fmt::Debug for Digests {
 /// A password as specified in a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewPassword {
-    /// A cleartext password.
     Clear(Secret),
     /// `*` and 40 hexadecimal digits: SHA1(SHA1(password)), as older tools pass it.
     Native([u8; 20]),

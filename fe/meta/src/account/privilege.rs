@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A privilege that can be granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Privilege {
@@ -18,9 +17,7 @@ pub enum Privilege {
     Load,
     /// Change properties of tables.
     Alter,
-    /// Create databases and tables.
     Create,
-    /// Drop databases and tables.
     Drop,
     /// Use a resource; it has no effect on other scopes.
     Usage,

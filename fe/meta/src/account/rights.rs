@@ -20,7 +20,6 @@ pub fn built_in_role(name: &str) -> Option<&'static Grants> {
     }
 }
 
-/// The effective privileges of an account or role.
 #[derive(Debug, Clone)]
 pub struct Rights<'a> {
     parts: Vec<&'a Grants>,
@@ -38,13 +37,11 @@ impl<'a> Rights<'a> {
         Rights { parts }
     }
 
-    /// The privileges of a single role.
     pub fn of_role(name: &str, roles: &'a BTreeMap<String, Role>) -> Option<Rights<'a>> {
         let grants = built_in_role(name).or_else(|| roles.get(name).map(|role| &role.grants))?;
         Some(Rights { parts: vec![grants] })
     }
 
-    /// No privileges.
     pub fn none() -> Rights<'static> {
         Rights { parts: Vec::new() }
     }
@@ -54,19 +51,16 @@ impl<'a> Rights<'a> {
         &self.parts
     }
 
-    /// Whether the privilege is held globally.
     pub fn holds(&self, privilege: Privilege) -> bool {
         let on_all = |wanted: Privilege| self.parts.iter().any(|grants| grants.global.contains(&wanted));
         on_all(privilege) || (privilege != Privilege::Node && on_all(Privilege::Admin))
     }
 
-    /// Whether the privilege is held on a whole database.
     pub fn holds_on_database(&self, privilege: Privilege, database: &str) -> bool {
         let here = |grants: &&Grants| grants.databases.get(database).is_some_and(|held| held.contains(&privilege));
         self.holds(privilege) || self.parts.iter().any(here)
     }
 
-    /// Whether the privilege is held on a table.
     pub fn holds_on_table(&self, privilege: Privilege, database: &str, table: &str) -> bool {
         let here = |grants: &&Grants| {
             let held = grants.tables.get(database).and_then(|tables| tables.get(table));
@@ -75,7 +69,6 @@ impl<'a> Rights<'a> {
         self.holds_on_database(privilege, database) || self.parts.iter().any(here)
     }
 
-    /// Whether the privilege is held on `scope`.
     pub fn holds_on(&self, privilege: Privilege, scope: &Scope) -> bool {
         match scope {
             Scope::Global => self.holds(privilege),
@@ -108,7 +101,6 @@ impl<'a> Rights<'a> {
         self.sees_everything() || self.parts.iter().any(here)
     }
 
-    /// Whether all databases and tables are visible.
     pub fn sees_everything(&self) -> bool {
         self.parts.iter().any(|grants| grants.global.iter().any(grants_visibility))
     }

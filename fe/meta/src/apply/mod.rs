@@ -39,7 +39,6 @@ use transaction::LoadTargets;
 
 pub use recovery::begin_epoch;
 
-/// Apply one command.
 pub fn apply(state: &mut State, command: &Command) -> Outcome {
     change(state, command).unwrap_or_else(Outcome::from)
 }

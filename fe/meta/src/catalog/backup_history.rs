@@ -21,22 +21,18 @@ const BOUNDARY_LIFETIME_MS: u64 = 35 * 86_400_000;
 /// A finished backup with rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastBackup {
-    /// The id of the backup job.
     pub job: JobId,
     /// Its repository, which may have been dropped since.
     pub repository: RepositoryId,
     /// The repository's folder, which identifies it if it is dropped and created again.
     pub folder: String,
-    /// The snapshot's label.
     pub label: String,
-    /// The snapshot's timestamp.
     pub timestamp: String,
     /// Distinguishes the snapshot from another one with the same label and timestamp.
     pub pack_prefix: String,
     /// False if the backends' rows may come from a diverged history, so that only files with equal hashes may be
     /// reused.
     pub same_lineage: bool,
-    /// When the backup finished, in milliseconds since the epoch.
     pub finished_ms: u64,
     /// Number of backups to this repository so far that contained changes.
     pub round: u64,

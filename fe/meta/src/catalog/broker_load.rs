@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 pub struct BrokerLoadJob {
     /// The user who submitted the job.
     pub user: String,
-    /// The statement's COMMENT.
     pub comment: String,
     /// The share of rows that may be filtered, as a decimal number.
     pub max_filter_ratio: String,
@@ -17,13 +16,10 @@ pub struct BrokerLoadJob {
     pub started_ms: u64,
     /// How many readers share the files.
     pub readers: u64,
-    /// Files to read.
     pub files: u64,
     /// Total size of the files.
     pub bytes: u64,
-    /// Files read so far.
     pub read_files: u64,
-    /// Bytes read so far.
     pub read_bytes: u64,
     /// Rows in the files that were read.
     pub rows: u64,

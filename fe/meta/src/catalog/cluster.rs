@@ -6,16 +6,13 @@ use coffer_proto::ids::{BackendId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A registered backend. Its reported status is kept only in the leader's memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
-    /// The backend id.
     pub id: BackendId,
     /// Host as written in ALTER SYSTEM.
     pub host: String,
     /// gRPC port.
     pub port: u16,
-    /// When the backend was added, in milliseconds since the epoch.
     pub added_ms: u64,
     /// Whether the backend is being decommissioned: its replicas move to other backends, and then it is removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -23,7 +20,6 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// The address as "host:port".
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
@@ -40,7 +36,6 @@ pub struct Frontend {
     pub port: u16,
     /// Whether the frontend replicates the log without voting.
     pub observer: bool,
-    /// When the frontend was added, in milliseconds since the epoch.
     pub added_ms: u64,
     /// The join token from the metadata directory of the process that claimed this id; `None` until one joins. No other
     /// process may claim the id, because it would not know the first one's votes.
@@ -48,12 +43,10 @@ pub struct Frontend {
 }
 
 impl Frontend {
-    /// The address as "host:port".
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// FOLLOWER or OBSERVER.
     pub fn role(&self) -> &'static str {
         if self.observer { "OBSERVER" } else { "FOLLOWER" }
     }
@@ -69,24 +62,18 @@ pub struct BrokerGroup {
     pub limits: BTreeMap<String, RateLimits>,
 }
 
-/// A registered backup repository.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repository {
-    /// The repository id.
     pub id: RepositoryId,
     /// Name in this cluster.
     pub name: String,
     /// The name in the storage path. Clusters may attach the same repository under different names.
     pub remote_name: String,
-    /// Whether the repository was created READ ONLY.
     pub read_only: bool,
-    /// How the storage is accessed.
     pub access: Access,
-    /// The ON LOCATION value.
     pub location: String,
     /// Storage properties. They contain secrets: print them only through `coffer_stdx::secret::masked`.
     pub properties: BTreeMap<String, String>,
-    /// Creation time, in milliseconds since the epoch.
     pub created_ms: u64,
     /// Rate limits for all processes combined; `None` if no limit was ever set.
     #[serde(default)]
@@ -105,10 +92,7 @@ impl std::fmt::Debug for Repository {
 pub enum Access {
     /// Through brokers of this name.
     Broker(String),
-    /// S3, accessed directly.
     S3,
-    /// HDFS, accessed directly.
     Hdfs,
-    /// A local directory, accessed directly.
     Local,
 }

@@ -37,10 +37,8 @@ pub(crate) fn is_on(properties: &BTreeMap<String, String>, key: &str) -> bool {
     properties.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// A database and its tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Database {
-    /// The database id.
     pub id: DbId,
     /// Name, case-sensitive.
     pub name: String,
@@ -58,7 +56,6 @@ pub struct Database {
 }
 
 impl Database {
-    /// Creates an empty database.
     pub fn new(id: DbId, name: &str) -> Database {
         Database {
             id,
@@ -70,12 +67,10 @@ impl Database {
         }
     }
 
-    /// Whether [`READ_ONLY`] is set.
     pub fn is_read_only(&self) -> bool {
         is_on(&self.properties, READ_ONLY)
     }
 
-    /// Whether [`STANDBY`] is set.
     pub fn is_standby(&self) -> bool {
         is_on(&self.properties, STANDBY)
     }
@@ -106,12 +101,10 @@ impl Database {
         self.table(name).is_some() || self.view(name).is_some()
     }
 
-    /// The view with this name.
     pub fn view(&self, name: &str) -> Option<&View> {
         self.views.values().find(|view| view.name == name)
     }
 
-    /// The table with this name.
     pub fn table(&self, name: &str) -> Option<&Table> {
         self.tables.values().find(|table| table.name == name)
     }

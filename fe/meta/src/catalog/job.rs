@@ -14,14 +14,12 @@ use std::collections::BTreeMap;
 pub struct JobError {
     /// `coffer_stdx::ErrorKind` name.
     pub kind: String,
-    /// The error message.
     pub message: String,
 }
 
 /// The time of each job milestone, in milliseconds; 0 until it is reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTimes {
-    /// When the job was submitted.
     pub created: u64,
     /// When the metadata was read and the restore planned. Restores only.
     pub meta_prepared: u64,
@@ -33,18 +31,14 @@ pub struct JobTimes {
     pub finished: u64,
 }
 
-/// The record of a BACKUP job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BackupJob {
-    /// The job id.
     pub id: JobId,
     /// The snapshot's label, shown as SnapshotName.
     pub label: String,
-    /// The database being backed up.
     pub db: DbId,
     /// The database's name when the job was submitted.
     pub db_name: String,
-    /// The destination repository.
     pub repository: RepositoryId,
     /// The repository's name when the job was submitted.
     pub repository_name: String,
@@ -52,7 +46,6 @@ pub struct BackupJob {
     pub objects: Vec<(String, Vec<String>)>,
     /// The snapshot's timestamp, such as `2022-04-08-15-52-29`: the creation time in UTC by the leader's clock.
     pub timestamp: String,
-    /// The job's timeout in seconds.
     pub timeout_s: u64,
     /// Random hex prefix of the id of every pack that this job writes.
     pub pack_prefix: String,
@@ -64,15 +57,11 @@ pub struct BackupJob {
     /// The selected views as of submission.
     #[serde(default)]
     pub views: Vec<View>,
-    /// The current state.
     pub state: BackupState,
-    /// Milestone times.
     pub times: JobTimes,
     /// Bytes in the snapshots, as far as known.
     pub bytes: u64,
-    /// Files in the snapshots.
     pub files: u64,
-    /// Rows in the snapshots.
     pub rows: u64,
     /// Why the job was cancelled.
     pub error: Option<JobError>,
@@ -197,12 +186,9 @@ pub enum BackupState {
     Cancelled,
 }
 
-/// One upload task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadPart {
-    /// The backend that uploads.
     pub backend: BackendId,
-    /// The tablets to upload.
     pub tablets: Vec<TabletId>,
     /// The resulting manifest part, set when the task has finished.
     pub done: Option<ManifestPart>,
@@ -211,36 +197,29 @@ pub struct UploadPart {
 /// A manifest part in the repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestPart {
-    /// File name.
     pub name: String,
     /// Size of the file.
     pub bytes: u64,
-    /// Number of tablets listed.
     pub tablets: u64,
     /// Total size of the listed blobs.
     pub data_bytes: u64,
     /// The part of `data_bytes` that earlier backups uploaded.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reused_bytes: u64,
-    /// Number of files listed.
     #[serde(default)]
     pub files: u64,
 }
 
-/// The record of a RESTORE job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoreJob {
-    /// The job id.
     pub id: JobId,
     /// Label of the snapshot.
     pub label: String,
     /// The snapshot's timestamp (`backup_timestamp`).
     pub timestamp: String,
-    /// Target database.
     pub db: DbId,
     /// The database's name when the job was submitted.
     pub db_name: String,
-    /// The source repository.
     pub repository: RepositoryId,
     /// The repository's name when the job was submitted.
     pub repository_name: String,
@@ -248,7 +227,6 @@ pub struct RestoreJob {
     pub objects: String,
     /// The statement's properties.
     pub properties: BTreeMap<String, String>,
-    /// The job's timeout in seconds.
     pub timeout_s: u64,
     /// The tables to restore, with their new ids and placements. Cleared when the job ends.
     pub targets: Vec<RestoreTarget>,
@@ -257,9 +235,7 @@ pub struct RestoreJob {
     pub views: Vec<RestoreView>,
     /// File names of the snapshot's manifest parts.
     pub manifests: Vec<String>,
-    /// The current state.
     pub state: RestoreState,
-    /// Milestone times.
     pub times: JobTimes,
     /// Bytes to restore, counting every replica.
     pub bytes: u64,
@@ -273,7 +249,6 @@ pub struct RestoreJob {
     pub error: Option<JobError>,
     /// Whether the job's files have been removed from the backends.
     pub cleaned: bool,
-    /// The statement's options.
     #[serde(default)]
     pub options: RestoreOptions,
     /// Replicas reassigned to other backends, in order. `targets` keeps the original placement.
@@ -394,17 +369,14 @@ pub struct ReplicaMove {
     pub to: Vec<(TabletId, BackendId)>,
 }
 
-/// One view of a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreView {
-    /// The new view.
     pub view: View,
     /// Whether it replaces an existing view of the same name.
     #[serde(default)]
     pub replaces: bool,
 }
 
-/// One table of a restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoreTarget {
     /// The table to create. When `into` is set, only its partitions are used.
@@ -474,7 +446,6 @@ pub enum RestoreState {
     Snapshoting,
     /// Ready to send downloads.
     Download,
-    /// Backends download the tablets.
     Downloading {
         /// Numbers of finished tasks; the plan is a pure function of the record.
         done: Vec<u32>,
@@ -483,7 +454,6 @@ pub enum RestoreState {
     Commit,
     /// The catalog has switched in one log entry; backends drop the replaced tablets.
     Committing,
-    /// The restore succeeded.
     Finished,
     /// Failed or cancelled, see `error`.
     Cancelled,
@@ -518,7 +488,6 @@ impl BackupState {
         }
     }
 
-    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, BackupState::Finished | BackupState::Cancelled)
     }
@@ -553,7 +522,6 @@ impl RestoreState {
         }
     }
 
-    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, RestoreState::Finished | RestoreState::Cancelled)
     }
@@ -562,9 +530,7 @@ impl RestoreState {
 /// Links a job and its snapshot to a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRun {
-    /// The schedule's id.
     pub id: String,
-    /// The schedule's name.
     pub name: String,
     /// Increases with each job of the schedule, even when the clock goes back.
     pub sequence: u64,

@@ -40,7 +40,6 @@ impl Ledger {
         self.entry(label).is_some_and(|entry| entry.all_deleted)
     }
 
-    /// The recorded labels.
     pub fn labels(&self) -> impl Iterator<Item = &str> {
         self.snapshots.keys().map(String::as_str)
     }

@@ -14,12 +14,10 @@ use std::sync::Arc;
 pub struct Map<K, V>(Arc<BTreeMap<K, Arc<V>>>);
 
 impl<K: Ord + Clone, V: Clone> Map<K, V> {
-    /// An empty map.
     pub fn new() -> Map<K, V> {
         Map::default()
     }
 
-    /// A mutable reference to a key's value.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         // Avoid the copy when the key is absent.
         if !self.0.contains_key(key) {
@@ -28,12 +26,10 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::make_mut(&mut self.0).get_mut(key).map(Arc::make_mut)
     }
 
-    /// Inserts a value and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         Arc::make_mut(&mut self.0).insert(key, Arc::new(value)).map(Arc::unwrap_or_clone)
     }
 
-    /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         if !self.0.contains_key(key) {
             return None;
@@ -41,7 +37,6 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::make_mut(&mut self.0).remove(key).map(Arc::unwrap_or_clone)
     }
 
-    /// Keeps only the entries for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
         if self.0.iter().all(|(key, value)| keep(key, value)) {
             return;
@@ -49,65 +44,53 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::make_mut(&mut self.0).retain(|key, value| keep(key, value));
     }
 
-    /// Mutable references to all values, in key order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut)
     }
 
-    /// All values in the order of keys.
     pub fn into_values(self) -> impl Iterator<Item = V> {
         Arc::unwrap_or_clone(self.0).into_values().map(Arc::unwrap_or_clone)
     }
 
-    /// Removes all entries.
     pub fn clear(&mut self) {
         *self = Map::default();
     }
 }
 
 impl<K: Ord, V> Map<K, V> {
-    /// The value of a key.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.0.get(key).map(|value| &**value)
     }
 
-    /// Whether the map contains the key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.0.contains_key(key)
     }
 
-    /// The number of entries.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All keys in order.
     pub fn keys(&self) -> btree_map::Keys<'_, K, Arc<V>> {
         self.0.keys()
     }
 
-    /// All values in the order of keys.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> + ExactSizeIterator + Clone {
         self.0.values().map(|value| &**value)
     }
 
-    /// All pairs in the order of keys.
     pub fn iter(&self) -> Iter<'_, K, V> {
         self.0.iter().map(pair)
     }
 
-    /// The entries in a key range, in order.
     pub fn range(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.0.range(keys).map(pair)
     }
 }
 
-/// An iterator over the entries in key order.
 pub type Iter<'a, K, V> = std::iter::Map<btree_map::Iter<'a, K, Arc<V>>, fn((&'a K, &'a Arc<V>)) -> (&'a K, &'a V)>;
 
 fn pair<'a, K, V>((key, value): (&'a K, &'a Arc<V>)) -> (&'a K, &'a V) {

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 pub const LIVE_NUMBER: &str = "partition_live_number";
 /// Doris: the number of partitions to keep, counting only those whose range has ended.
 pub const RETENTION_COUNT: &str = "partition.retention_count";
-/// Both retention properties.
 pub const KEYS: [&str; 2] = [LIVE_NUMBER, RETENTION_COUNT];
 
 /// The property that is set, and its count. A count below 1 keeps everything.

@@ -5,10 +5,8 @@ use serde::{Deserialize, Serialize};
 /// Bytes per second, all processes together; 0: no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimits {
-    /// The limit for writes to the storage.
     #[serde(default)]
     pub upload: u64,
-    /// The limit for reads from the storage.
     #[serde(default)]
     pub download: u64,
 }
@@ -16,21 +14,17 @@ pub struct RateLimits {
 /// A change to [`RateLimits`]. `None` leaves a limit unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateChange {
-    /// The new limit for writes to the storage.
     #[serde(default)]
     pub upload: Option<u64>,
-    /// The new limit for reads from the storage.
     #[serde(default)]
     pub download: Option<u64>,
 }
 
 impl RateChange {
-    /// Whether the change sets neither limit.
     pub fn is_empty(self) -> bool {
         self == RateChange::default()
     }
 
-    /// The limits that result from applying this change to `before`.
     pub fn applied_to(self, before: RateLimits) -> RateLimits {
         RateLimits { upload: self.upload.unwrap_or(before.upload), download: self.download.unwrap_or(before.download) }
     }

@@ -30,7 +30,6 @@ impl Recovery {
         self.epoch
     }
 
-    /// When the epoch started, in milliseconds since 1970.
     pub fn started_ms(&self) -> u64 {
         self.started_ms
     }

@@ -6,47 +6,32 @@ use crate::catalog::view::View;
 use coffer_proto::ids::{DbId, TableId};
 use serde::{Deserialize, Serialize};
 
-/// An entry of the recycle bin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BinEntry {
-    /// The dropped object.
     pub what: Dropped,
-    /// When the object was dropped, in milliseconds since the epoch.
     pub dropped_ms: u64,
 }
 
-/// A dropped object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Dropped {
     /// A database with its contents at the time of the drop.
     Database(Database),
-    /// A table.
     Table {
-        /// The database that contained the table.
         db: DbId,
-        /// The dropped table.
         table: Table,
     },
-    /// A partition.
     Partition {
-        /// The database that contained the partition.
         db: DbId,
-        /// The table that contained the partition.
         table: TableId,
-        /// The dropped partition.
         partition: Partition,
     },
-    /// A view.
     View {
-        /// The database that contained the view.
         db: DbId,
-        /// The dropped view.
         view: View,
     },
 }
 
 impl Dropped {
-    /// The object's kind: "Database", "Table", "Partition" or "View".
     pub fn kind(&self) -> &'static str {
         match self {
             Dropped::Database(_) => "Database",
@@ -98,7 +83,6 @@ impl Dropped {
         same_place && self.name() == other.name()
     }
 
-    /// All partitions in the dropped object.
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         let (database, table, alone) = match self {
             Dropped::Database(database) => (Some(database), None, None),
@@ -110,7 +94,6 @@ impl Dropped {
         tables.flat_map(|table| table.partitions.values()).chain(alone)
     }
 
-    /// All tablets in the dropped object.
     pub fn tablets(&self) -> impl Iterator<Item = &Tablet> {
         self.partitions().flat_map(|partition| &partition.tablets)
     }

@@ -8,21 +8,17 @@ use coffer_proto::ids::{JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The property that names a schedule's time zone.
 pub const TIME_ZONE: &str = "time_zone";
 /// The property that turns on continuous verification.
 pub const VERIFY_EVERY: &str = "verify_every";
 /// The key of the global snapshot among the [`Schedule::targets`] of a schedule for all databases. No database has this name.
 pub const GLOBAL: &str = "";
 
-/// A backup schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// A random id for each CREATE. Retention uses it to recognise the schedule's snapshots.
     pub id: String,
-    /// The definition.
     pub spec: ScheduleSpec,
-    /// When the schedule was created.
     pub created_ms: u64,
     /// Whether the schedule is paused, so that its time slots are skipped.
     pub paused: bool,
@@ -72,23 +68,19 @@ pub struct ScheduleSpec {
     pub name: String,
     /// `None` for all databases. A name rather than an id, so that a recreated database stays protected.
     pub database: Option<String>,
-    /// Where snapshots go.
     pub repository: RepositoryId,
     /// ON or EXCLUDE.
     pub selection: Selection,
-    /// CRON or EVERY.
     pub timing: Timing,
     /// Validated properties with lower-case keys.
     pub properties: BTreeMap<String, String>,
 }
 
 impl ScheduleSpec {
-    /// Whether continuous verification is on.
     pub fn verifies(&self) -> bool {
         self.properties.contains_key(VERIFY_EVERY)
     }
 
-    /// Whether any retention rule is set.
     pub fn has_retention(&self) -> bool {
         self.properties.keys().any(|key| key.starts_with("keep_"))
     }
@@ -107,14 +99,10 @@ pub struct Selection {
     pub named: Vec<(String, Vec<String>)>,
 }
 
-/// When a schedule runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Timing {
-    /// A cron expression.
     Cron(String),
-    /// A fixed interval.
     Every {
-        /// Number of units.
         count: u64,
         /// The unit's keyword, SECOND to WEEK.
         unit: String,
@@ -145,20 +133,15 @@ pub struct Target {
 pub struct Success {
     /// Whether the snapshot has any table.
     pub had_tables: bool,
-    /// The snapshot's label.
     pub label: String,
     /// See [`ScheduledRun::sequence`].
     pub sequence: u64,
-    /// When the run finished.
     pub finished_ms: u64,
 }
 
-/// A recorded error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// When the error occurred.
     pub at_ms: u64,
-    /// The error message.
     pub message: String,
 }
 

@@ -10,18 +10,13 @@ use std::collections::BTreeMap;
 /// The version of a partition that has had no load. It is empty and has no files on disk.
 pub const FIRST_VERSION: u64 = 1;
 
-/// A table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// The table id.
     pub id: TableId,
-    /// Name as created.
     pub name: String,
-    /// The table's columns.
     pub schema: Schema,
     /// RANGE or LIST partition columns; empty when unpartitioned.
     pub partition_columns: Vec<String>,
-    /// How new partitions are created.
     #[serde(default)]
     pub partitioning: Partitioning,
     /// HASH bucket columns; empty for RANDOM.
@@ -29,9 +24,7 @@ pub struct Table {
     /// Table properties, including dynamic partition settings, `colocate_with`, and INDEX definitions under keys that
     /// begin with `index:`. `replication_num` is always present.
     pub properties: BTreeMap<String, String>,
-    /// The table's COMMENT.
     pub comment: String,
-    /// Creation time, in milliseconds since the epoch.
     pub created_ms: u64,
     /// Whether a DELETE ever ran on the table. Its backups then need a reader that supports deletes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -40,7 +33,6 @@ pub struct Table {
     pub partitions: Map<PartitionId, Partition>,
 }
 
-/// How the partitions of a table are made.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitioning {
     /// Whether the table is partitioned by LIST rather than RANGE.
@@ -51,10 +43,8 @@ pub struct Partitioning {
     pub buckets: u32,
 }
 
-/// A partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Partition {
-    /// The partition id.
     pub id: PartitionId,
     /// The partition's name, which is the table's name if the table is unpartitioned.
     pub name: String,
@@ -64,7 +54,6 @@ pub struct Partition {
     pub replication_num: u32,
     /// The version that queries and backups read.
     pub visible_version: u64,
-    /// When `visible_version` became visible, in milliseconds.
     pub visible_ms: u64,
     /// The last version given to a committed load, at least `visible_version`.
     pub committed_version: u64,
@@ -84,21 +73,17 @@ impl Partition {
     }
 }
 
-/// A tablet and the backends that hold its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tablet {
-    /// The tablet id.
     pub id: TabletId,
     /// Distinct backends, in placement order.
     pub replicas: Vec<BackendId>,
 }
 
-/// The property that names the colocation group.
 pub const COLOCATE_WITH: &str = "colocate_with";
 /// The property listing periods that dynamic partitioning never drops: `[2024-01-01,2024-01-31],[...]`, or NULL.
 pub const RESERVED_PERIODS: &str = "dynamic_partition.reserved_history_periods";
 
-/// Appends `periods` to a table's [`RESERVED_PERIODS`] property.
 pub fn reserve_periods(properties: &mut BTreeMap<String, String>, periods: &str) {
     let before = properties.get(RESERVED_PERIODS).map(|before| before.trim());
     let before = before.filter(|before| !before.is_empty() && !before.eq_ignore_ascii_case("NULL"));
@@ -126,7 +111,6 @@ impl Table {
         u32::try_from(youngest.tablets.len()).ok()
     }
 
-    /// The types of the partition columns.
     pub fn partition_kinds(&self) -> Vec<coffer_table::ColumnType> {
         let kind = |name: &String| Some(self.schema.columns[self.schema.index_of(name)?].kind);
         self.partition_columns.iter().filter_map(kind).collect()
@@ -158,7 +142,6 @@ impl Table {
         }
     }
 
-    /// All tablets with their partition.
     pub fn tablets(&self) -> impl Iterator<Item = (&Partition, &Tablet)> {
         self.partitions.values().flat_map(|partition| partition.tablets.iter().map(move |tablet| (partition, tablet)))
     }

@@ -8,19 +8,14 @@ use serde::{Deserialize, Serialize};
 /// A load transaction. Its label can be reused only after the transaction was aborted or has expired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The transaction id.
     pub id: TransactionId,
     /// The load's label, unique in the database among transactions that are not aborted.
     pub label: String,
-    /// The target database.
     pub db: DbId,
-    /// The target table.
     pub table: TableId,
-    /// Start time, in milliseconds.
     pub begun_ms: u64,
     /// The commit deadline, in milliseconds. The leader aborts the transaction after it.
     pub deadline_ms: u64,
-    /// The current state.
     pub state: TransactionState,
     /// Position in commit order, from [`State::next_id`](crate::state::State::next_id); 0 before the commit. A table's
     /// transactions are published in this order.
@@ -75,34 +70,24 @@ pub enum TransactionState {
     Precommitted {
         /// The partitions that got rows.
         partitions: Vec<PartitionId>,
-        /// Rows loaded.
         rows: u64,
     },
     /// A majority of each tablet's replicas has the rows, and backends are asked to publish them.
     Committed {
         /// The version each touched partition gets.
         versions: Vec<(PartitionId, u64)>,
-        /// Rows loaded.
         rows: u64,
-        /// Commit time, in milliseconds.
         at_ms: u64,
     },
     /// A majority of replicas of every tablet has published.
     Visible {
         /// The committed versions. Lagging backends are still asked to publish them.
         versions: Vec<(PartitionId, u64)>,
-        /// Rows loaded.
         rows: u64,
-        /// When the load became visible, in milliseconds.
         at_ms: u64,
     },
     /// The load was aborted; its staged rows are discarded.
-    Aborted {
-        /// The reason for the abort.
-        reason: String,
-        /// Abort time, in milliseconds.
-        at_ms: u64,
-    },
+    Aborted { reason: String, at_ms: u64 },
 }
 
 impl TransactionState {
@@ -122,7 +107,6 @@ impl TransactionState {
         matches!(self, TransactionState::Prepared | TransactionState::Precommitted { .. })
     }
 
-    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, TransactionState::Visible { .. } | TransactionState::Aborted { .. })
     }

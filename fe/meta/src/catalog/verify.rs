@@ -5,18 +5,13 @@ use coffer_proto::ids::{JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The record of a VERIFY or REPAIR job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyJob {
-    /// The job id.
     pub id: JobId,
-    /// The job's parameters.
     pub spec: VerifySpec,
     /// The repository's name when the job was submitted.
     pub repository_name: String,
-    /// The current state.
     pub state: VerifyState,
-    /// Milestone times.
     pub times: JobTimes,
     /// Where a new leader continues. `None` until the packs have been listed.
     pub checkpoint: Option<Checkpoint>,
@@ -28,24 +23,17 @@ pub struct VerifyJob {
     pub used_ms: u64,
 }
 
-/// What a job checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifySpec {
-    /// The repository.
     pub repository: RepositoryId,
-    /// The snapshots to check.
     pub target: VerifyTarget,
-    /// What is done with the selected packs.
     pub mode: VerifyMode,
     /// Which packs are selected.
     pub share: Share,
-    /// The job's timeout in seconds.
     pub timeout_s: u64,
 }
 
-/// A set of snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum VerifyTarget {
     /// All snapshots in the repository.
     Repository,
@@ -68,27 +56,30 @@ pub enum VerifyMode {
 
 /// A subset of the packs; see `coffer_repo::verify::Selection`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Share {
-    /// Every pack.
     All,
     /// A random sample.
-    Sample { parts_per_million: u32, salt: u64 },
+    Sample {
+        parts_per_million: u32,
+        salt: u64,
+    },
     /// The pack positions that one job of a schedule's continuous verification checks. `cycle` is `None` for the first
     /// job of a pass, which starts at position 0.
-    Turn { first: u64, last: u64, cycle: Option<Cycle> },
+    Turn {
+        first: u64,
+        last: u64,
+        cycle: Option<Cycle>,
+    },
 }
 
 /// The start of a pass over all packs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cycle {
-    /// When the pass began.
     pub since_ms: u64,
     /// When the newest snapshot at that time was committed, by the store's clock.
     pub committed_ms: u64,
 }
 
-/// The states of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VerifyState {
     /// Accepted. The leader reads the metadata.
@@ -116,10 +107,8 @@ pub struct Checkpoint {
     pub committed_ms: u64,
 }
 
-/// What a finished job found.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyResult {
-    /// Snapshots checked.
     pub snapshots: u64,
     /// Packs selected.
     pub packs: u64,
@@ -137,12 +126,10 @@ pub struct VerifyResult {
     pub warnings: Vec<String>,
 }
 
-/// A damaged or missing object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedObject {
     /// The object's path relative to the repository location.
     pub object: String,
-    /// A description of the damage.
     pub problem: String,
     /// The labels of the affected snapshots.
     pub snapshots: Vec<String>,
@@ -180,7 +167,6 @@ pub struct Rotation {
 }
 
 impl VerifyJob {
-    /// Whether the job is finished or cancelled.
     pub fn is_over(&self) -> bool {
         matches!(self.state, VerifyState::Finished | VerifyState::Cancelled)
     }

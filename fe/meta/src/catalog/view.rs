@@ -4,7 +4,6 @@ use coffer_proto::ids::TableId;
 use coffer_table::Column;
 use serde::{Deserialize, Serialize};
 
-/// A view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
     /// The view id, from the same counter as table ids.
@@ -15,10 +14,8 @@ pub struct View {
     pub columns: Vec<Column>,
     /// The query, with every table name qualified by its database.
     pub query: String,
-    /// The view's COMMENT.
     #[serde(default)]
     pub comment: String,
-    /// Creation time, in milliseconds since the epoch.
     pub created_ms: u64,
 }
 

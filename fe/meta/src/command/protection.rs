@@ -8,7 +8,6 @@ use coffer_proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A step of a VERIFY or REPAIR job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VerifyChange {
     Create(VerifySpec),

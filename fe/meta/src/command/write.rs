@@ -13,21 +13,13 @@ pub const WRITE_CONFLICT: u16 = 1213;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Write {
     /// Creates a table and begins its first load. Aborting that load drops the table. Returns the transaction id.
-    CreateTableAs {
-        /// The table.
-        table: NewTable,
-        /// The label of the load.
-        label: String,
-        /// When the load times out, milliseconds.
-        deadline_ms: u64,
-    },
+    CreateTableAs { table: NewTable, label: String, deadline_ms: u64 },
     /// Commits rows and removes older ones in the same version.
     CommitRewrite(Rewrite),
     /// Reserves consecutive AUTO_INCREMENT ids and returns the first.
     ReserveIds {
         /// An open load into the table.
         transaction: TransactionId,
-        /// Number of ids to reserve.
         count: u64,
         /// The reserved ids and all later ones must exceed this value.
         above: i64,
@@ -37,7 +29,6 @@ pub enum Write {
 /// The commit of a statement that read the table before it wrote.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rewrite {
-    /// The load.
     pub transaction: TransactionId,
     /// The partitions that change, each with the version that was read. The commit is refused if one has a later version.
     pub partitions: Vec<(PartitionId, u64)>,
@@ -45,12 +36,10 @@ pub struct Rewrite {
     pub remove: Option<Predicate>,
     /// [`coffer_table::Past::seen`] of the columns that were read.
     pub seen: (u32, u64),
-    /// Rows written.
     pub rows: u64,
     /// Tablets that got rows.
     pub tablets: Vec<TabletId>,
     /// Backends excluded from the load.
     pub missed: Vec<BackendId>,
-    /// Commit time, in milliseconds since 1970.
     pub now_ms: u64,
 }

@@ -68,7 +68,6 @@ pub(crate) fn with_fraction(expr: Expr, digits: Option<u8>, schema: &DFSchema) -
     }
 }
 
-/// Converts the results of a CASE to their common type.
 pub(crate) fn case(mut case: Case, schema: &DFSchema) -> Result<Expr> {
     if let Some(operand) = case.expr.as_deref_mut() {
         align([operand].into_iter().chain(case.when_then_expr.iter_mut().map(|(when, _)| when.as_mut())), schema)?;

@@ -115,7 +115,6 @@ impl Accumulator for Sum {
     }
 }
 
-/// One hash per row of equal-length columns.
 fn row_hashes(columns: &[ArrayRef]) -> Result<Vec<u64>> {
     let Some((first, others)) = columns.split_first() else { return Ok(Vec::new()) };
     let mut hashes = Vec::with_capacity(first.len());

@@ -38,7 +38,6 @@ fn units() -> impl Iterator<Item = (String, Unit)> {
     single.chain(combined).chain(others.map(|(name, unit)| (name.to_owned(), unit)))
 }
 
-/// One extraction function per unit.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     units().map(|(name, unit)| function(name, unit))
 }

@@ -36,7 +36,6 @@ pub(crate) fn checked(left: Expr, op: Operator, right: Expr) -> Expr {
     ScalarUDF::from(Chain { name, operators, signature: Signature::variadic_any(Volatility::Immutable) }).call(operands)
 }
 
-/// Whether [`checked`] made this expression.
 pub(crate) fn is_chain(expr: &Expr) -> bool {
     chain(expr).is_some()
 }

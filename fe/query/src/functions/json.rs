@@ -12,7 +12,6 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use serde_json::Value;
 use std::sync::Arc;
 
-/// MySQL error number for an invalid JSON path.
 const INVALID_PATH: u16 = 3143;
 
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {

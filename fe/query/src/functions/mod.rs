@@ -19,7 +19,6 @@ pub(crate) mod session;
 pub(crate) mod strings;
 pub(crate) mod times;
 
-/// Every function that a [`scalar::Definition`] describes.
 pub(crate) fn definitions() -> impl Iterator<Item = &'static scalar::Definition> {
     let groups: [&[_]; 5] =
         [&bytes::FUNCTIONS, &clocks::FUNCTIONS, &hashes::FUNCTIONS, &json_values::FUNCTIONS, &nested::FUNCTIONS];

@@ -22,7 +22,6 @@ pub(crate) enum Parameter {
     Integer,
     /// Passed as Float64.
     Double,
-    /// Passed unconverted.
     Any,
 }
 
@@ -55,7 +54,6 @@ impl Definition {
         self.parameters.get(position).or(self.parameters.last()).copied().unwrap_or(Parameter::Any)
     }
 
-    /// The function to register.
     pub(crate) fn function(&'static self) -> ScalarUDF {
         ScalarUDF::from(Defined { definition: self, signature: Signature::user_defined(Volatility::Immutable) })
     }

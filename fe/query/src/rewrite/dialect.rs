@@ -70,7 +70,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("variance_samp", "var_samp"),
 ];
 
-/// DataFusion's name for a MySQL function.
 pub(crate) fn engine_name(name: &str) -> &str {
     RENAMED.iter().find(|(mysql, _)| *mysql == name).map_or(name, |(_, engine)| engine)
 }
@@ -201,7 +200,6 @@ fn counts_rows(body: &SetExpr) -> Option<SetOperator> {
     all.then_some(*op).or_else(|| counts_rows(left)).or_else(|| counts_rows(right))
 }
 
-/// Rewrites the functions and casts of a statement.
 pub(crate) struct Functions;
 
 impl VisitorMut for Functions {
@@ -280,7 +278,6 @@ impl VisitorMut for Functions {
     }
 }
 
-/// Translates a cast to a MySQL type.
 fn cast(kind: CastKind, value: Expr, data_type: DataType) -> Expr {
     let data_type = match data_type {
         DataType::Signed | DataType::SignedInteger => DataType::BigInt(None),

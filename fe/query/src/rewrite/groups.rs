@@ -11,7 +11,6 @@ use datafusion::sql::sqlparser::ast::{
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// Whether the session has ONLY_FULL_GROUP_BY enabled.
 pub(crate) fn only_full_group_by(variables: &BTreeMap<String, String>) -> bool {
     variables.get("sql_mode").is_none_or(|mode| mode.to_ascii_uppercase().contains("ONLY_FULL_GROUP_BY"))
 }

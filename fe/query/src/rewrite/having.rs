@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
-/// Names of the aggregate functions.
 static AGGREGATES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let all = all_default_aggregate_functions();
     let names = all.iter().flat_map(|sum| std::iter::once(sum.name()).chain(sum.aliases().iter().map(String::as_str)));
@@ -25,7 +24,6 @@ const VOLATILE: [&str; 3] = ["rand", "random", "uuid"];
 /// Maximum total size of the alias expansions in one condition.
 const MAX_COPIED_BYTES: usize = 1 << 20;
 
-/// Moves HAVING without GROUP BY to WHERE.
 pub(crate) struct Having;
 
 impl VisitorMut for Having {
@@ -83,7 +81,6 @@ impl Visitor for AggregateFinder {
     }
 }
 
-/// Replaces aliases with their selected expressions.
 struct AliasExpander<'a> {
     selected: &'a [SelectItem],
     depth: usize,

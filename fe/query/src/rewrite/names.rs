@@ -34,7 +34,6 @@ impl Names {
         self.nested.push(name.to_owned());
     }
 
-    /// Rewrite the references of a statement.
     pub(crate) fn apply(mut self, statement: &mut Statement) {
         let inner = match statement {
             Statement::Statement(inner) => inner,
@@ -113,7 +112,6 @@ impl VisitorMut for Names {
     }
 }
 
-/// Every alias of a statement.
 #[derive(Default)]
 struct Aliases {
     names: Vec<String>,

@@ -14,7 +14,6 @@ use std::ops::ControlFlow;
 const TEXT: Target = Target::Text(None);
 const NUMBER: Target = Target::Number(0);
 
-/// Wraps each operand in its conversion marker.
 pub(crate) struct Operands;
 
 impl VisitorMut for Operands {
@@ -102,7 +101,6 @@ fn operand_of(op: &BinaryOperator) -> Option<Target> {
     }
 }
 
-/// The conversion for a function's argument at `position`.
 fn argument_of(function: &str, position: usize) -> Option<Target> {
     match (function, position) {
         ("ascii" | "char_length" | "character_length", _)

@@ -12,7 +12,6 @@ use datafusion::sql::sqlparser::ast::{
 
 /// Units of a day or longer. Adding them to a DATE gives a DATE.
 const DAYS: [&str; 5] = ["YEAR", "QUARTER", "MONTH", "WEEK", "DAY"];
-/// Units shorter than a day.
 const TIMES: [&str; 4] = ["HOUR", "MINUTE", "SECOND", "MICROSECOND"];
 /// Length of a date literal without a time.
 const DATE_CHARS: usize = 10;
@@ -143,7 +142,6 @@ fn added(time: &Expr, count: Expr, unit: &str) -> Expr {
     call(if days { "date_add" } else { "time_add" }, vec![time, count, unit])
 }
 
-/// The value of a string literal.
 pub(crate) fn text_of(expr: &Expr) -> Option<&str> {
     let Expr::Value(value) = expr else { return None };
     match &value.value {
@@ -214,12 +212,10 @@ fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
 }
 
-/// Takes an expression, leaving NULL in its place.
 pub(crate) fn taken(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::Value(Value::Null.into()))
 }
 
-/// Converts a value to DATETIME(`digits`).
 pub(crate) fn datetime(expr: Expr, digits: u64) -> Expr {
     call(&Target::DateTime(Some(digits.min(MAX_FRACTION.into()) as u8)).name(), vec![expr])
 }

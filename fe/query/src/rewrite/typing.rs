@@ -184,7 +184,6 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
     Ok(with_fraction(Expr::ScalarFunction(call), digits, schema))
 }
 
-/// Post-processing for the result of an aggregate or window function.
 enum Finish {
     Nothing,
     /// Narrow the result, which was computed in a wider type.

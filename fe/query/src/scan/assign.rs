@@ -48,7 +48,6 @@ pub(crate) fn assign(
     merge(groups)
 }
 
-/// Merges lists until there are at most [`MAX_STREAMS`].
 fn merge(groups: Vec<Vec<TabletRead>>) -> Vec<Vec<TabletRead>> {
     if groups.len() <= MAX_STREAMS {
         return groups;

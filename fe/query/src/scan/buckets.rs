@@ -19,7 +19,6 @@ const MAX_KEYS: usize = 1_024;
 pub(crate) struct Buckets(Option<BTreeSet<u32>>);
 
 impl Buckets {
-    /// Derives the buckets from a scan's ANDed conditions.
     pub(crate) fn new(table: &Table, conditions: &[Expr]) -> Buckets {
         Buckets(hashes(table, conditions))
     }

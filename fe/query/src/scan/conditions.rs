@@ -41,7 +41,6 @@ pub(crate) fn implied(condition: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Opt
     Translation { schema, loose: true }.condition(condition, MAX_DEPTH)
 }
 
-/// The conjunction of `conditions`, or `None` if there are none.
 pub(crate) fn all(conditions: Vec<ScanCondition>) -> Option<ScanCondition> {
     match conditions.len() {
         0 | 1 => conditions.into_iter().next(),
@@ -171,7 +170,6 @@ impl Translation<'_> {
     }
 }
 
-/// The operands of a chain of ANDs or ORs.
 fn parts(binary: &BinaryExpr, operator: Operator) -> Vec<&Arc<dyn PhysicalExpr>> {
     let (mut parts, mut left) = (Vec::new(), vec![binary.right(), binary.left()]);
     while let Some(next) = left.pop() {

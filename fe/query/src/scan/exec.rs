@@ -27,7 +27,6 @@ use std::sync::Arc;
 /// Batches that a scan reads ahead per stream.
 const READ_AHEAD: usize = 2;
 
-/// Planning information about a scan.
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
     /// Statistics of the rows that backends send.
@@ -38,7 +37,6 @@ pub(crate) struct Facts {
     pub(crate) pushed: Vec<Arc<dyn PhysicalExpr>>,
 }
 
-/// Reads lists of tablets, one output partition per list.
 #[derive(Debug, Clone)]
 pub(crate) struct ScanExec {
     source: Arc<dyn Source>,

@@ -34,9 +34,7 @@ pub(crate) struct ScanSpec {
     pub(crate) changed: String,
     /// Only the rows loaded after this version; 0 for all.
     pub(crate) after_version: u64,
-    /// Maximum total number of rows, if limited.
     pub(crate) limit: Option<usize>,
-    /// The pushed-down condition.
     pub(crate) condition: Option<ScanCondition>,
     /// Runtime filters that narrow the condition during execution.
     pub(crate) hints: Vec<Hint>,
@@ -109,7 +107,6 @@ struct Reader {
     done: usize,
     /// Rows to skip in the open stream.
     skip: usize,
-    /// Errors of the replicas tried so far.
     failures: Vec<Error>,
 }
 

@@ -4,10 +4,8 @@ use coffer_table::{ColumnType, Scalar};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::Expr;
 
-/// A partition column: name as declared and type.
 pub(crate) type KeyColumn<'a> = (&'a str, ColumnType);
 
-/// The index of the partition column that `expr` refers to.
 pub(crate) fn column_of(columns: &[KeyColumn<'_>], expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Column(column) => columns.iter().position(|(name, _)| name.eq_ignore_ascii_case(&column.name)),

@@ -21,7 +21,6 @@ use std::sync::Arc;
 /// Databases that every MySQL server has. Clients probe them for tables of newer versions and tolerate their absence.
 const MYSQL_DATABASES: [&str; 3] = ["mysql", "performance_schema", "sys"];
 
-/// A table as a statement sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PinnedTable {
     /// The table, with the versions that were visible when it was pinned.
@@ -44,7 +43,6 @@ pub(crate) struct TabletRead {
     pub(crate) replicas: Vec<BackendId>,
 }
 
-/// Databases and tables by name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Pinned {
     pub(crate) databases: BTreeMap<String, BTreeMap<String, PinnedTable>>,
@@ -59,7 +57,6 @@ pub(crate) struct Pinned {
     pub(crate) processes: Vec<Vec<Option<String>>>,
 }
 
-/// Serializes each grant as a tuple.
 mod grants {
     use super::Granted;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -216,7 +213,6 @@ impl PinnedTable {
         Ok(())
     }
 
-    /// Whether the statement may read a partition.
     pub(crate) fn includes(&self, partition: &Partition) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(&partition.id))
     }

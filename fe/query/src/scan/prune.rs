@@ -34,7 +34,6 @@ pub(crate) struct Allowed {
 }
 
 impl Allowed {
-    /// Derives the ranges from a scan's ANDed conditions.
     pub(crate) fn new(columns: &[KeyColumn<'_>], conditions: &[Expr]) -> Allowed {
         let tests = conditions.iter().filter_map(|condition| Test::new(columns, condition)).collect();
         let mut allowed = Allowed { columns: vec![vec![ALL]; columns.len()], tests };

@@ -29,7 +29,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Maximum keys collected per join. Each adds two bytes to every scan request.
 const MAX_KEYS: usize = 1 << 20;
 
-/// The keys of a join's build side.
 #[derive(Debug)]
 pub(crate) struct Keys {
     noted: Mutex<Collected>,

@@ -32,7 +32,6 @@ pub(crate) struct Reported {
     pub(crate) rows: u64,
 }
 
-/// Reads tablets.
 #[async_trait]
 pub(crate) trait Source: fmt::Debug + Send + Sync {
     /// Whether a backend is alive, and so should be tried first.
@@ -44,16 +43,13 @@ pub(crate) trait Source: fmt::Debug + Send + Sync {
     /// Fetches tablet statistics from the backend at `address`, without scanning rows.
     async fn facts(&self, address: &str, ticket: ScanTicket) -> Result<ScanFacts>;
 
-    /// Start reading from the backend at this address.
     async fn open(&self, address: &str, ticket: ScanTicket) -> Result<Batches>;
 }
 
 /// What heartbeats and tablet reports say about replicas.
 pub(crate) trait Health: Send + Sync {
-    /// See [`Source::alive`].
     fn alive(&self, backend: BackendId) -> bool;
 
-    /// See [`Source::reported`].
     fn reported(&self, tablet: TabletId, backend: BackendId) -> Option<Reported>;
 }
 
@@ -121,7 +117,6 @@ impl Health for Relayed {
     }
 }
 
-/// A [`Source`] that reads from backends over Arrow Flight.
 pub(crate) struct Flight {
     health: Arc<dyn Health>,
     channels: Channels,

@@ -26,7 +26,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// Tablet id, version and number of ALTER TABLE column changes.
 type CacheKey = (TabletId, u64, u32);
 
-/// Cache of tablet statistics.
 #[derive(Debug, Default)]
 pub(crate) struct StatisticsCache {
     tablets: Mutex<HashMap<CacheKey, Arc<TabletFacts>>>,
@@ -97,7 +96,6 @@ async fn ask(
     fits.then(|| places.into_iter().zip(tablets.into_iter().map(Arc::new)).collect())
 }
 
-/// Combines tablet statistics into DataFusion statistics.
 pub(crate) fn statistics(schema: &SchemaRef, tablets: &[Arc<TabletFacts>]) -> Statistics {
     let full: Vec<&Arc<TabletFacts>> = tablets.iter().filter(|tablet| tablet.rows > 0).collect();
     let exact = full.iter().all(|tablet| tablet.columns_exact);

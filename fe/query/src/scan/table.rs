@@ -62,7 +62,6 @@ impl CofferTable {
         self.pinned.table.schema.past.is_in_files()
     }
 
-    /// Whether backends can evaluate `filter` exactly.
     fn is_exact(&self, filter: &Arc<dyn PhysicalExpr>) -> bool {
         exact(filter, &self.schema).is_some()
     }
@@ -144,7 +143,6 @@ fn declared(schema: &coffer_table::Schema) -> SchemaRef {
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-/// The partition columns with their types.
 fn key_columns(table: &Table) -> Vec<KeyColumn<'_>> {
     let column = |name: &String| {
         let position = table.schema.index_of(name)?;

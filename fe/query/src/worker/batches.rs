@@ -23,7 +23,6 @@ const TARGET_BYTES: usize = 1 << 20;
 /// How long to wait for more rows before sending a small batch.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// Turns a query's batches into messages.
 pub(super) struct Encoder {
     input: Fuse<Batches>,
     /// Batches to send, in reverse order.
@@ -35,7 +34,6 @@ impl Encoder {
         Encoder { input: input.fuse(), pending: Vec::new() }
     }
 
-    /// The next message, or `None` after the last.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<u8>>> {
         if self.pending.is_empty() {
             self.gather().await?;
@@ -128,7 +126,6 @@ pub(super) fn encode(batch: &RecordBatch) -> Result<Vec<u8>> {
     writer.write(batch).and_then(|()| writer.into_inner()).map_err(failed)
 }
 
-/// The reverse of [`encode`].
 pub(super) fn decode(message: &[u8]) -> Result<RecordBatch> {
     let batch = StreamReader::try_new(message, None).map_err(failed)?.next();
     batch.ok_or_else(|| Error::bug("a query worker sent a message without a batch"))?.map_err(failed)

@@ -21,10 +21,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How often the CPU time of a planning worker is read.
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs statements in worker processes.
 #[derive(Clone)]
 pub(crate) struct Workers {
     pool: Arc<Pool>,

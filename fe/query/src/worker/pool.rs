@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// How often memory is measured while statements run.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(20);
 /// An idle worker is stopped after one to two times this interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -29,7 +29,6 @@ pub(super) struct Setup {
     pub(super) memory_bytes: usize,
     pub(super) credentials: Credentials,
     pub(super) log: LogConfig,
-    /// This worker's own directory for spill files.
     pub(super) spill_dir: PathBuf,
 }
 
@@ -53,7 +52,6 @@ pub(super) enum Command {
 /// A message from a worker to the frontend. `Described`, `End` and `Failed` end a statement.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// The worker is idle and can accept a statement.
     Ready,
     Lookup(Lookup),
     /// Planning is done; these are the column names. An empty batch with the schema follows.
@@ -65,7 +63,6 @@ pub(super) enum Reply {
     Failed(Failure),
 }
 
-/// A serializable [`Error`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct Failure {
     kind: String,

@@ -65,7 +65,6 @@ fn confine(memory_bytes: usize) {
     let _ = rustix::thread::set_name(c"coffer-query");
 }
 
-/// Read commands until the frontend is gone.
 async fn listen(mut input: OwnedReadHalf, commands: mpsc::Sender<Command>, executor: &Executor) -> Result<()> {
     let withheld = MemoryConsumer::new("other queries").register(&executor.base().runtime_env().memory_pool);
     while let Ok(frame) = read_frame(&mut input, MAX_COMMAND_BYTES).await {

@@ -25,7 +25,6 @@ pub(crate) struct Segment {
     file: File,
 }
 
-/// The location of a record in a segment.
 #[derive(Debug, Clone)]
 pub(crate) struct RecordLocation {
     segment: Arc<Segment>,
@@ -75,7 +74,6 @@ pub(super) struct Files {
     filled: u64,
     /// Index of the last entry in the newest segment.
     last_entry: u64,
-    /// The number of the next batch.
     next: u64,
     /// Whether the next batch must repeat the vote and the purge point.
     pub(super) fresh: bool,

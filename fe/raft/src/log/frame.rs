@@ -24,7 +24,6 @@ const MAGIC: &[u8; 8] = b"COFFERLG";
 const BATCH: &[u8; 4] = b"BTCH";
 const ACKNOWLEDGED: &[u8; 4] = b"ACKN";
 
-/// The header of a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) salt: u64,
@@ -54,7 +53,6 @@ impl Kind {
     }
 }
 
-/// A record with its offset in the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) kind: Kind,
@@ -62,19 +60,16 @@ pub(crate) struct Record<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// The result of scanning a segment.
 #[derive(Debug)]
 pub(crate) struct Scanned<'a> {
     pub(crate) records: Vec<Record<'a>>,
     /// Offset for the next batch.
     pub(crate) end: u64,
-    /// The number of the next batch.
     pub(crate) next: u64,
     /// Whether bytes of an unacknowledged batch follow `end`.
     pub(crate) torn: bool,
 }
 
-/// The offset and description of corruption in a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub(crate) offset: u64,
@@ -92,7 +87,6 @@ pub(crate) fn head(head: Head) -> [u8; HEAD_BYTES] {
     out
 }
 
-/// Decodes and verifies a segment header.
 pub(crate) fn read_head(bytes: &[u8], name: &str) -> Result<Head> {
     let broken = |why: &str| Error::corrupt(format!("metadata log {name} is damaged at byte 0: {why}"));
     let head = bytes.get(..HEAD_BYTES).ok_or_else(|| broken("it is shorter than its head"))?;
@@ -249,7 +243,6 @@ fn records<'a>(body: &'a [u8], base: usize, out: &mut Vec<Record<'a>>) -> std::r
     Ok(())
 }
 
-/// Decodes the record at the start of `bytes`.
 pub(crate) fn read_record(bytes: &[u8]) -> std::result::Result<(Kind, &[u8]), &'static str> {
     let head = bytes.get(..RECORD_HEAD_BYTES).ok_or("a record is cut off")?;
     let length = u32_at(head, 1) as usize;

@@ -7,7 +7,6 @@ use coffer_fe_meta::limits;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// A log's entries, vote, purge point and commit point.
 #[derive(Debug)]
 pub(crate) struct LogContents<P> {
     slots: BTreeMap<u64, Slot<P>>,
@@ -91,7 +90,6 @@ impl<P: Clone> LogContents<P> {
         self.trim();
     }
 
-    /// Discards the entries from index `from` on.
     pub(crate) fn truncate(&mut self, from: u64) {
         for slot in self.slots.split_off(&from).values() {
             self.cached_bytes -= slot.entry.as_ref().map_or(0, |_| slot.bytes);
@@ -107,7 +105,6 @@ impl<P: Clone> LogContents<P> {
         self.purged = self.purged.max(Some(to));
     }
 
-    /// The existing entries in a range, with their indexes.
     pub(crate) fn range(&self, from: u64, to: u64) -> Vec<(u64, Slot<P>)> {
         self.slots.range(from..to.max(from)).map(|(index, slot)| (*index, slot.clone())).collect()
     }

@@ -152,7 +152,6 @@ fn lock(dir: &Path) -> Result<File> {
     }
 }
 
-/// Gets an entry from the cache or from disk.
 pub(super) fn entry_of(index: u64, slot: index::Slot<RecordLocation>) -> Result<Entry> {
     match (slot.entry, slot.place) {
         (Some(entry), _) => Ok(Arc::unwrap_or_clone(entry)),
@@ -183,7 +182,6 @@ impl Shared {
     }
 }
 
-/// The writer thread.
 struct Writer {
     shared: Arc<Shared>,
     files: Files,

@@ -146,7 +146,6 @@ fn backup(state: &State, db: DbId, now_ms: u64, rng: &mut StdRng) -> Command {
     }
 }
 
-/// Asserts the invariants of the state.
 pub(super) fn check(state: &State) {
     let mut ids = BTreeSet::new();
     let mut once = |id: u64| assert!(ids.insert(id) && id < state.next_id, "id {id}");

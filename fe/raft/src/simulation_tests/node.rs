@@ -195,7 +195,6 @@ impl Node {
         true
     }
 
-    /// The leader's periodic replication messages to all peers.
     pub(super) fn tick(&mut self) -> Sends {
         (1..=self.peers).filter(|peer| *peer != self.id).map(|peer| (peer, self.for_peer(peer))).collect()
     }

@@ -22,7 +22,6 @@ pub(super) struct World {
     /// Messages in flight as (receiver, sender, message), keyed by arrival time and sequence number.
     network: BTreeMap<(u64, u64), (u64, u64, Message)>,
     sent: u64,
-    /// Each node's election deadline.
     election_deadlines: Vec<u64>,
     faults: bool,
     /// The entry applied at each index, and the state after it.

@@ -10,7 +10,6 @@ use coffer_proto::ids::PartitionId;
 use coffer_table::{Bound, ColumnType, KeyRange, calendar};
 use std::collections::HashSet;
 
-/// The partitions to add and drop.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The names and ranges of the partitions to add, oldest first.

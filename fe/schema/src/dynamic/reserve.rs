@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Partitions that would be dropped, and the `dynamic_partition.reserved_history_periods` entries that keep them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reserve {
-    /// The partitions that would be dropped.
     pub names: Vec<String>,
     /// The periods to reserve, as `[2024-01-01,2024-01-31],[...]`; with times of day for HOUR.
     pub periods: String,

@@ -11,7 +11,6 @@ const PREFIX: &str = "dynamic_partition.";
 /// The value of [`Spec::reserved_text`] when nothing is reserved.
 const NOTHING_RESERVED: &str = "NULL";
 
-/// A table's dynamic partition settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spec {
     /// Whether the scheduler acts on the table.
@@ -22,13 +21,11 @@ pub struct Spec {
     pub start: Option<i64>,
     /// The offset of the last period to create.
     pub end: i64,
-    /// The prefix of partition names.
     pub prefix: String,
     /// Buckets of a new partition, if not the table's default.
     pub buckets: Option<u32>,
     /// Replicas of a new partition, if not the table's default.
     pub replicas: Option<u32>,
-    /// The time zone of the periods.
     pub zone: String,
     /// The first day of a week, from 1 (Monday) to 7.
     pub week_start: i32,

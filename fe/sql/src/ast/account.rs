@@ -4,28 +4,45 @@ use super::ObjectName;
 use coffer_fe_meta::account::{AccountName, Grantee, NewPassword, Privilege};
 use std::collections::BTreeSet;
 
-/// A statement about users, roles and privileges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccountStatement {
-    /// CREATE USER [IF NOT EXISTS] 'u'[@'h'] [IDENTIFIED BY 'p'] [DEFAULT ROLE 'r' [, ...]].
-    CreateUser { name: AccountName, if_not_exists: bool, password: Option<NewPassword>, roles: BTreeSet<String> },
-    /// ALTER USER [IF EXISTS] 'u'[@'h'] IDENTIFIED BY 'p'.
-    AlterUser { name: AccountName, if_exists: bool, password: NewPassword },
-    /// DROP USER [IF EXISTS] 'u'[@'h'].
-    DropUser { name: AccountName, if_exists: bool },
+    CreateUser {
+        name: AccountName,
+        if_not_exists: bool,
+        password: Option<NewPassword>,
+        roles: BTreeSet<String>,
+    },
+    AlterUser {
+        name: AccountName,
+        if_exists: bool,
+        password: NewPassword,
+    },
+    DropUser {
+        name: AccountName,
+        if_exists: bool,
+    },
     /// SET PASSWORD [FOR 'u'[@'h']] = PASSWORD('p'). Without FOR, it applies to the session's account.
-    SetPassword { name: Option<AccountName>, password: NewPassword },
-    /// CREATE ROLE [IF NOT EXISTS] 'r'.
-    CreateRole { role: String, if_not_exists: bool },
-    /// DROP ROLE [IF EXISTS] 'r'.
-    DropRole { role: String, if_exists: bool },
-    /// GRANT ... TO ...
-    Grant { what: Granted, to: Grantee },
-    /// REVOKE ... FROM ...
-    Revoke { what: Granted, from: Grantee },
-    /// SHOW GRANTS [FOR 'u'[@'h']], SHOW ALL GRANTS.
+    SetPassword {
+        name: Option<AccountName>,
+        password: NewPassword,
+    },
+    CreateRole {
+        role: String,
+        if_not_exists: bool,
+    },
+    DropRole {
+        role: String,
+        if_exists: bool,
+    },
+    Grant {
+        what: Granted,
+        to: Grantee,
+    },
+    Revoke {
+        what: Granted,
+        from: Grantee,
+    },
     ShowGrants(GrantsOf),
-    /// SHOW ROLES.
     ShowRoles,
 }
 
@@ -45,7 +62,6 @@ impl AccountStatement {
     }
 }
 
-/// What is granted or revoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Granted {
     /// privilege [, ...] ON ...
@@ -67,13 +83,10 @@ pub enum GrantOn {
     Resource(String),
 }
 
-/// Whose grants are shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GrantsOf {
     /// The session's account.
     Own,
-    /// The named account.
     User(AccountName),
-    /// Every account.
     All,
 }

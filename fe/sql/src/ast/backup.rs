@@ -4,51 +4,52 @@ use super::ObjectName;
 use super::clauses::{Properties, RowCondition, RowFilter};
 use coffer_stdx::{Error, Result};
 
-/// A statement about backups, restores and snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupStatement {
-    /// BACKUP SNAPSHOT.
     Backup(Backup),
-    /// RESTORE SNAPSHOT.
     Restore(Restore),
-    /// RESTORE DATABASE.
     RestoreDatabase(RestoreDatabase),
-    /// CANCEL BACKUP.
     CancelBackup(Cancel),
-    /// CANCEL RESTORE.
     CancelRestore(Cancel),
-    /// DROP SNAPSHOT.
     DropSnapshot(DropSnapshot),
-    /// ALTER SNAPSHOT.
     AlterSnapshot(AlterSnapshot),
-    /// PRUNE REPOSITORY name.
-    Prune { repository: String },
-    /// BACKUP GLOBAL SNAPSHOT.
+    Prune {
+        repository: String,
+    },
     BackupGlobal(GlobalSnapshot),
-    /// RESTORE GLOBAL SNAPSHOT.
     RestoreGlobal(GlobalSnapshot),
-    /// EXPLAIN RESTORE GLOBAL SNAPSHOT.
     ExplainRestoreGlobal(GlobalSnapshot),
-    /// VERIFY or REPAIR.
     Verify(Verify),
     /// CANCEL VERIFY [ON repo] [WHERE JobId = n].
-    CancelVerify { repository: Option<String>, job: Option<u64> },
+    CancelVerify {
+        repository: Option<String>,
+        job: Option<u64>,
+    },
     /// SHOW VERIFY [ON repo] [WHERE ...].
-    ShowVerify { repository: Option<String>, filter: RowFilter },
-    /// EXPLAIN BACKUP.
+    ShowVerify {
+        repository: Option<String>,
+        filter: RowFilter,
+    },
     ExplainBackup(Backup),
-    /// EXPLAIN RESTORE SNAPSHOT.
     ExplainRestore(Restore),
-    /// EXPLAIN RESTORE DATABASE.
     ExplainRestoreDatabase(RestoreDatabase),
-    /// EXPLAIN PRUNE REPOSITORY name.
-    ExplainPrune { repository: String },
-    /// SHOW BACKUP [FROM db] [WHERE ...].
-    ShowBackup { database: Option<String>, filter: RowFilter },
-    /// SHOW [BRIEF] RESTORE [FROM db] [WHERE ...].
-    ShowRestore { database: Option<String>, brief: bool, filter: RowFilter },
-    /// SHOW SNAPSHOT ON repo [WHERE ...].
-    ShowSnapshot { repository: String, label: Option<String>, timestamp: Option<String> },
+    ExplainPrune {
+        repository: String,
+    },
+    ShowBackup {
+        database: Option<String>,
+        filter: RowFilter,
+    },
+    ShowRestore {
+        database: Option<String>,
+        brief: bool,
+        filter: RowFilter,
+    },
+    ShowSnapshot {
+        repository: String,
+        label: Option<String>,
+        timestamp: Option<String>,
+    },
 }
 
 impl BackupStatement {

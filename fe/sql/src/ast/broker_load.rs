@@ -2,7 +2,6 @@
 
 use super::{ObjectName, Properties, RepositoryAccess, RowCondition, RowFilter};
 
-/// Statements about Broker Load jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoadStatement {
     /// LOAD LABEL [db.]label (DATA INFILE ...) WITH ...
@@ -14,13 +13,11 @@ pub enum LoadStatement {
 }
 
 impl LoadStatement {
-    /// See [`Statement::is_show`](super::Statement::is_show).
     pub fn is_show(&self) -> bool {
         matches!(self, Self::Show { .. })
     }
 }
 
-/// LOAD LABEL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerLoad {
     pub label: ObjectName,

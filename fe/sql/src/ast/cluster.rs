@@ -3,14 +3,11 @@
 use super::ObjectName;
 use super::clauses::{Properties, RowFilter};
 
-/// A statement about nodes, their configuration and their replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterStatement {
-    /// ALTER SYSTEM ...
     AlterSystem(AlterSystem),
     /// ADMIN SET FRONTEND CONFIG ("key" = "value").
     SetFrontendConfig {
-        /// The options to set, with their values.
         options: Properties,
         /// Whether ALL FRONTENDS was given.
         all: bool,
@@ -19,20 +16,22 @@ pub enum ClusterStatement {
     NodeConfig(NodeConfig),
     /// ADMIN CLEAN TRASH [ON (...)], with backends by address or id. An empty list means all backends.
     CleanTrash(Vec<String>),
-    /// SHOW FRONTENDS.
     ShowFrontends,
-    /// SHOW BACKENDS.
     ShowBackends,
-    /// SHOW BROKERS.
     ShowBrokers,
-    /// ADMIN SHOW FRONTEND CONFIG [LIKE 'x'].
-    ShowFrontendConfig { like: Option<String> },
-    /// SHOW PROC 'path'.
+    ShowFrontendConfig {
+        like: Option<String>,
+    },
     ShowProc(String),
-    /// ADMIN SHOW REPLICA STATUS FROM t [PARTITION (...)] [WHERE STATUS = 'x'].
-    ShowReplicaStatus { table: ObjectName, partitions: Vec<String>, filter: RowFilter },
-    /// ADMIN SHOW REPLICA DISTRIBUTION FROM t [PARTITION (...)].
-    ShowReplicaDistribution { table: ObjectName, partitions: Vec<String> },
+    ShowReplicaStatus {
+        table: ObjectName,
+        partitions: Vec<String>,
+        filter: RowFilter,
+    },
+    ShowReplicaDistribution {
+        table: ObjectName,
+        partitions: Vec<String>,
+    },
 }
 
 impl ClusterStatement {
@@ -60,7 +59,6 @@ pub enum AlterSystem {
     ForceDropBackend(Vec<String>),
     /// DECOMMISSION BACKEND: moves the replicas away, then drops the backends.
     DecommissionBackend(Vec<String>),
-    /// CANCEL DECOMMISSION.
     CancelDecommission(Vec<String>),
     AddBroker {
         name: String,

@@ -3,7 +3,6 @@
 use super::{CreateTable, ObjectName};
 use coffer_table::Predicate;
 
-/// INSERT.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Insert {
     pub table: ObjectName,
@@ -14,7 +13,6 @@ pub struct Insert {
     pub source: String,
 }
 
-/// DELETE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delete {
     pub table: ObjectName,

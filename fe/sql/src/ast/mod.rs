@@ -47,27 +47,16 @@ pub enum Statement {
     Delete(Box<Delete>),
     /// UPDATE, other DELETEs, INSERT OVERWRITE and CREATE TABLE AS SELECT.
     Rewrite(Box<Rewrite>),
-    /// Users, roles and privileges.
     Account(AccountStatement),
-    /// Backups, restores and snapshots.
     Backup(BackupStatement),
-    /// Nodes, their configuration and their replicas.
     Cluster(ClusterStatement),
-    /// Databases.
     Database(DatabaseStatement),
-    /// Broker Load jobs.
     Load(LoadStatement),
-    /// The recycle bin.
     RecycleBin(RecycleBinStatement),
-    /// Backup repositories.
     Repository(RepositoryStatement),
-    /// Backup schedules.
     Schedule(ScheduleStatement),
-    /// Sessions, connections and MySQL client compatibility.
     Session(SessionStatement),
-    /// Tables, with their columns, indexes, partitions and tablets.
     Table(TableStatement),
-    /// Views.
     View(ViewStatement),
 }
 

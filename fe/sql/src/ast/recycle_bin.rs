@@ -3,14 +3,15 @@
 use super::ObjectName;
 use super::clauses::RowFilter;
 
-/// A statement about the recycle bin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecycleBinStatement {
     /// RECOVER {DATABASE | TABLE | PARTITION} name [id] [AS other] [FROM table].
     Recover(Recover),
     /// DROP CATALOG RECYCLE BIN WHERE 'DbId' = 1.
-    EraseBin { kind: BinKind, id: u64 },
-    /// SHOW CATALOG RECYCLE BIN [WHERE NAME ...].
+    EraseBin {
+        kind: BinKind,
+        id: u64,
+    },
     ShowRecycleBin(RowFilter),
 }
 
@@ -36,7 +37,6 @@ pub struct Recover {
     pub table: Option<ObjectName>,
 }
 
-/// The kinds of object in the recycle bin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BinKind {
     Database,

@@ -2,18 +2,12 @@
 
 use super::clauses::Properties;
 
-/// A statement about backup repositories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepositoryStatement {
-    /// CREATE [READ ONLY] REPOSITORY.
     CreateRepository(CreateRepository),
-    /// ALTER REPOSITORY name [SET] PROPERTIES (...).
     AlterRepository { name: String, properties: Properties },
-    /// DROP REPOSITORY [IF EXISTS] name.
     DropRepository { name: String, if_exists: bool },
-    /// SHOW REPOSITORIES.
     ShowRepositories,
-    /// SHOW CREATE REPOSITORY FOR name.
     ShowCreateRepository(String),
 }
 

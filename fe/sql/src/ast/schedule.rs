@@ -3,27 +3,39 @@
 use super::backup::Objects;
 use super::clauses::{Properties, RowFilter};
 
-/// A statement about backup schedules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScheduleStatement {
-    /// CREATE BACKUP SCHEDULE.
     Create(CreateSchedule),
     /// `ALTER BACKUP SCHEDULE name [SET] [timing] [[SET] [PROPERTIES] (...)]`, with at least one change.
-    Alter { name: String, timing: Option<ScheduleTiming>, properties: Properties },
+    Alter {
+        name: String,
+        timing: Option<ScheduleTiming>,
+        properties: Properties,
+    },
     /// `ALTER BACKUP SCHEDULE name ADOPT SNAPSHOTS [LIKE "pattern"]`.
-    Adopt { name: String, like: Option<String> },
-    /// PAUSE BACKUP SCHEDULE name.
-    Pause { name: String },
-    /// RESUME BACKUP SCHEDULE name.
-    Resume { name: String },
-    /// RUN BACKUP SCHEDULE name.
-    Run { name: String },
-    /// DROP BACKUP SCHEDULE [IF EXISTS] name.
-    Drop { name: String, if_exists: bool },
-    /// SHOW BACKUP SCHEDULES [LIKE ... | WHERE ...].
-    Show { filter: RowFilter },
-    /// SHOW CREATE BACKUP SCHEDULE name.
-    ShowCreate { name: String },
+    Adopt {
+        name: String,
+        like: Option<String>,
+    },
+    Pause {
+        name: String,
+    },
+    Resume {
+        name: String,
+    },
+    Run {
+        name: String,
+    },
+    Drop {
+        name: String,
+        if_exists: bool,
+    },
+    Show {
+        filter: RowFilter,
+    },
+    ShowCreate {
+        name: String,
+    },
 }
 
 impl ScheduleStatement {
@@ -57,13 +69,10 @@ pub struct CreateSchedule {
 /// When a schedule runs. The parser checks only the syntax.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScheduleTiming {
-    /// CRON "expression".
     Cron(String),
-    /// EVERY count unit.
     Every { count: u64, unit: ScheduleUnit },
 }
 
-/// The unit of EVERY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScheduleUnit {
     Second,

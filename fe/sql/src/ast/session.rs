@@ -2,10 +2,8 @@
 
 use super::ObjectName;
 
-/// A statement about sessions, connections and MySQL client compatibility.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionStatement {
-    /// USE db.
     Use(String),
     /// SET of session variables, NAMES or autocommit. Known variables are stored.
     Set(Vec<(String, String)>),
@@ -13,30 +11,33 @@ pub enum SessionStatement {
     Transaction,
     /// LOCK TABLES table {READ | WRITE} [, ...]: accepted; nothing is locked.
     LockTables(Vec<TableLock>),
-    /// UNLOCK TABLES.
     UnlockTables,
     /// KILL [CONNECTION | QUERY] number.
-    Kill { connection: u32, query_only: bool },
+    Kill {
+        connection: u32,
+        query_only: bool,
+    },
     /// HELP topic. An empty topic shows the table of contents.
     Help(String),
-    /// SHOW VARIABLES.
-    ShowVariables { like: Option<String> },
-    /// SHOW STATUS.
-    ShowStatus { like: Option<String> },
-    /// SHOW WARNINGS.
+    ShowVariables {
+        like: Option<String>,
+    },
+    ShowStatus {
+        like: Option<String>,
+    },
     ShowWarnings,
-    /// SHOW ERRORS.
     ShowErrors,
     /// SHOW PROCESSLIST; FULL shows whole statements.
-    ShowProcessList { full: bool },
-    /// SHOW ENGINES.
+    ShowProcessList {
+        full: bool,
+    },
     ShowEngines,
-    /// SHOW COLLATION.
     ShowCollation,
-    /// SHOW CHARACTER SET.
     ShowCharacterSet,
     /// SHOW of triggers, events, routines and similar objects. Returns an empty result for client tools.
-    ShowEmpty { columns: Vec<String> },
+    ShowEmpty {
+        columns: Vec<String>,
+    },
 }
 
 impl SessionStatement {

@@ -4,26 +4,34 @@ use super::ObjectName;
 use super::clauses::{Properties, RowCondition, RowFilter};
 use coffer_table::{Column, Model};
 
-/// A statement about tables, with their columns, indexes, partitions and tablets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableStatement {
-    /// CREATE TABLE.
     CreateTable(Box<CreateTable>),
     /// EXPLAIN CREATE TABLE: checks the definition and creates nothing.
     ExplainCreate(Box<CreateTable>),
-    /// CREATE TABLE [IF NOT EXISTS] name LIKE other.
-    CreateLike { table: ObjectName, if_not_exists: bool, like: ObjectName },
-    /// DROP TABLE [IF EXISTS] name [FORCE].
-    DropTable { table: ObjectName, if_exists: bool, force: bool },
-    /// TRUNCATE TABLE name [PARTITION (...)].
-    TruncateTable { table: ObjectName, partitions: Vec<String> },
-    /// ALTER TABLE.
-    AlterTable { table: ObjectName, change: TableChange },
-    /// ALTER TABLE name SET ("k" = "v").
-    AlterTableSet { table: ObjectName, properties: Properties },
-    /// DESC table.
+    CreateLike {
+        table: ObjectName,
+        if_not_exists: bool,
+        like: ObjectName,
+    },
+    DropTable {
+        table: ObjectName,
+        if_exists: bool,
+        force: bool,
+    },
+    TruncateTable {
+        table: ObjectName,
+        partitions: Vec<String>,
+    },
+    AlterTable {
+        table: ObjectName,
+        change: TableChange,
+    },
+    AlterTableSet {
+        table: ObjectName,
+        properties: Properties,
+    },
     Describe(ObjectName),
-    /// SHOW [FULL] TABLES [FROM db] [LIKE 'x' | WHERE ...].
     ShowTables {
         database: Option<String>,
         like: Option<String>,
@@ -31,26 +39,41 @@ pub enum TableStatement {
         /// WHERE conditions on `Tables_in_...` and `Table_type`.
         conditions: Vec<RowCondition>,
     },
-    /// SHOW CREATE TABLE t.
     ShowCreateTable(ObjectName),
-    /// SHOW [FULL] COLUMNS FROM t [LIKE 'x'].
-    ShowColumns { table: ObjectName, full: bool, like: Option<String> },
-    /// SHOW INDEX FROM t [FROM db] [WHERE ...].
-    ShowIndexes { table: ObjectName, filter: RowFilter },
-    /// SHOW PARTITIONS FROM t.
-    ShowPartitions { table: ObjectName, filter: RowFilter },
-    /// SHOW TABLETS FROM t [PARTITION (...)].
-    ShowTablets { table: ObjectName, partitions: Vec<String>, filter: RowFilter },
-    /// SHOW TABLET id.
+    ShowColumns {
+        table: ObjectName,
+        full: bool,
+        like: Option<String>,
+    },
+    ShowIndexes {
+        table: ObjectName,
+        filter: RowFilter,
+    },
+    ShowPartitions {
+        table: ObjectName,
+        filter: RowFilter,
+    },
+    ShowTablets {
+        table: ObjectName,
+        partitions: Vec<String>,
+        filter: RowFilter,
+    },
     ShowTablet(u64),
-    /// SHOW DATA [FROM t] [ORDER BY ...].
-    ShowData { table: Option<ObjectName>, filter: RowFilter },
-    /// SHOW TABLE STATUS [FROM db] [LIKE 'x' | WHERE ...].
-    ShowTableStatus { database: Option<String>, like: Option<String>, conditions: Vec<RowCondition> },
-    /// SHOW DYNAMIC PARTITION TABLES [FROM db].
+    ShowData {
+        table: Option<ObjectName>,
+        filter: RowFilter,
+    },
+    ShowTableStatus {
+        database: Option<String>,
+        like: Option<String>,
+        conditions: Vec<RowCondition>,
+    },
     ShowDynamicPartitions(Option<String>),
     /// SHOW ALTER TABLE COLUMN [FROM db] [WHERE ...]: the last change of each table.
-    ShowColumnChanges { database: Option<String>, filter: RowFilter },
+    ShowColumnChanges {
+        database: Option<String>,
+        filter: RowFilter,
+    },
 }
 
 impl TableStatement {
@@ -87,18 +110,15 @@ pub struct CreateTable {
     pub if_not_exists: bool,
     /// The columns. Their `key` flag is set only if the statement has a KEY clause.
     pub columns: Vec<Column>,
-    /// The INDEX definitions in the column list.
     pub indexes: Vec<Index>,
     /// The key model and its columns. `None` without a KEY clause, in which case the eligible columns become the key.
     pub keys: Option<(Model, Vec<String>)>,
     pub comment: String,
-    /// PARTITION BY {RANGE | LIST} (columns) (...).
     pub partition: Option<PartitionBy>,
     /// DISTRIBUTED BY HASH(columns); empty for RANDOM.
     pub bucket_columns: Vec<String>,
     /// BUCKETS n; `None` when absent or AUTO.
     pub buckets: Option<u32>,
-    /// BUCKETS AUTO.
     pub auto_buckets: bool,
     pub properties: Properties,
 }
@@ -113,7 +133,6 @@ pub struct Index {
     pub comment: String,
 }
 
-/// PARTITION BY RANGE or LIST.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionBy {
     pub columns: Vec<String>,
@@ -121,7 +140,6 @@ pub struct PartitionBy {
     pub partitions: Vec<PartitionDef>,
 }
 
-/// One PARTITION definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDef {
     /// For [`PartitionValues::Steps`] the prefix of the names; empty means `p_`.
@@ -162,47 +180,51 @@ pub enum BoundText {
     Null,
 }
 
-/// ALTER TABLE name ...
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableChange {
-    /// ADD PARTITION[S] ...
     AddPartitions(AddPartitions),
-    /// DROP PARTITION [IF EXISTS] name [FORCE].
-    DropPartition { name: String, if_exists: bool, force: bool },
+    DropPartition {
+        name: String,
+        if_exists: bool,
+        force: bool,
+    },
     /// MODIFY PARTITION {name | (name, ...) | (*)} SET ("k" = "v"). Empty `names` means all partitions.
-    ModifyPartitions { names: Vec<String>, properties: Properties },
-    /// RENAME other.
+    ModifyPartitions {
+        names: Vec<String>,
+        properties: Properties,
+    },
     Rename(String),
-    /// RENAME PARTITION name other.
-    RenamePartition { name: String, to: String },
-    /// ADD, DROP, MODIFY and RENAME COLUMN.
+    RenamePartition {
+        name: String,
+        to: String,
+    },
     Columns(Vec<ColumnChange>),
-    /// ADD INDEX [IF NOT EXISTS] ...
-    AddIndex { index: Index, if_not_exists: bool },
-    /// DROP INDEX [IF EXISTS] name.
-    DropIndex { name: String, if_exists: bool },
-    /// BUILD INDEX name.
+    AddIndex {
+        index: Index,
+        if_not_exists: bool,
+    },
+    DropIndex {
+        name: String,
+        if_exists: bool,
+    },
     BuildIndex(String),
-    /// REPLACE WITH TABLE other [PROPERTIES ("swap" = "true")].
-    Replace { with: String, swap: bool },
-    /// MODIFY COMMENT "text".
+    Replace {
+        with: String,
+        swap: bool,
+    },
     Comment(String),
     /// {DISABLE | ENABLE} KEYS, which dumps emit around their rows. It has no effect.
-    Keys { enable: bool },
+    Keys {
+        enable: bool,
+    },
 }
 
-/// A change to one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ColumnChange {
-    /// ADD COLUMN definition [FIRST | AFTER column].
     Add { column: Column, place: Place },
-    /// DROP COLUMN name.
     Drop(String),
-    /// MODIFY COLUMN definition [FIRST | AFTER column].
     Modify { column: Column, place: Place },
-    /// RENAME COLUMN name [TO] other.
     Rename { name: String, to: String },
-    /// MODIFY COLUMN name COMMENT "text".
     Comment { name: String, comment: String },
 }
 

@@ -2,19 +2,20 @@
 
 use super::ObjectName;
 
-/// A statement about views.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ViewStatement {
-    /// CREATE [OR REPLACE] VIEW.
     CreateView(CreateView),
-    /// DROP VIEW [IF EXISTS] name.
-    DropView { view: ObjectName, if_exists: bool },
-    /// SHOW CREATE VIEW v.
+    DropView {
+        view: ObjectName,
+        if_exists: bool,
+    },
     ShowCreateView(ObjectName),
     /// SHOW VIEW FROM t [FROM db]: the views that read a table.
     ShowViewsOf(ObjectName),
-    /// SHOW VIEWS [FROM db] [LIKE 'x'].
-    ShowViews { database: Option<String>, like: Option<String> },
+    ShowViews {
+        database: Option<String>,
+        like: Option<String>,
+    },
 }
 
 impl ViewStatement {

@@ -26,7 +26,6 @@ fn bad(sql: &str) -> Error {
     }
 }
 
-/// Asserts that each text parses to its expected statement.
 fn same(cases: &[(&str, Statement)]) {
     for (sql, expected) in cases {
         assert_eq!(&good(sql), expected, "{sql}");

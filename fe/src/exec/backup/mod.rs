@@ -28,7 +28,6 @@ use coffer_fe_sql::ast::{AlterSnapshot, Backup, Cancel, DropSnapshot, RowConditi
 use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
 
-/// BACKUP SNAPSHOT.
 pub async fn backup(context: &Context, session: &Session, statement: Backup) -> Result<Answer> {
     submit::submit(&context.backup(), &request(context, session, &statement)?).await.map(accepted)
 }
@@ -37,7 +36,6 @@ fn request(context: &Context, session: &Session, statement: &Backup) -> Result<B
     BackupRequest::from_statement(statement, session.database.as_deref(), context.config.job_timeout_s.get())
 }
 
-/// DROP SNAPSHOT.
 pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result<Answer> {
     removal::drop_snapshot(&context.backup(), statement).await.map(accepted)
 }
@@ -51,13 +49,11 @@ pub(in crate::exec) fn accepted(warnings: Vec<String>) -> Answer {
     Answer::Done(Done { warnings, ..Done::default() })
 }
 
-/// SHOW BACKUP.
 pub fn show(context: &Context, session: &Session, database: Option<&str>, filter: &RowFilter) -> Result<Answer> {
     need_admin(context, session)?;
     show::rows(context, session, database, filter).map(Answer::Rows)
 }
 
-/// SHOW SNAPSHOT.
 pub async fn show_snapshots(
     context: &Context,
     session: &Session,
@@ -69,7 +65,6 @@ pub async fn show_snapshots(
     snapshots::rows(context, repository, label, timestamp).await.map(Answer::Rows)
 }
 
-/// CANCEL BACKUP.
 pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Result<Answer> {
     cancel_job(context, session, what, JobKind::Backup).await
 }
@@ -83,7 +78,6 @@ pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kin
     Ok(Answer::ok())
 }
 
-/// The running job that a CANCEL refers to.
 fn job_to_cancel(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
     let database = state.database_or_current(what.database.as_deref(), current)?;
     let word = kind.name();

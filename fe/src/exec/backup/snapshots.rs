@@ -120,12 +120,10 @@ fn problem(one: &Listed) -> Option<String> {
     }
 }
 
-/// The cells of [`HEALTH_COLUMNS`].
 fn health_cells(group: &[&Listed]) -> [Option<String>; 2] {
     [lines(group, |one| time(one.health.checked_ms)), lines(group, |one| time(one.health.verified_ms))]
 }
 
-/// The cells of [`SUMMARY_COLUMNS`].
 fn summary_cells(group: &[&Listed]) -> [Option<String>; 5] {
     [
         lines(group, |one| {

@@ -15,7 +15,6 @@ use coffer_stdx::time::now_ms;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 
-/// ADD FOLLOWER and ADD OBSERVER.
 pub(super) fn add(addresses: &[String], observer: bool) -> Result<Command> {
     let addresses = addresses.iter().map(|address| host_and_port(address)).collect::<Result<Vec<_>>>()?;
     Ok(Command::AddFrontends { addresses, observer, now_ms: now_ms() })

@@ -106,7 +106,6 @@ fn no_index(name: &str) -> Error {
     Error::not_found(format!("Index {name} does not exist"))
 }
 
-/// ALTER TABLE ... SET.
 pub async fn alter_table_set(
     context: &Context,
     session: &Session,
@@ -178,7 +177,6 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
     }
 }
 
-/// Success with an optional warning.
 fn done_with_warning(note: Option<String>) -> Answer {
     Answer::Done(Done { warnings: note.into_iter().collect(), ..Done::default() })
 }

@@ -21,7 +21,6 @@ use coffer_fe_sql::ast::Properties;
 use coffer_proto::ids::DbId;
 use coffer_stdx::time::now_ms;
 
-/// CREATE DATABASE.
 pub async fn create_database(
     context: &Context,
     name: &str,

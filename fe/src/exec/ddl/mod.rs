@@ -48,7 +48,6 @@ use coffer_table::{KeyRange, Schema};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// CREATE TABLE.
 pub async fn create_table(context: &Context, session: &Session, statement: &CreateTable) -> Result<Answer> {
     let name = &statement.table.name;
     let (db, exists) = place_of(context, session, &statement.table)?;
@@ -180,7 +179,6 @@ pub(super) struct Plan {
     pub(super) ranges: Vec<(String, Option<KeyRange>)>,
     pub(super) replication_num: Option<u32>,
     pub(super) properties: Properties,
-    /// A warning for the client.
     pub(super) note: Option<String>,
 }
 
@@ -274,7 +272,6 @@ impl Plan {
     }
 }
 
-/// Per-partition overrides of the table's replica and bucket counts.
 #[derive(Default)]
 struct PartitionOverrides {
     replicas: BTreeMap<String, u32>,

@@ -3,7 +3,6 @@
 use coffer_fe_sql::ast::{BoundText, CreateTable, ObjectName, PartitionBy, PartitionDef, PartitionValues, Properties};
 use coffer_table::{Column, ColumnType};
 
-/// A nullable column.
 pub(crate) fn column(name: &str, kind: ColumnType) -> Column {
     Column::new(name, kind)
 }

@@ -22,7 +22,6 @@ use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY};
 use coffer_table::nested::format_json;
 use coffer_table::{BatchBuilder, Column, ColumnType, Schema};
 
-/// The MySQL error number for NULL in a NOT NULL column.
 const NULL_REFUSED: u16 = 1048;
 /// Characters of a value shown in a message.
 const SHOWN_CHARS: usize = 64;

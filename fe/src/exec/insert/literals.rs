@@ -38,7 +38,6 @@ impl Literals {
         rows.iter().flatten().all(|cell| cell_of(cell).is_some()).then_some(Literals { rows })
     }
 
-    /// The number of values in the first row.
     pub(super) fn width(&self) -> usize {
         self.rows.first().map_or(0, Vec::len)
     }

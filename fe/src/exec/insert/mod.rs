@@ -63,7 +63,6 @@ const NO_DEFAULT: u16 = 1364;
 /// A stream of batches with all of the table's columns.
 type Rows = BoxStream<'static, Result<RecordBatch>>;
 
-/// INSERT.
 pub async fn insert(context: &Context, session: &Session, insert: Insert) -> Result<Answer> {
     let (database, table, schema) = context.meta.view(|state| {
         let (database, table) = state.table(&insert.table, session.database.as_deref())?;
@@ -94,7 +93,6 @@ fn timeout_s(session: &Session) -> u32 {
     session.variables.get("insert_timeout").and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 
-/// The outcome of a statement's transaction.
 struct Committed {
     transaction: u64,
     /// Affected rows.
@@ -148,7 +146,6 @@ struct Reader {
     named: Vec<String>,
 }
 
-/// A parsed chunk of the source.
 enum Chunk {
     Literals(Vec<RecordBatch>),
     Query(String),
@@ -310,7 +307,6 @@ impl Drop for Guard {
 /// Maps source columns to table columns.
 struct Columns {
     schema: Arc<Schema>,
-    /// The origin of each table column.
     origins: Vec<Origin>,
 }
 

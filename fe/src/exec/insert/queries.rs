@@ -84,7 +84,6 @@ impl<'a> Target<'a> {
         Ok(Query { columns, text: format!("SELECT {} {}", numbered(values.into_iter()), self.selected(rows)) })
     }
 
-    /// The query for the rows of these partitions that a predicate matches.
     pub(super) fn matching(self, partitions: &[String], predicate: &Predicate) -> String {
         format!("SELECT * FROM {} WHERE {}", self.name(partitions), condition_sql(predicate, &self.table.schema))
     }
@@ -112,7 +111,6 @@ fn numbered(values: impl Iterator<Item = String>) -> String {
     values.enumerate().map(|(at, value)| format!("{value} AS c{at}")).collect::<Vec<_>>().join(", ")
 }
 
-/// A predicate as the condition of a query.
 pub(in crate::exec) fn condition_sql(predicate: &Predicate, schema: &Schema) -> String {
     let one = |condition: &Condition| {
         let kind = schema.index_of(&condition.column).map(|at| schema.columns[at].kind);

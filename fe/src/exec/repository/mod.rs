@@ -12,18 +12,15 @@ use coffer_fe_backup::repository::change::{self, Created};
 use coffer_fe_meta::error::Result;
 use coffer_fe_sql::ast::{CreateRepository, Properties};
 
-/// CREATE [READ ONLY] REPOSITORY.
 pub async fn create(context: &Context, statement: CreateRepository) -> Result<Answer> {
     let Created { info, warnings } = change::create(&context.backup(), statement).await?;
     Ok(Answer::Done(Done { affected: 0, warnings, info }))
 }
 
-/// ALTER REPOSITORY.
 pub async fn alter(context: &Context, name: &str, properties: Properties) -> Result<Answer> {
     change::alter(&context.backup(), name, properties).await.map(accepted)
 }
 
-/// DROP REPOSITORY.
 pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Answer> {
     change::drop(&context.backup(), name, if_exists).await.map(accepted)
 }

@@ -25,7 +25,6 @@ const COLUMNS: [&str; 11] = [
     "MaxDownloadBytesPerSecond",
 ];
 
-/// SHOW REPOSITORIES.
 pub fn show(context: &Context) -> Answer {
     let mut set = RowSet::new(COLUMNS);
     context.meta.view(|state| {
@@ -67,7 +66,6 @@ fn row(repository: &Repository, fault: Option<String>) -> Vec<Option<String>> {
     ]
 }
 
-/// SHOW CREATE REPOSITORY FOR.
 pub fn show_create(context: &Context, session: &Session, name: &str) -> Result<Answer> {
     need_admin(context, session)?;
     context.meta.view(|state| {

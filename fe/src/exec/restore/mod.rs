@@ -19,7 +19,6 @@ use coffer_fe_meta::error::Result;
 use coffer_fe_meta::lookup::JobKind;
 use coffer_fe_sql::ast::{Cancel, Restore, RestoreDatabase, RowFilter};
 
-/// RESTORE SNAPSHOT.
 pub async fn restore(context: &Context, session: &Session, statement: Restore) -> Result<Answer> {
     let context = &context.backup();
     submit(context, request::by_label(context, session.database.as_deref(), &statement).await?).await
@@ -60,7 +59,6 @@ fn zone(session: &Session) -> &str {
     session.variables.get("time_zone").map_or("UTC", String::as_str)
 }
 
-/// SHOW [BRIEF] RESTORE.
 pub fn show_restores(
     context: &Context,
     session: &Session,
@@ -72,7 +70,6 @@ pub fn show_restores(
     show::rows(context, session, database, brief, filter).map(Answer::Rows)
 }
 
-/// CANCEL RESTORE.
 pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Result<Answer> {
     cancel_job(context, session, what, JobKind::Restore).await
 }

@@ -24,7 +24,6 @@ const INDEX_COLUMNS: [&str; 13] = [
     "Comment",
     "Properties",
 ];
-/// Index type shown when the definition gives none.
 const DEFAULT_INDEX_KIND: &str = "INVERTED";
 
 /// SHOW INDEX. The result is empty for views and for the tables that client tools probe in every database.

@@ -11,7 +11,6 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::future::join_all;
 
-/// How long SHOW FRONTENDS waits for the read barrier.
 const BARRIER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 const COLUMNS: [&str; 22] = [
@@ -39,7 +38,6 @@ const COLUMNS: [&str; 22] = [
     "Votes",
 ];
 
-/// A frontend's catalog record and its status reply.
 struct FrontendReport {
     frontend: Frontend,
     status: Result<FrontendStatus>,

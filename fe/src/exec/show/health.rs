@@ -12,7 +12,6 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::BTreeSet;
 
-/// Health of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReplicaHealth {
     Healthy,
@@ -20,7 +19,6 @@ enum ReplicaHealth {
     Gone,
 }
 
-/// Tablet counts of a database, by health.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Counts {
     tablets: u64,

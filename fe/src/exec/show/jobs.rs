@@ -44,7 +44,6 @@ fn running(state: &State, db: DbId) -> String {
     format!("{} {}: {}", job.kind().name().to_ascii_uppercase(), job.label(), job.state_name())
 }
 
-/// The state of each job of one kind in a database.
 fn states(state: &State, db: DbId, kind: JobKind) -> Vec<&'static str> {
     state.jobs().filter(|job| job.database() == Some(db) && job.kind() == kind).map(JobRef::state_name).collect()
 }

@@ -24,7 +24,6 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{CreateTable, ObjectName, Statement, TableStatement};
 
-/// DESC table.
 pub fn describe(context: &Context, session: &Session, table: &ObjectName) -> Result<Answer> {
     let current = session.database.as_deref();
     context.meta.view(|state| tables::columns(state, table, current, None, false)).map(Answer::Rows)

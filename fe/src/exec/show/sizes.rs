@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 /// Placeholder for the quota that Doris and StarRocks show. Coffer has no quotas.
 const QUOTA_BYTES: u64 = 1 << 60;
 
-/// Totals for one table.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sums {
     rows: u64,

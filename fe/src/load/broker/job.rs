@@ -51,7 +51,6 @@ pub(super) struct Job {
     pub(super) record: BrokerLoadJob,
 }
 
-/// A reader and its latest progress report.
 struct Reader {
     backend: v1::BackendAddress,
     progress: v1::LoadFilesProgress,

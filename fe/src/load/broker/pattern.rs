@@ -31,7 +31,6 @@ enum Segment {
 }
 
 impl Pattern {
-    /// Validates a path and splits it into location and relative part.
     pub(crate) fn parse(path: &str) -> Result<Pattern> {
         if path.len() > MAX_PATH_BYTES {
             return Err(Error::limit(format!("a path of the load is longer than {MAX_PATH_BYTES} bytes")));

@@ -48,7 +48,6 @@ impl Clock {
         Clock { now_us: i64::try_from(time::now_ms()).unwrap_or(0) * 1_000, zone }
     }
 
-    /// The clock's time zone.
     pub fn zone(&self) -> Tz {
         self.zone
     }

@@ -81,7 +81,6 @@ impl Number {
         }
     }
 
-    /// Remove trailing zeros from the fractional part.
     pub(super) fn trim_zeros(self) -> Number {
         match self {
             Number::Exact { units, scale } if scale > 0 && units % 10 == 0 => {
@@ -107,7 +106,6 @@ impl Number {
         }
     }
 
-    /// The ceiling if `up`, otherwise the floor.
     pub(super) fn ceil_or_floor(self, up: bool) -> Number {
         match self {
             Number::Exact { units, scale } => {

@@ -36,7 +36,6 @@ pub struct JsonParser {
 }
 
 impl JsonParser {
-    /// Create a parser for one file with these options.
     pub fn new(schema: Arc<Schema>, options: &Options) -> Result<JsonParser> {
         let Format::Json(json) = options.format.clone() else {
             return Err(Error::bug("a parser of JSON for another format"));

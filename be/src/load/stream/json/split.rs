@@ -47,7 +47,6 @@ struct Array {
 }
 
 impl Splitter {
-    /// Create a splitter for this framing.
     pub fn new(frame: Frame) -> Splitter {
         Splitter {
             frame,
@@ -61,7 +60,6 @@ impl Splitter {
         }
     }
 
-    /// Append the next chunk of the file.
     pub fn feed(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.start);
         self.seen -= self.start;
@@ -69,7 +67,6 @@ impl Splitter {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// Mark the end of the input.
     pub fn finish(&mut self) {
         self.ended = true;
     }

@@ -3,7 +3,6 @@
 use super::value::{Value, elements, members};
 use coffer_stdx::{Error, Result};
 
-/// A parsed JSON path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path {
     steps: Vec<Step>,
@@ -16,7 +15,6 @@ enum Step {
 }
 
 impl Path {
-    /// Parse a path.
     pub fn parse(text: &str) -> Result<Path> {
         let wrong = || Error::invalid(format!("'{text}' is no JSON path; write $.a.b[0]"));
         let mut rest = text.trim().strip_prefix('$').ok_or_else(wrong)?;
@@ -45,7 +43,6 @@ impl Path {
         Ok(Path { steps })
     }
 
-    /// The value at this path, if any.
     pub fn find<'a>(&self, document: &Value<'a>) -> Result<Option<Value<'a>>> {
         let mut at = document.clone();
         for step in &self.steps {

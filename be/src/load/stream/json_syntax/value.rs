@@ -6,10 +6,8 @@ use std::borrow::Cow;
 
 const MAX_DEPTH: usize = 128;
 
-/// A JSON value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// `null`
     Null,
     /// A number, `true` or `false`, as written.
     Plain(&'a str),
@@ -40,7 +38,6 @@ pub fn document(text: &str) -> Result<Value<'_>> {
     Ok(value)
 }
 
-/// Names and values of an object.
 pub fn members(object: &str) -> Result<Vec<(Cow<'_, str>, Value<'_>)>> {
     let mut scanner = Scanner { text: object, at: 0 };
     let mut found = Vec::new();
@@ -60,7 +57,6 @@ pub fn members(object: &str) -> Result<Vec<(Cow<'_, str>, Value<'_>)>> {
     Ok(found)
 }
 
-/// The values of an array.
 pub fn elements(array: &str) -> Result<Vec<Value<'_>>> {
     let mut scanner = Scanner { text: array, at: 0 };
     let mut found = Vec::new();

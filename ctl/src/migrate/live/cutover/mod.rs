@@ -25,7 +25,6 @@ const CONVERGED: f64 = 0.75;
 const MAX_CATCH_UP_ROUNDS: usize = 10;
 /// Time between checks for open loads.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
-/// Delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for a property change. After a timeout, the next read shows whether the change was applied.
 const ALTER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,7 +7,6 @@ use crate::migrate::live::pass::Pass;
 use crate::migrate::plan::Request;
 use serde::Serialize;
 
-/// A pass and its verification.
 #[derive(Debug, Serialize)]
 pub(super) struct VerifiedPass {
     #[serde(flatten)]

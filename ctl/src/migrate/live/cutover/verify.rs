@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The version of a partition that was never loaded.
 const EMPTY_VERSION: u64 = 1;
 
-/// The tables and views of a database.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Catalog {
     tables: BTreeMap<String, Table>,

@@ -27,7 +27,6 @@ use std::time::Duration;
 /// Timeout for reading manifests and waiting for backends.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What to back up, and where to.
 #[derive(Debug, Clone)]
 pub struct BackupRequest {
     /// `None` if neither the statement nor the session names one, which is an error.

@@ -54,7 +54,6 @@ pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<Str
     Ok((chosen, warnings))
 }
 
-/// The number of tablets in a selection.
 pub fn tablet_count(database: &Database, chosen: &Chosen) -> usize {
     if chosen.is_empty() {
         return database.tables.values().map(|table| table.tablets().count()).sum();

@@ -29,10 +29,8 @@ pub fn none_left(kind: &str, properties: &Properties) -> Result<()> {
     Err(Error::invalid(format!("Unknown {kind} job properties: [{}]", keys.join(", "))))
 }
 
-/// The validated properties of a BACKUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupOptions {
-    /// The job timeout in seconds.
     pub timeout_s: u64,
     /// Back up table definitions without their rows.
     pub metadata_only: bool,
@@ -40,7 +38,6 @@ pub struct BackupOptions {
     pub incremental: bool,
 }
 
-/// Check the properties of a BACKUP.
 pub fn for_backup(properties: &Properties, default_timeout_s: u64) -> Result<BackupOptions> {
     let mut left = lower_keys(properties);
     let incremental = match left.remove("type").map(|value| (value.to_ascii_lowercase(), value)) {

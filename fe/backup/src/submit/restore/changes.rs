@@ -5,36 +5,26 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView};
 use coffer_fe_meta::catalog::table::Partition;
 
-/// What happens to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// The object does not exist yet and is created.
     Create,
-    /// The object is replaced by the snapshot's.
     Replace,
     /// The object is dropped because of the named property.
     Drop(&'static str),
 }
 
-/// What a change applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Object {
     /// A whole table. Its partitions follow as changes of their own.
     Table,
-    /// The partition with this name.
     Partition(String),
-    /// A view.
     View,
 }
 
-/// One change to the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The kind of change.
     pub action: Action,
-    /// The name of the table or view.
     pub table: String,
-    /// The affected object.
     pub object: Object,
     /// Bytes to restore on all replicas, if known. Counted on partitions only.
     pub bytes: Option<u64>,

@@ -9,10 +9,8 @@ use std::collections::BTreeSet;
 const MAX_LISTED: usize = 20;
 const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 
-/// The snapshot that RESTORE DATABASE uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
-    /// The snapshot.
     pub id: SnapshotId,
     /// Reasons why the user may have meant another.
     pub warnings: Vec<String>,

@@ -31,7 +31,6 @@ struct Donor<'a> {
     related: bool,
 }
 
-/// The donors of a restore.
 #[derive(Debug, Default)]
 pub struct Donors<'a> {
     /// Donors, best first, keyed by the first tablet id of the snapshot's partition.

@@ -13,10 +13,8 @@ use std::collections::BTreeSet;
 /// Maximum snapshots listed in an error.
 const MAX_LISTED: usize = 10;
 
-/// What a RESTORE DATABASE asks for.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// The repository to search.
     pub repository: &'a Repository,
     /// The database's name in its snapshots.
     pub database: &'a str,

@@ -32,7 +32,6 @@ const ASSUMED_DURATION_MS: u64 = 86_400_000;
 
 /// A restore that is ready to be proposed or explained.
 pub struct Prepared {
-    /// The job.
     pub new: NewRestore,
     pub(super) open: coffer_repo::Repository,
     /// Command that creates the target database first, if it is missing. `new.db` is then valid only in `catalog`.
@@ -214,7 +213,6 @@ struct Wanted<'a> {
     views: &'a [SelectedView],
 }
 
-/// Completes the plan with the views and the further changes made at commit.
 fn planned(
     state: &State,
     database: &Database,

@@ -15,7 +15,6 @@ const MEDIA: [(&str, &[&str]); 2] =
 /// A recognized property that is rejected as unsupported.
 const STORAGE_VAULT_NAME: &str = "storage_vault_name";
 
-/// How many replicas restored partitions get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replicas {
     /// The backup's count, capped at the number of backends.
@@ -26,7 +25,6 @@ pub enum Replicas {
     Number(u32),
 }
 
-/// How a restore treats an existing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overwrite {
     /// The table receives the restored partitions and keeps its others.
@@ -37,12 +35,10 @@ pub enum Overwrite {
     Anything,
 }
 
-/// The validated properties of a RESTORE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
     /// Selects one backup of the label; empty if `backup_timestamp` was not given.
     pub timestamp: String,
-    /// The replica count of restored partitions.
     pub replicas: Replicas,
     /// Keep `dynamic_partition.enable` as it was.
     pub reserve_dynamic: bool,
@@ -54,7 +50,6 @@ pub struct Options {
     pub clean_tables: bool,
     /// Drop the partitions of restored tables that are not restored.
     pub clean_partitions: bool,
-    /// How an existing table is treated.
     pub overwrite: Overwrite,
     /// Make the database contain exactly the restored objects.
     pub mirror: bool,
@@ -62,13 +57,10 @@ pub struct Options {
     pub purge_replaced: bool,
     /// Reuse no local files.
     pub force_download: bool,
-    /// The job timeout in seconds.
     pub timeout_s: u64,
-    /// Given properties that have no effect in Coffer.
     pub without_effect: Vec<&'static str>,
 }
 
-/// Check the properties of a RESTORE.
 pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> {
     let mut left = lower_keys(properties);
     let timestamp = left.remove("backup_timestamp");

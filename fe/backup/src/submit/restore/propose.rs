@@ -12,12 +12,10 @@ use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
 use coffer_stdx::time::now_ms;
 
-/// The reply to the client for a recorded restore.
 #[derive(Debug, Default)]
 pub struct Accepted {
     /// The snapshot that was chosen and the database that was created; empty if neither applies.
     pub info: String,
-    /// Warnings for the client.
     pub warnings: Vec<String>,
 }
 

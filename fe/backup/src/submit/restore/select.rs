@@ -9,18 +9,14 @@ use coffer_repo::{SnapshotMeta, TableMeta, ViewMeta};
 pub struct Selected {
     /// The snapshot's table, reduced to the partitions to restore.
     pub table: TableMeta,
-    /// The name to restore it under.
     pub name: String,
     /// The snapshot has no rows.
     pub without_rows: bool,
 }
 
-/// A view of the snapshot and the name it gets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SelectedView {
-    /// The snapshot's view.
     pub view: ViewMeta,
-    /// The name to restore it under.
     pub name: String,
 }
 

@@ -18,15 +18,11 @@ use std::time::Duration;
 
 /// Sizes are not read if the manifests exceed this total, which is about half a million files.
 const MAX_MANIFEST_BYTES: u64 = 64 << 20;
-/// Maximum concurrent reads of manifest parts.
 const READS: usize = 4;
 
-/// The size of one or more tablets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Bytes of all data files.
     pub bytes: u64,
-    /// Number of data files.
     pub files: u64,
 }
 
@@ -42,7 +38,6 @@ pub type Sizes = HashMap<u64, Size>;
 /// For each manifest part, its wanted tablets in their order.
 pub type Listing = Vec<Vec<(u64, Size)>>;
 
-/// The sizes in a listing.
 pub fn by_tablet(listing: &Listing) -> Sizes {
     listing.iter().flatten().copied().collect()
 }
@@ -132,7 +127,6 @@ pub fn once(targets: &[RestoreTarget], sizes: &Sizes) -> u64 {
     sources.filter_map(|(_, source)| sizes.get(&source.0)).map(|size| size.bytes).fold(0, u64::saturating_add)
 }
 
-/// The total of all backends' shares.
 pub fn sum(shares: &BTreeMap<BackendId, Size>) -> Size {
     shares.values().copied().fold(Size::default(), Size::plus)
 }

@@ -144,7 +144,6 @@ async fn change_columns(meta: &Meta, surveys: &mut Surveys, term: u64) -> Result
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SetAsideTablet {
-    /// The tablet id.
     pub tablet: TabletId,
     /// The table id, which the catalog may not have.
     pub table: TableId,
@@ -152,7 +151,6 @@ pub struct SetAsideTablet {
     pub partition: PartitionId,
     /// The copy's directory on the backend.
     pub path: String,
-    /// The copy's last version.
     pub version: u64,
     /// The last of its versions that the catalog has; `None` if the catalog lacks the partition.
     pub shared_version: Option<u64>,

@@ -27,7 +27,6 @@ pub(super) enum Place {
     SetAside(u64),
 }
 
-/// One copy of a tablet on a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Copy {
     pub(super) disk: Arc<str>,
@@ -172,7 +171,6 @@ pub(super) fn overtaken<'a>(settlement: &Settlement, inventory: &'a Inventory) -
     inventory.copies.iter().filter(|copy| copy.place == Place::InService).filter(is_behind).collect()
 }
 
-/// The inventories on which a settlement is based.
 pub(super) type Surveys = BTreeMap<BackendId, Arc<Inventory>>;
 
 /// An undecided partition and, by tablet, the copies that have all its committed versions.

@@ -79,7 +79,6 @@ struct Drain {
     after: HashMap<Key, (Instant, u32)>,
     spared: HashMap<BackendId, Instant>,
     passes: u64,
-    /// Whether the last planning pass found work.
     found_work: bool,
 }
 
@@ -116,7 +115,6 @@ impl Drain {
         }
     }
 
-    /// Runs one planning pass and starts the work that it finds.
     fn run_pass(&mut self, now: Instant) {
         self.passes += 1;
         let leaving: Vec<BackendId> = self.replicas.meta.view(leaving);

@@ -34,7 +34,6 @@ pub(super) struct Move {
     pub(super) sources: Vec<BackendId>,
 }
 
-/// Moves that are made together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Round {
     pub(super) key: Key,
@@ -43,7 +42,6 @@ pub(super) struct Round {
     pub(super) together: bool,
 }
 
-/// The rounds to run, and the tablets that cannot move.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) rounds: Vec<Round>,
@@ -187,7 +185,6 @@ impl<'a> Planner<'a> {
         Some(Move { swap, sources })
     }
 
-    /// Plans the moves for one bucket of a colocation group.
     fn bucket(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
         let replicas = members.iter().flat_map(|(_, tablet)| &tablet.replicas).copied();
         let Some(from) = self.first_to_go(replicas) else { return self.fill(members, plan) };
