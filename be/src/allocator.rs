@@ -5,8 +5,8 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 const OPTIONS: [(&str, &str); 2] = [
-    // Return freed memory immediately. With a delay it is kept until its thread has more work: 190 MiB instead of 70
-    // for a 327 MB load.
+    // Return freed memory immediately. With a delay, it is held until its thread allocates again: a 327 MB load then
+    // takes 190 MiB instead of 70.
     ("MIMALLOC_PURGE_DELAY", "0"),
     // A transparent huge page stays resident while any part of it is in use, which grows the process with each restore.
     ("MIMALLOC_ALLOW_THP", "0"),

@@ -1,8 +1,8 @@
 //! This backend's view of its cluster: the leader, its term, and the addresses of the other backends.
 //!
-//! All of it comes from the leader's Hello, as do the rate limits of repositories accessed without a broker, which also
-//! apply to running tasks. The cluster id and term are persisted before a Hello takes effect, so even across restarts a
-//! backend never serves two clusters or obeys an older leader.
+//! The leader's Hello supplies this view. It also carries the rate limits of repositories accessed without a broker,
+//! which apply even to running tasks. The cluster id and term are persisted before a Hello takes effect, so even across
+//! restarts a backend never serves two clusters or obeys an older leader.
 
 use crate::sync;
 use crate::tablet::TabletStore;
@@ -35,7 +35,7 @@ struct State {
 pub struct Leader {
     pub cluster_id: String,
     pub backend_id: u64,
-    /// gRPC address of the leading frontend.
+    /// gRPC address of the leader frontend.
     pub frontend: String,
     /// gRPC addresses of all backends.
     pub backends: HashMap<u64, String>,
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Refuses every earlier leader from now on, without opening a control stream. Blocking.
+    /// Persists `term`, so that leaders of earlier terms are rejected from now on. Needs no control stream. Blocking.
     pub(crate) fn fence(&self, cluster_id: &str, term: u64) -> Result<()> {
         let _one_at_a_time = sync::lock(&self.greeting);
         self.raise_term(cluster_id, term)
@@ -98,7 +98,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Refuses a foreign cluster and an earlier leader. A new backend joins the cluster. Blocking.
+    /// Rejects another cluster's id or an older term. A backend that has no cluster yet adopts `cluster_id`. Blocking.
     pub(crate) fn check_leader(&self, cluster_id: &str, term: u64) -> Result<()> {
         if cluster_id.is_empty() {
             return Err(Error::invalid("a request without a cluster id"));

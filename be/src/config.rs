@@ -81,7 +81,7 @@ pub struct Config {
     pub max_loads: usize,
     /// Largest body of one stream load, MiB. Default: 10240.
     pub stream_load_max_mib: Live,
-    /// Publish, discard and drop tasks that run at the same time. Default: 4.
+    /// Maximum concurrent publish, discard, drop and other short tablet tasks. Default: 4.
     pub publish_workers: usize,
     /// Snapshot tasks that run at the same time. Default: 4.
     pub snapshot_workers: usize,
@@ -95,7 +95,7 @@ pub struct Config {
     pub compaction_workers: usize,
     /// Maximum combined read and write rate of one merge, in MiB per second; 0 is no limit. Default: 32.
     pub compaction_mib_s: Live,
-    /// Seconds that files replaced by a merge stay readable for earlier backups and queries. Default: 600.
+    /// Seconds that files replaced by a merge stay readable for backups and queries of older versions. Default: 600.
     pub replaced_keep_s: Live,
     /// Maximum read rate of the background file check (scrub), in MiB per second; 0 disables it. Default: 8.
     pub scrub_mib_s: Live,

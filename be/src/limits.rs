@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Maximum buffered bytes per tablet in one load, before they are flushed to a file.
 pub const TABLET_BUFFER_BYTES: usize = 32 << 20;
-/// Files with at most this many bytes of rows are written without waiting for a large-file slot.
+/// Files with at most this many bytes of rows are exempt from the limit on concurrent file writes.
 pub const SMALL_FILE_BYTES: usize = 1 << 20;
 /// Bytes of rows that a load buffers before it routes them to tablets.
 pub const ROUTE_BUFFER_BYTES: usize = 16 << 20;
@@ -20,9 +20,9 @@ pub const BATCH_BYTES: usize = 4 << 20;
 pub const WRITE_QUEUE: usize = 4;
 /// Maximum size of one line in a load file, in bytes.
 pub const LINE_BYTES: usize = 16 << 20;
-/// Maximum filtered rows per load whose reason is kept.
+/// Maximum number of filtered rows per load for which the rejection reason is kept.
 pub const KEPT_REASONS: usize = 100;
-/// Load error lists that are kept for `/api/_load_error_log`.
+/// Number of loads whose filtered rows are kept for `/api/_load_error_log`.
 pub const KEPT_ERROR_LOGS: usize = 200;
 /// Number of unmerged rowsets at which a tablet rejects loads until compaction catches up.
 pub const MAX_ROWSETS: usize = 1_000;
@@ -52,5 +52,5 @@ pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub const DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upper bound for the free space that loads, repairs and restores leave on a disk, in bytes.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
-/// Timeout for a call to the leading frontend, in addition to any wait that the call requests.
+/// Timeout for a call to the leader frontend, in addition to any wait that the call requests.
 pub const FRONTEND_CALL_TIMEOUT: Duration = Duration::from_secs(30);

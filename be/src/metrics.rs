@@ -3,7 +3,7 @@
 use coffer_stdx::{Error, Result};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
-/// The prefixes of the task ids that the leader assigns.
+/// The task kinds: the prefixes of the task ids that the leader assigns.
 const TASK_KINDS: [&str; 14] = [
     "activate", "check", "clone", "discard", "download", "drop", "prepare", "publish", "release", "snapshot",
     "surplus", "trash", "unlink", "upload",
@@ -31,9 +31,9 @@ pub struct Metrics {
     pub load_bytes: IntCounter,
     /// Memory used by the buffered rows of running loads.
     pub load_memory_bytes: IntGauge,
-    /// Rows written to staged files by any load.
+    /// Rows written to data files by loads of any kind, counted before the load commits.
     pub written_rows: IntCounter,
-    /// Bytes of staged files written by any load.
+    /// Bytes of data files written by loads of any kind, counted before the load commits.
     pub written_bytes: IntCounter,
     pub scans: IntCounter,
     pub scan_rows: IntCounter,
@@ -68,7 +68,7 @@ impl Metrics {
             tasks: make.counters("tasks_total", "Tasks of the leader that ended", &["kind", "outcome"]),
             registry: make.registry,
         };
-        // A rate needs an earlier sample, so a series that began at 1 would hide the first failure.
+        // Create each series at 0, or Prometheus' `rate`, which needs an earlier sample, would miss the first failure.
         for (kind, outcome) in TASK_KINDS.into_iter().flat_map(|kind| [(kind, "ok"), (kind, "failed")]) {
             metrics.tasks.with_label_values(&[kind, outcome]);
         }
@@ -101,7 +101,7 @@ struct MetricFactory {
 
 impl MetricFactory {
     fn register<T: prometheus::core::Collector + Clone + 'static>(&self, made: prometheus::Result<T>) -> T {
-        // The names are literals in this file, and a test creates all metrics.
+        // These cannot fail at run time: the names are literals in this file, and a test creates all metrics.
         let metric = made.expect("metric names and labels are valid");
         self.registry.register(Box::new(metric.clone())).expect("metric names are different");
         metric

@@ -193,7 +193,7 @@ async fn serve_http(listener: TcpListener, routes: axum::Router, shutdown: Shutd
     Ok(())
 }
 
-/// Apply the changed options that are not re-read on each use.
+/// Applies a changed log level. The other runtime options are re-read on each use.
 fn apply_changed_options(config: &Config, changed: &Changes) -> Result<()> {
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }
 }

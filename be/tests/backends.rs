@@ -234,8 +234,8 @@ async fn unread_scans_do_not_block_other_scans() {
     frontend.greet(&[&one]).await;
     let answer = one.load(&[("column_separator", "|")], lines(0, 600_000)).await;
     assert_eq!(answer["Status"], "Success", "{answer}");
-    // Unread scans, like the waiting side of a join. Each exceeds its stream's flow control window, and together they
-    // exceed a typical connection window.
+    // Open scans and leave them unread, like the waiting side of a join. Each scan exceeds its stream's flow control
+    // window, and together they exceed a typical connection window.
     let connection = one.scans();
     let mut waiting = Vec::new();
     for _ in 0..8 {

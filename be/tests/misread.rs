@@ -1,4 +1,4 @@
-//! Load files that are easy to misread: each gives the right rows, counted rejects, or an error that names the cause.
+//! Tests loads of easily misread files: each must give the right rows, a count of rejected rows, or a clear error.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use arrow::array::{
@@ -178,7 +178,7 @@ fn a_lone_surrogate_does_not_consume_the_next_character() {
 
 #[test]
 fn int96_timestamps_do_not_wrap() {
-    // Julian day and nanoseconds of that day.
+    // Each INT96 timestamp is a Julian day number and the nanoseconds within that day.
     let times = [(5_373_484_u32, 86_399_000_000_000_u64), (1_721_426, 0), (2_440_588, 1_500), (215_944_571, 0)];
     let values = times.map(|(day, nanos)| Int96::from(vec![nanos as u32, (nanos >> 32) as u32, day]));
     let schema = Arc::new(parse_message_type("message m { optional int96 v; }").unwrap());
@@ -217,7 +217,7 @@ fn expressions_see_the_values_of_parquet_columns() {
 
 #[test]
 fn parquet_page_checksums_are_verified() {
-    // The Rust writer has no checksums. This is one uncompressed value, written by PyArrow with `write_page_checksum`.
+    // The Rust Parquet writer has no page checksums, so PyArrow wrote this file of one uncompressed value with them.
     let mut file = include_bytes!("data/checksum.parquet").to_vec();
     loads(&[PARQUET], &file, "-/intact");
     let at = file.windows(6).position(|bytes| bytes == b"intact").unwrap();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// One share of the memory budget, and its wait queue.
+/// Admission control for one kind of request (reads or writes): its part of the memory budget, and its wait queue.
 #[derive(Debug, Clone)]
 pub struct Admission {
     budget: Budget,
@@ -32,7 +32,7 @@ impl Admission {
     }
 
     /// Reserves `bytes`, queueing for at most `wait_ms` (0: no limit). The error is a message for the client. If
-    /// `is_awaited`, the request belongs to a statement and may also use the reserve.
+    /// `is_awaited`, the request serves a SQL statement and may also use the extra [`RESERVE_BYTES`].
     pub async fn enter(&self, bytes: u64, wait_ms: u32, is_awaited: bool) -> Result<Permit, String> {
         if let Some(permit) = self.budget.try_take(bytes) {
             return Ok(permit);

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::Span;
 
-/// Maximum number of tasks remembered as logged. The set is cleared when full, so some are logged twice.
+/// Maximum size of the set of tasks already logged. The set is cleared when full, so a task may be logged again.
 const MAX_TASKS: usize = 1_024;
 /// Maximum logged length of a task id, which is untrusted input.
 const TASK_CHARS: usize = 64;
 
-/// The tasks that this broker has served. Clones share the set.
+/// The tasks whose first request this broker has already logged. Clones share the set.
 #[derive(Debug, Clone, Default)]
 pub struct Callers {
     noted: Arc<Mutex<BTreeSet<(u64, String)>>>,

@@ -2,8 +2,8 @@
 //! write's body, so that a deposed leader's object never becomes visible.
 //!
 //! A frontend that wakes from a pause may not know yet that it was replaced. Backend requests carry no term: backends
-//! reject tasks from older leaders themselves, and a new leader asks for the same work that they have already started.
-//! Nothing is persisted; after a restart the leader's first ping restores the term.
+//! reject tasks from older leaders themselves, and a new leader reissues the tasks that are already running. Nothing is
+//! persisted; after a broker restart, the leader's first ping restores the term.
 
 use coffer_proto::v1::{LeaderMark, StorageSpec};
 use coffer_stdx::{Error, Result};

@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Pages {
     pub metrics: Metrics,
-    /// The memory budgets, by share name.
+    /// The memory budgets, labelled "reads", "writes" and "parts".
     pub budgets: Vec<(&'static str, Budget)>,
     /// Whether `/metrics` is served without a token.
     pub metrics_public: bool,

@@ -1,8 +1,8 @@
 //! The broker: the object store trait, served over gRPC.
 //!
-//! A broker is stateless. It turns the calls of broker.proto into calls on a [`coffer_store::Store`], bounds their
-//! memory and counts them. Killing it loses only the streams in progress: an incomplete object is never visible, and
-//! its sender retries on this or another broker.
+//! A broker is stateless. It turns the calls of broker.proto into calls on a [`coffer_store::Store`], limits their
+//! memory use and records metrics. Killing it loses only the streams in progress: an incomplete object is never
+//! visible, and its sender retries on this or another broker.
 //!
 //! Modules, bottom to top: `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`, `rate_limits` |
 //! `receive` | `service`, `http`.
@@ -145,7 +145,7 @@ impl Bound {
     }
 }
 
-/// Warns about read-only roots. They are not an error, because they may hold read-only repositories.
+/// Warns about read-only `local_roots`. They are not an error, because they may hold read-only repositories.
 fn warn_about_read_only_roots(roots: &[PathBuf]) {
     for root in roots {
         let shown = root.display();
@@ -176,7 +176,7 @@ async fn drain_deadline(shutdown: &Shutdown, config: &Config) {
     tokio::time::sleep(Duration::from_secs(config.drain_seconds.get())).await;
 }
 
-/// Applies changed options that are cached. The others are re-read on each use.
+/// Applies changes to the rate limits and the log level. The other runtime options are re-read on each use.
 fn apply_changes(config: &Config, changed: &Changes, pace: &BrokerLimits) -> Result<()> {
     pace.configure(config.max_upload_bytes_per_second.get(), config.max_download_bytes_per_second.get());
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }

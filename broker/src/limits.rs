@@ -3,13 +3,13 @@
 pub use crate::compat::in_limits::*;
 use std::time::Duration;
 
-/// Memory per read stream: two read-ahead pieces, one message, and the connection's unsent data.
+/// Memory per read stream: two read-ahead buffers, one gRPC message, and the connection's unsent data.
 pub const READ_STREAM_BYTES: u64 = 2 << 20;
-/// Memory per write stream: one piece being collected, one being written, and one message.
+/// Memory per write stream: one buffer being filled, one being written, and one gRPC message.
 pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
 /// Minimum memory reserved by a write stream, however small its length hint.
 pub const SMALLEST_WRITE_BYTES: u64 = 64 << 10;
-/// Extra memory for statements' reads, and as much for their writes, when jobs have exhausted the budget.
+/// Extra memory that SQL statements may use when jobs have exhausted the budget. Reads and writes each get this much.
 pub const RESERVE_BYTES: u64 = 4 << 20;
 pub const OPEN_STORES: usize = 256;
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);

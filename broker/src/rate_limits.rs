@@ -29,7 +29,7 @@ impl BrokerLimits {
     }
 
     pub fn configure(&self, upload: u64, download: u64) {
-        // Poisoning is harmless: no code panics while changing an entry.
+        // Ignore lock poisoning: no code panics while holding these locks.
         let said = self.cluster_limits.lock().unwrap_or_else(PoisonError::into_inner);
         *self.configured.lock().unwrap_or_else(PoisonError::into_inner) = (upload, download);
         self.update_overall(&said);
@@ -65,7 +65,7 @@ impl BrokerLimits {
         }
     }
 
-    /// The repository limits with recent traffic. The leader gives larger shares to active brokers.
+    /// The repository limits with recent traffic, reported so that the leader gives active brokers more of each limit.
     pub fn in_use(&self) -> Vec<LimitInUse> {
         self.repositories.in_use()
     }

@@ -1,12 +1,12 @@
 //! The receiving end of a put: turns messages into a body that succeeds only if every check passes.
 //!
 //! The client sends chunks only after a ready signal, which is sent when the store first polls the body. By then the
-//! put has all the memory it needs. Otherwise queued puts would fill the connection's flow control window and starve
-//! the running ones.
+//! put has all the memory it needs. Without this signal, queued puts would fill the connection's flow control window
+//! and starve the running ones.
 //!
-//! Grammar: open, chunk*, finish. Chunks are contiguous and each matches its CRC32C. The finish message carries the
-//! length and a CRC32C of the chunk CRCs. Any violation, or an early end, is a body error, so the store discards the
-//! data.
+//! Message order: open, chunk*, finish. Chunks are contiguous and each matches its CRC32C. The finish message carries
+//! the length and a CRC32C of the chunk CRCs. Any violation, or an early end, is a body error, so the store discards
+//! the data.
 //!
 //! A checksum mismatch means corruption between the two processes, not in the sender's files or the storage. It is
 //! therefore `Unavailable` and not `Corrupt`.
@@ -43,7 +43,7 @@ where
     S: Stream<Item = Result<WriteObject, Status>> + Send + Unpin + 'static,
 {
     let asked = stream::once(async move {
-        // If the client is gone, its message stream reports that.
+        // Ignore a send error: if the client has disconnected, reading its messages fails below.
         let _ = ready.send(());
         Ok(Bytes::new())
     });

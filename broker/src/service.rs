@@ -1,11 +1,11 @@
 //! Implements broker.proto on top of the stores. Stateless: every request names its storage.
 //!
 //! Each request is counted, timed and logged once, here, with its job and location but never its properties. A stream
-//! reserves memory before it touches the storage and releases it however it ends.
+//! reserves memory before it touches the storage, and always releases it when it ends.
 //!
 //! The small requests of SQL statements carry a timeout (`patience_ms`), and fail within it with the storage's last
-//! error. They never queue behind jobs for rate limits or memory, so a slow backup cannot block the statement that
-//! gives it new keys.
+//! error. They never queue behind jobs for rate limits or memory, so a slow backup cannot block a statement that
+//! updates its repository's credentials.
 //!
 //! Unary calls are handled here, and byte streams in `objects`.
 

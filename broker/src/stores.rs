@@ -1,7 +1,7 @@
 //! A cache of open stores, so that small requests do not each set up a connection.
 //!
 //! The key is the whole storage description including credentials, so two clients share a store only if they know the
-//! same secret. For HDFS it also covers the broker's configuration files, so an edit applies from the next request.
+//! same secret. For HDFS the key also covers the Hadoop configuration files, so an edit applies from the next request.
 //! Idle stores are dropped, and the least recently used one is evicted when the cache is full.
 
 use crate::limits::OPEN_STORES;
@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The cache key: location, properties, configuration file stamp, and the client's timeout.
+/// The cache key: location, properties, the Hadoop configuration files' times and sizes, and the client's timeout.
 type Key = (String, BTreeMap<String, String>, Stamp, u32);
 
 pub struct Stores {
@@ -35,7 +35,7 @@ struct Entry {
 
 impl fmt::Debug for Stores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The keys hold credentials.
+        // Print only the number of entries, because the cache keys contain credentials.
         f.debug_struct("Stores").field("open", &self.open().len()).finish()
     }
 }
@@ -50,14 +50,14 @@ impl Stores {
         let spec = spec.ok_or_else(|| Error::invalid("the request names no storage"))?;
         let properties = spec.properties.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
         let conf_dir = self.access.conf_dir.as_deref().filter(|_| spec.location.starts_with("hdfs:"));
-        // An in-memory store holds its objects itself, so all clients must share one instance.
+        // Leave the timeout out of an in-memory store's key: all clients must share the instance that holds the data.
         let patience_ms = if spec.location.starts_with("memory:") { 0 } else { spec.patience_ms };
         let key = (spec.location.clone(), properties, conf_dir.map(stamp).unwrap_or_default(), patience_ms);
         if let Some(entry) = self.open().get_mut(&key) {
             entry.used = now;
             return Ok(Arc::clone(&entry.store));
         }
-        // Open outside the lock, because it may access directories. Concurrent opens create equivalent stores.
+        // Open outside the lock, because opening may block on file I/O. Concurrent opens create equivalent stores.
         let store = self.connect(spec).await?;
         let mut open = self.open();
         if open.len() >= OPEN_STORES {
@@ -80,7 +80,7 @@ impl Stores {
         if self.allow_null && spec.location.starts_with("null://") {
             return Ok(Arc::new(NullStore));
         }
-        // For tests. The objects are lost when the idle store is dropped.
+        // In-memory stores are for tests. Their objects are lost when the idle store is dropped.
         if self.allow_null && spec.location.starts_with("memory://") {
             return Ok(Arc::new(MemoryStore::new()));
         }
@@ -88,7 +88,7 @@ impl Stores {
         let spec = StorageSpec { brokers: Vec::new(), limit: None, ..spec };
         match spec.patience_ms {
             0 => open_nonblocking_with_budget(&spec, &self.access, &self.parts).await,
-            // A statement's writes fit in their stream's memory, so they do not wait for the part budget that jobs use.
+            // A SQL statement's writes fit in their stream's memory, so skip the upload part budget that jobs use.
             _ => open_nonblocking(&spec, &self.access).await,
         }
     }

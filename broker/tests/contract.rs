@@ -88,7 +88,7 @@ async fn a_directory_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     broker.ended.await.unwrap()
 }
 
-/// Uses the minimum budget, so that only one put at a time has part memory, and virtual-hosted addressing.
+/// Uses virtual-hosted addressing and the minimum memory budget, which fits the upload part of only one put at a time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s3_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     let test = "broker contract::s3_behind_a_broker_passes_the_contract_suite";
@@ -122,7 +122,7 @@ async fn get(address: &str, path: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// Uses a sparse file over 5 GiB with each offset written at its own position, so a truncated offset would be detected.
+/// Uses a sparse file over 5 GiB in which each tested offset stores its own value, so a truncated offset is detected.
 #[tokio::test]
 async fn offsets_beyond_4_gib_are_kept_directly_and_through_a_broker() -> Result<()> {
     const LENGTH: u64 = (5 << 30) + 3;

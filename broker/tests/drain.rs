@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
-/// Larger than all windows and buffers in the path, so that a read stays in progress until it is consumed.
+/// An object size larger than all flow control windows and buffers, so that a read stays in progress until consumed.
 const LARGE: usize = 48 << 20;
 
 fn location(dir: &Path) -> String {
@@ -27,7 +27,7 @@ fn broker(dir: &Path, drain_seconds: u32) -> std::io::Result<Broker> {
     Broker::start(&[], &format!("local_roots = ['{}']\ndrain_seconds = {drain_seconds}", dir.display()))
 }
 
-/// A body that pauses after 3 MiB, signals that it got there, and waits for a signal to finish.
+/// Returns a body that pauses after 3 MiB, a receiver that fires when it pauses, and a sender that resumes it.
 fn pausing_body() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, waits) = oneshot::channel();
     let (go, gone) = oneshot::channel();

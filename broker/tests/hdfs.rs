@@ -1,5 +1,5 @@
 //! HDFS through a broker: the contract suite, and Kerberos. For Kerberos the broker runs as a separate process, because
-//! the library reads its configuration from the environment.
+//! the Kerberos library reads its configuration from the environment.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod process;

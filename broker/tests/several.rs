@@ -29,7 +29,7 @@ struct Running {
     ended: JoinHandle<Result<()>>,
 }
 
-/// The minimum budget, whose write share fits exactly one stream.
+/// The minimum memory budget in MiB. Its share for writes fits exactly one stream.
 const SMALLEST_MIB: u64 = 16;
 
 async fn start(root: &Path) -> Result<Running> {
@@ -75,7 +75,7 @@ fn remote(spec: &v1::StorageSpec) -> Result<Arc<dyn Store>> {
     open(spec, &LocalAccess::default())
 }
 
-/// A body that pauses after its first chunk, signals that it got there, and waits for a signal to finish.
+/// Returns a body that pauses after one chunk, a receiver that fires when it pauses, and a sender that resumes it.
 fn pausing_body() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, waits) = oneshot::channel();
     let (go, gone) = oneshot::channel();
@@ -144,7 +144,7 @@ async fn a_stopping_broker_finishes_what_runs_and_new_calls_go_elsewhere() -> Re
     let put = tokio::spawn(async move { running.put("a", body, PutOptions::default()).await });
     within(reached).await.unwrap();
     one.shutdown.begin();
-    // The connection learns of the shutdown after a delay; from then on new calls go to the other broker.
+    // The client learns of the shutdown after a delay; from then on new calls go to the other broker.
     let mut names = 0;
     within(async {
         while two.metric(PUTS).await? == 0 {

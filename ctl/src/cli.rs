@@ -61,7 +61,7 @@ pub(crate) enum Command {
     Secret(SecretCommand),
     /// Create a certificate authority for a cluster, and certificates for its machines.
     Certs(CertsArgs),
-    /// Start a new session and exec the program (used by `cluster` for background processes).
+    /// Call setsid and exec the program (used by `cluster` for background processes).
     #[command(name = "__run", hide = true)]
     Run {
         /// The program and its arguments.
@@ -217,7 +217,7 @@ pub(crate) struct TourArgs {
     /// Broker group through which the repository is accessed.
     #[arg(long, default_value = "local_broker")]
     pub(crate) broker: String,
-    /// The repository's location, such as s3://bucket/prefix. With --dir: a directory below DIR/repos.
+    /// The repository's location, such as s3://bucket/prefix. Default with --dir: a directory below DIR/repos.
     #[arg(long)]
     pub(crate) location: Option<String>,
     /// A repository property, key=value. May be repeated.

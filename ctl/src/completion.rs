@@ -4,7 +4,7 @@ use crate::cli::Cli;
 use clap::CommandFactory;
 use clap_complete::Shell;
 
-/// The completion script of cofferctl. `bench` replaces the subcommand that only forwards its arguments.
+/// The completion script of cofferctl. `bench` is coffer-bench's command line, used for the `bench` subcommand.
 pub fn script(shell: Shell, bench: Option<clap::Command>) -> String {
     let mut command = Cli::command();
     if let Some(bench) = bench {

@@ -36,7 +36,7 @@ pub(crate) fn mysql_authority(config: &Path) -> Option<PathBuf> {
     Some(authority(&tls).clone())
 }
 
-/// The CA file, or the certificate itself if no CA is configured.
+/// The file to trust as the TLS root: the CA file, or the process's own certificate if no CA is configured.
 fn authority(tls: &TlsConfig) -> &PathBuf {
     if tls.between_processes() { &tls.ca_file } else { &tls.cert_file }
 }

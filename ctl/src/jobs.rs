@@ -12,7 +12,7 @@ use std::process::ExitCode;
 /// Exit code for a damaged repository, as in `repository verify`.
 const DAMAGED: u8 = 4;
 
-/// Passes on a command's outcome. With `--output json`, an error is printed in place of the job's row.
+/// Returns `outcome` unchanged. With `--output json`, first prints an error as JSON in place of the job's row.
 pub(crate) fn with_json_error(args: &JobArgs, outcome: Result<ExitCode>) -> Result<ExitCode> {
     if let (Err(error), Output::Json) = (&outcome, args.output) {
         screen::json_error(error);
@@ -102,7 +102,7 @@ fn connect(args: &JobArgs) -> Session {
 async fn submit(session: &mut Session, statement: &str) -> Result<String> {
     session.query(statement).await?;
     let reply = session.info();
-    // The job runs whether or not its warnings can be read.
+    // Ignore an error, because the job runs whether or not its warnings can be read.
     for warning in session.query_now("SHOW WARNINGS").await.unwrap_or_default() {
         screen::stderr_line(&format!("warning: {}", warning.get("Message")));
     }

@@ -1,8 +1,8 @@
 //! cofferctl: parse the command line, run one command, turn its outcome into an exit code.
 //!
-//! Exit codes: 0 done, 1 it failed (or a check found a problem), 2 the request itself is wrong (usage, a taken port, no such
-//! cluster, a migration that cannot be), 3 a migration is done but its source went on, or an import refused some tables, 4 a
-//! repository is damaged, 5 its passphrase or key file is missing or wrong.
+//! Exit codes: 0 success; 1 failure, or a check found a problem; 2 invalid request (usage, a port in use, no such
+//! cluster, an impossible migration); 3 a migration finished but its source has changed since, or an import refused
+//! some tables; 4 a repository is damaged; 5 a repository's passphrase or key file is missing or wrong.
 //!
 //! This is a library only so that `coffer-bench` can share its local clusters, SQL sessions and TPC-H tables.
 
@@ -87,7 +87,7 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         cli::Command::Import(args) => return import::run(&args).await,
         cli::Command::Repository(command) => return Ok(repository::run(&command).await),
         cli::Command::Completion(args) => match find_program(BENCH_PROGRAM) {
-            // Only coffer-bench knows the benchmarks' options.
+            // Delegate to coffer-bench if it is installed, because only it knows the benchmarks' options.
             Ok(bench) => exec(Command::new(bench).args(["__completion", &args.shell.to_string()]))?,
             Err(_) => screen::line(&completion::script(args.shell, None)),
         },

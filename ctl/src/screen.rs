@@ -34,7 +34,7 @@ pub(crate) fn colours() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
 
-/// Wrap a word in an ECMA-48 colour code if `wanted`.
+/// Wrap `word` in an ANSI colour escape sequence if `wanted`.
 pub(crate) fn coloured(word: &str, colour: &str, wanted: bool) -> String {
     if wanted { format!("\u{1b}[{colour}m{word}\u{1b}[0m") } else { word.to_owned() }
 }

@@ -90,7 +90,7 @@ impl Row {
         &self.cells
     }
 
-    /// `Name: value, ...` for those of these columns that have a value.
+    /// Formats `columns` as `Name: value, ...`, skipping empty cells.
     pub(crate) fn summary(&self, columns: &[&str]) -> String {
         let filled = columns.iter().filter(|column| !self.get(column).is_empty());
         filled.map(|column| format!("{column}: {}", self.get(column))).collect::<Vec<_>>().join(", ")
@@ -110,7 +110,7 @@ fn text_of(value: Value) -> Option<String> {
     }
 }
 
-/// A streamed result, for those too large to hold in memory.
+/// A query result that is read row by row, for results too large to hold in memory.
 #[derive(Debug)]
 pub(crate) struct RowStream {
     result: QueryResult<'static, 'static, TextProtocol>,
@@ -145,7 +145,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session; connects with its first statement.
+    /// Creates a session, which connects on its first statement.
     pub fn new(login: Login) -> Session {
         Session::with_setup(login, Vec::new())
     }
@@ -245,8 +245,8 @@ fn failed(statement: &str, error: &mysql_async::Error) -> Error {
 pub const DATABASE_EXISTS: u16 = 1007;
 pub(crate) const TLS_REQUIRED: u16 = 3159;
 
-/// A driver error with its kind, number and reason. The MySQL protocol carries no reason code, and a missing leader has no
-/// error number of its own, so that one case is recognized by the server's message.
+/// Converts a driver error to an `Error` with a kind, number and reason. MySQL errors carry no reason code, and a
+/// missing leader has no error number of its own, so that case is recognized by the server's message.
 fn classify(error: &mysql_async::Error, message: String) -> Error {
     let classified = Error::new(kind_of(error), message);
     let mysql_async::Error::Server(server) = error else { return classified };

@@ -1,4 +1,4 @@
-//! Parses `mysql://user:password@host:port` arguments. Pure.
+//! Parses `mysql://user:password@host:port` arguments.
 
 use crate::sql::Login;
 use coffer_stdx::{Error, Result};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 const PORT: u16 = 9030;
 
-/// The login at an address, over TLS if a CA certificate is given.
+/// Parses the URL `address` into a `Login`, which uses TLS if the CA certificate `ca` is given.
 pub(crate) fn login(address: &str, password: &str, ca: Option<&Path>) -> Result<Login> {
     Ok(Login { ca: ca.map(Path::to_owned), ..parse(address, password)? })
 }

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 pub const REPLICATION_NUM: &str = "replication_num";
 /// Replicas per tablet, by location tag.
 pub const REPLICATION_ALLOCATION: &str = "replication_allocation";
-/// Set if the table was created with BUCKETS AUTO; its bucket count is the default at that time.
+/// Set if the table was created with BUCKETS AUTO, which gives it the default bucket count at creation time.
 pub const AUTO_BUCKET: &str = "_auto_bucket";
-/// Loads create missing partitions. The value is `list`, the unit of `date_trunc`, or the interval of `time_slice`.
+/// Set if loads create missing partitions. The value is `list`, a `date_trunc` unit or a `time_slice` interval.
 pub const AUTO_PARTITION: &str = "_auto_partition";
-/// The quoted columns of ORDER BY, which has no effect.
+/// The quoted column list of the table's ORDER BY clause, which is recorded but has no effect.
 pub const ORDER_BY: &str = "_order_by";
 /// The next AUTO_INCREMENT id.
 pub const NEXT_ID: &str = "_next_id";
-/// Names the sequence column. It is stored with the column, not as a property.
+/// The property that names the sequence column. Coffer records this in the column, not among the table's properties.
 pub const SEQUENCE_COLUMN: &str = "function_column.sequence_col";
-/// Properties that Coffer sets and statements may not.
+/// Properties that only Coffer sets; SQL statements may not set them.
 pub const INTERNAL: [&str; 3] = [AUTO_PARTITION, ORDER_BY, NEXT_ID];
 /// The only location tag that backends have.
 pub const DEFAULT_TAG: &str = "tag.location.default";

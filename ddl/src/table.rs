@@ -65,7 +65,7 @@ pub fn create_table(table: &Table<'_>) -> String {
 ORDER BY ({columns})"
         );
     }
-    // Print `replication_allocation` first. Stored location tags are kept only while they add up to the replica count.
+    // Print `replication_allocation` first. Use its stored value only if the counts add up to `replication_num`.
     let replicas = table.properties.get(REPLICATION_NUM).and_then(|count| count.trim().parse().ok()).map(|replicas| {
         let tagged =
             table.properties.get(REPLICATION_ALLOCATION).filter(|tags| allocated_replicas(tags) == Some(replicas));

@@ -164,8 +164,8 @@ impl Files {
             0 => self.dir.join("audit.log"),
             n => self.dir.join(format!("audit.log.{n}")),
         };
-        // If `audit.log` is missing, an earlier rotation renamed it but failed to create a new one. Do not shift the
-        // others again.
+        // If `audit.log` is missing, an earlier rotation renamed it but failed to create a new one. Do not rename the
+        // older files again.
         let is_there = path(0).try_exists().context(|| format!("look at {}", path(0).display()))?;
         for n in (0..OLD_FILES).rev().filter(|_| is_there) {
             match std::fs::rename(path(n), path(n + 1)) {
@@ -308,7 +308,7 @@ mod tests {
         (0..1_000).for_each(|_| audit.write(&Record { kind: "login", user: &user, ..Record::default() }));
         audit.write(&Record { kind: "statement", statement: "SELECT 1", ..Record::default() });
         let lines: Vec<String> = lines.try_iter().collect();
-        // Allow for two windows, since the minute may roll over during the test.
+        // Allow twice the per-minute limit, since the minute may roll over during the test.
         assert!(lines.len() <= 2 * LOGINS_PER_MINUTE as usize + 1 && lines.iter().all(|line| line.len() < 500));
         assert!(lines.last().unwrap().contains("SELECT 1"));
         let mut used_up = LoginRateLimit { minute: 0, taken: LOGINS_PER_MINUTE };

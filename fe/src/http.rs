@@ -1,5 +1,5 @@
 //! The HTTP service: `/api/health` and `/api/ready` for load balancers and operators, `/metrics` for Prometheus, the
-//! stream load redirect and the web console. All but the first two require a login.
+//! stream load redirect and the web console. All but the first two need a login, unless metrics are configured public.
 
 use crate::exec::Context;
 use crate::load;
@@ -60,7 +60,7 @@ async fn ready(State(pages): State<Arc<Pages>>) -> Response {
     }
 }
 
-/// Middleware that requires a cluster login or the metrics token. The load balancer endpoints bypass it.
+/// Middleware for `/metrics`: requires a cluster login or the metrics token, unless `metrics_public` is set.
 async fn need_login(
     State(pages): State<Arc<Pages>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
@@ -89,7 +89,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
 
 fn seen(context: &Context) -> ScrapeSample {
     let count = |number: usize| number as u64;
-    // Count on a clone, so that a large catalog does not block changes.
+    // Count on a clone of the state, so that scanning a large catalog does not block metadata changes.
     let state = context.meta.view(coffer_fe_meta::state::State::clone);
     let tables = || state.databases.values().flat_map(|database| database.tables.values());
     let partitions = tables().flat_map(|table| table.partitions.values());

@@ -30,7 +30,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Maximum delayed failures per user and address. Further logins are rejected without checking the password.
 const MAX_WAITING: usize = 16;
 const MAX_THROTTLE_KEYS: usize = 16_384;
-/// User names are truncated to this many characters. No account name is longer.
+/// Untrusted user names are truncated to this many characters, which every valid name fits.
 const MAX_USER_CHARS: usize = 65;
 
 /// Authenticates logins. Cheap to clone.
@@ -121,7 +121,7 @@ fn bounded(user: &str) -> &str {
     user.char_indices().nth(MAX_USER_CHARS).map_or(user, |(end, _)| &user[..end])
 }
 
-/// User and origin.
+/// The user name and the [`origin`] of the client's address.
 type ThrottleKey = (String, String);
 
 #[derive(Debug, Default)]
@@ -132,7 +132,7 @@ struct Failures {
 #[derive(Debug)]
 struct Failure {
     count: u32,
-    /// When each delayed reply is due. It counts against the limit until then, even if the client disconnects.
+    /// When each delayed reply is due. Until then it counts against `MAX_WAITING`, even if the client disconnects.
     waiting: Vec<Instant>,
     last: Instant,
 }
@@ -159,7 +159,7 @@ impl Failures {
         delay
     }
 
-    /// Resets the failure count after a successful login. Delayed replies still count.
+    /// Resets the failure count after a successful login. Pending delayed replies still count against `MAX_WAITING`.
     fn forget(&mut self, key: &ThrottleKey, now: Instant) {
         if let Some(failure) = self.by_key.get_mut(key) {
             failure.count = 0;

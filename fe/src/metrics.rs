@@ -39,7 +39,7 @@ pub struct Metrics {
 /// Values sampled at scrape time.
 #[derive(Debug, Clone, Default)]
 pub struct ScrapeSample {
-    /// Index of the last entry applied.
+    /// Index of the last Raft log entry applied.
     pub applied: u64,
     pub leading: bool,
     /// Counts of databases, tables, tablets, running jobs and open transactions.
@@ -193,7 +193,7 @@ impl Metrics {
         for (database, jobs) in last {
             if let Some(at_ms) = jobs.backed_up_ms {
                 self.last_backup.with_label_values(&[database]).set((at_ms / 1_000).cast_signed());
-                // After the clock was set back, a backup from the future must not look fresh.
+                // Use `abs_diff`, so that a backup dated in the future after a clock reset does not look fresh.
                 let age_s = now_ms.abs_diff(at_ms) / 1_000;
                 self.last_backup_age.with_label_values(&[database]).set(age_s.cast_signed());
             }

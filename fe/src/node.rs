@@ -67,8 +67,8 @@ impl Node {
         Ok(Node { config, mysql, http, grpc, query_workers: false })
     }
 
-    /// Run queries in child processes of this executable. Its `main` must call [`coffer_fe_query::run_worker`] when the only
-    /// argument is [`coffer_fe_query::WORKER_ARGUMENT`].
+    /// Makes queries run in child processes of this executable, whose `main` must call [`coffer_fe_query::run_worker`]
+    /// when the only argument is [`coffer_fe_query::WORKER_ARGUMENT`].
     pub fn with_query_workers(self) -> Node {
         Node { query_workers: true, ..self }
     }
@@ -78,7 +78,7 @@ impl Node {
         &self.config
     }
 
-    /// Serve until `shutdown` begins or the metadata log fails.
+    /// Serves until `shutdown` begins, or until a listener or the metadata log fails.
     pub async fn serve(self, shutdown: Shutdown) -> Result<()> {
         let Node { config, mysql, http, grpc, query_workers } = self;
         let config = Arc::new(config);

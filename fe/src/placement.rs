@@ -57,7 +57,7 @@ pub(crate) fn place(
             None => places.place(buckets, replicas)?,
         };
         let replicas = if group.is_some() { table.new_replicas().unwrap_or(replicas) } else { replicas };
-        // In a new group, the first partition's placement applies to the others.
+        // In a new colocation group, the first partition's placement applies to all further partitions.
         if colocated.is_some() && group.is_none() {
             group = Some(placement.clone());
         }

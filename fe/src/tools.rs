@@ -21,7 +21,7 @@ const HIDDEN: [&str; 2] = ["sha1", "sha256"];
 /// An offline subcommand.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Tool {
-    /// Create a new cluster in an empty metadata directory. Other frontends join it with the option helper.
+    /// Create a new cluster in an empty metadata directory. Other frontends join it through their `helper` option.
     Init,
     /// Print the metadata as JSON, secrets masked. Changes nothing.
     Dump,
@@ -38,8 +38,8 @@ pub enum Tool {
         #[arg(long)]
         from: PathBuf,
     },
-    /// Make this frontend the only one of its cluster, after a majority of the frontends is permanently lost.
-    /// Changes that only they had are lost, and they must never start again with their old metadata directories.
+    /// Make this frontend the only one of its cluster, after a majority of the frontends is permanently lost. Changes
+    /// that only the lost frontends had are gone. Never start them again with their old metadata directories.
     RecoverSingle {
         /// Confirm that the other frontends are stopped and will not come back.
         #[arg(long)]
@@ -71,7 +71,7 @@ pub fn run(tool: &Tool, config: &Config, out: impl Write) -> Result<()> {
     Ok(out.flush()?)
 }
 
-/// Creates a new cluster. Refuses if a helper is configured, or if another OS user owns the directory.
+/// Creates a new cluster. Refuses if the `helper` option is set, or if another OS user owns the metadata directory.
 fn init(config: &Config, out: &mut impl Write) -> Result<()> {
     if !config.helper.is_empty() {
         return Err(Error::invalid(format!(

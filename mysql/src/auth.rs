@@ -1,8 +1,8 @@
 //! Password digests, and verification of a client's challenge response against them.
 //!
-//! `mysql_native_password` stores SHA1(SHA1(password)), and `caching_sha2_password` SHA256(SHA256(password)). The
-//! latter digest is always available, so logins take that plugin's fast path and the password never crosses the wire.
-//! Digests are secret and are never printed.
+//! `mysql_native_password` stores SHA1(SHA1(password)), and `caching_sha2_password` SHA256(SHA256(password)). This
+//! server needs no cache for the SHA256 digest, so logins use fast authentication and never send the password. Digests
+//! are secret and are never printed.
 
 use rand::Rng;
 use sha1::{Digest, Sha1};
@@ -19,7 +19,7 @@ pub enum Plugin {
 }
 
 impl Plugin {
-    /// The name on the wire.
+    /// The plugin's name in the protocol.
     pub fn name(self) -> &'static str {
         match self {
             Plugin::Native => "mysql_native_password",
@@ -134,7 +134,6 @@ fn xor<const N: usize>(left: [u8; N], right: [u8; N]) -> [u8; N] {
     std::array::from_fn(|at| left[at] ^ right[at])
 }
 
-/// Constant-time equality.
 fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len() && left.iter().zip(right).fold(0, |seen, (a, b)| seen | (a ^ b)) == 0
 }

@@ -57,7 +57,7 @@ fn encode_value(out: &mut Vec<u8>, column: &Column, value: &Value) -> Result<(),
     Ok(())
 }
 
-/// The value as `N` bytes, if it fits given the column's signedness.
+/// The value as an `N`-byte little-endian integer; `None` if it is no integer or is out of the column's range.
 fn integer<const N: usize>(column: &Column, value: &Value) -> Option<[u8; N]> {
     let wide = match value {
         Value::Int(value) => i128::from(*value),
@@ -133,8 +133,8 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Parses `count` parameters. `types` are from the last execution, since a client need not resend them. `sent`
-    /// identifies parameters that arrived earlier as long data and have no value in this packet.
+    /// Parses `count` parameters. `types` are those of the previous execution, which a client need not resend. `sent`
+    /// tells whether a parameter arrived earlier by COM_STMT_SEND_LONG_DATA, and so has no value in this packet.
     pub(crate) fn parse(
         packet: &[u8],
         count: u16,
@@ -189,7 +189,7 @@ fn decode_value(reader: &mut Reader<'_>, kind: ParamType) -> Result<Value, Malfo
     })
 }
 
-/// Text if the bytes are valid UTF-8, otherwise bytes. Clients do not reliably declare which they send.
+/// A text value if the bytes are valid UTF-8, otherwise a binary one. Clients do not reliably declare which they send.
 pub(crate) fn text_or_bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::text(text),

@@ -120,8 +120,8 @@ pub struct Column {
     pub binary: bool,
     /// The scale of a decimal, or the fractional second digits of a time.
     pub decimals: u8,
-    /// Whether times print exactly `decimals` fractional digits. Otherwise they print six, or none if the fraction is
-    /// zero.
+    /// Whether DATETIME values print exactly `decimals` fractional digits. Otherwise they print six, or none if the
+    /// fraction is zero.
     pub exact_fraction: bool,
 }
 
@@ -165,7 +165,7 @@ impl Column {
         self
     }
 
-    /// Makes times print exactly `digits` fractional digits.
+    /// Makes DATETIME values print exactly `digits` fractional digits, up to 6.
     pub fn exact_fraction(mut self, digits: u8) -> Column {
         (self.decimals, self.exact_fraction) = (digits.min(6), true);
         self

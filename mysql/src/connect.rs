@@ -22,7 +22,7 @@ pub(crate) struct Opened {
     pub(crate) capabilities: u32,
 }
 
-/// Sends the greeting and authenticates the client. `None` if it was refused or disconnected.
+/// Sends the greeting and authenticates the client. Returns `None` if the client was refused or disconnected.
 pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     peer: &Peer,
@@ -56,8 +56,8 @@ pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(session.map(|session| Opened { session, capabilities }))
 }
 
-/// Authenticates the client and opens a session. `greeted` is the greeting's nonce and plugin, if the response may use
-/// them.
+/// Authenticates the client and opens a session. `greeted` holds the nonce and plugin of the server's greeting; it is
+/// `None` for COM_CHANGE_USER, which always gets a new nonce.
 pub(crate) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     peer: &Peer,

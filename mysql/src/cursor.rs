@@ -1,7 +1,7 @@
 //! Server-side cursors. A client opens one with COM_STMT_EXECUTE and reads rows with COM_STMT_FETCH.
 //!
-//! Only the current batch is buffered, so a result of any size needs little memory on both sides. The query keeps its
-//! tables pinned meanwhile, so idle cursors are closed after a while (`Statements::close_idle_cursors`).
+//! Only the current batch is buffered, so a result of any size needs little memory on both sides. An open cursor keeps
+//! its query's resources in use, so idle cursors are closed after a timeout (`Statements::close_idle_cursors`).
 
 use crate::column::Column;
 use crate::error::ServerError;

@@ -1,6 +1,6 @@
 //! Errors as clients see them: a number, a five-character SQL state and a message.
 //!
-//! Each number is a constant that includes its SQL state, so sessions never pair the two by hand.
+//! Each error number is a [`Code`] constant that includes its SQL state, so callers cannot mismatch the two.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub struct ServerError {
     pub message: String,
 }
 
-/// A number and its SQL state.
+/// A MySQL error number and its SQL state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Code(
     /// The MySQL error number.
@@ -96,7 +96,7 @@ codes! {
     INTERRUPTED = 1317, b"70100";
     /// Too many placeholders.
     TOO_MANY_PLACEHOLDERS = 1390, b"HY000";
-    /// Parameters sent as long data exceeded the size limit.
+    /// Parameters sent with COM_STMT_SEND_LONG_DATA exceeded the size limit.
     PARAMETER_TOO_LARGE = 1301, b"HY000";
     /// The statement has no cursor.
     NO_CURSOR = 1421, b"HY000";

@@ -12,7 +12,7 @@ pub(crate) mod capability {
     pub(crate) const IGNORE_SPACE: u32 = 1 << 8;
     pub(crate) const PROTOCOL_41: u32 = 1 << 9;
     pub(crate) const INTERACTIVE: u32 = 1 << 10;
-    /// Requested in a separate packet, before the client sends its user name.
+    /// The client sets this flag in an SSLRequest packet, before it sends its user name.
     pub(crate) const SSL: u32 = 1 << 11;
     pub(crate) const TRANSACTIONS: u32 = 1 << 13;
     pub(crate) const SECURE_CONNECTION: u32 = 1 << 15;
@@ -51,9 +51,9 @@ pub(crate) const STATUS_MORE_RESULTS: u16 = 8;
 pub(crate) const STATUS_CURSOR_EXISTS: u16 = 64;
 /// Status flag: the cursor has sent its last row.
 pub(crate) const STATUS_LAST_ROW_SENT: u16 = 128;
-/// utf8mb4_general_ci: known to every client.
+/// The collation id in the greeting: utf8mb4_general_ci, which every client knows.
 const CHARSET: u8 = 45;
-/// Maximum connection attributes, which is more than any client sends.
+/// Maximum connection attributes that are read; further ones are ignored. Real clients send fewer.
 const MAX_ATTRIBUTES: usize = 64;
 
 /// The server's first packet.
@@ -110,7 +110,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// Read the client's first packet.
+    /// Parses the client's handshake response.
     pub(crate) fn parse(packet: &[u8]) -> Result<Response, Malformed> {
         let mut reader = Reader::new(packet);
         let capabilities = reader.u32()? & capability::SERVER;

@@ -3,7 +3,7 @@
 use crate::lex::{Comments, Kind, tokens};
 use std::borrow::Cow;
 
-/// Comments for newer server versions are not executed. Matches the default version of `ServerOptions`.
+/// The MySQL version, as in the default `ServerOptions::version`. A `/*!NNNNN` comment with a higher one is ignored.
 const VERSION: u32 = 80_033;
 
 /// Replaces the delimiters of executable comments with spaces, so that their text becomes part of the statement. All

@@ -29,7 +29,7 @@ pub enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Comments {
-    /// Each comment is one token. As in MySQL, a control character after `--` counts as blank space.
+    /// Each comment is one token. As in MySQL, `--` also starts a comment when a control character follows it.
     Whole,
     /// The text of a `/*!` comment is split into tokens like the text around it.
     EnterExecutable,

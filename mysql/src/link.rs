@@ -1,7 +1,7 @@
 //! The transport below the packet layer: plaintext at first, TLS once the client requests it.
 //!
-//! A client sends its TLS request and the first handshake message back to back. Bytes already buffered are therefore
-//! fed to the handshake, and are never trusted as plaintext afterwards.
+//! A client sends its SSLRequest and its first TLS message back to back. Bytes already buffered after the request are
+//! therefore passed to the TLS handshake, and are never parsed as plaintext packets.
 
 use bytes::{Buf, BytesMut};
 use rustls::ServerConfig;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 /// A server's limits and settings.
 #[derive(Debug, Clone)]
 pub struct ServerOptions {
-    /// The version reported to clients. Drivers choose features by it.
+    /// The server version reported to clients. Drivers use it to decide which features to use.
     pub version: String,
-    /// The plugin offered in the greeting. Clients that prefer the other one are also supported.
+    /// The authentication plugin offered in the greeting. Clients may also use the other [`Plugin`].
     pub plugin: Plugin,
     /// Maximum size of a client packet in bytes. It also limits the total size of a connection's prepared statements.
     pub max_packet: usize,
@@ -36,7 +36,7 @@ impl Default for ServerOptions {
             plugin: Plugin::Native,
             max_packet: 64 * 1024 * 1024,
             max_statements: 1024,
-            // Long enough that a login that names a database and waits for a leader gets the "no leader" error.
+            // Exceeds the service's wait for a Raft leader, so that a login gets the "no leader" error, not a timeout.
             handshake_timeout: Duration::from_secs(20),
             idle_timeout: Duration::from_secs(8 * 3600),
             write_timeout: Duration::from_secs(600),

@@ -19,14 +19,14 @@ pub(crate) const MAX_PAYLOAD: usize = 0xff_ffff;
 /// Buffered output is flushed at this size.
 pub(crate) const FLUSH_AT: usize = 64 * 1024;
 const READ_CHUNK: usize = 16 * 1024;
-/// Maximum bytes read ahead while a statement runs. Once that many are buffered, a disconnect goes unnoticed.
+/// Maximum input buffered while a statement runs. Reading then stops, so a disconnect goes unnoticed.
 const MAX_READ_AHEAD: usize = 64 * 1024;
 /// Buffers larger than this are freed after use.
 const MAX_RETAINED_BYTES: usize = 1024 * 1024;
 /// Write timeout once the server has been asked to stop the connection.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Size of each write. The write timeouts apply per chunk.
+/// Maximum size of one socket write. The write timeouts apply to each write separately.
 const WRITE_CHUNK: usize = 64 * 1024;
 const HEADER: usize = 4;
 
@@ -65,7 +65,7 @@ impl WriteTimeouts {
     async fn with<T>(&self, write: impl Future<Output = io::Result<T>>) -> Result<T, WireError> {
         let mut stop = self.stop.clone();
         let stopped = async {
-            // If the sender is dropped, no stop can be requested.
+            // If the sender is dropped, no stop can be requested, so wait forever.
             if stop.wait_for(|stopped| *stopped).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -158,8 +158,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Awaits `work`. If `abandon` is set, cancels it when the client disconnects. Input received meanwhile is
-    /// buffered.
+    /// Awaits `work`. If `abandon` is set, cancels `work` when the client disconnects, and buffers any input that
+    /// arrives meanwhile.
     pub(crate) async fn while_connected<T>(
         &mut self,
         abandon: bool,

@@ -1,8 +1,8 @@
 //! Encoding of replies: OK, ERR and EOF packets, and result sets.
 //!
 //! Modern clients set DEPRECATE_EOF. Column definitions then have no terminator, and rows end with an OK packet that
-//! starts with the EOF byte. If a cursor was opened, that packet follows the column definitions and announces the
-//! cursor.
+//! starts with the EOF byte. If a cursor was opened, such an OK packet follows the column definitions and has the
+//! CURSOR_EXISTS status flag.
 
 use crate::binary;
 use crate::column::Column;
@@ -35,7 +35,7 @@ pub(crate) struct Form {
     /// The negotiated capabilities.
     pub(crate) capabilities: u32,
     pub(crate) format: Format,
-    /// Server status flags to add to those that every reply has.
+    /// Server status flags to send in addition to `STATUS_AUTOCOMMIT`.
     pub(crate) status: u16,
 }
 
@@ -154,7 +154,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.put_end(form.with(STATUS_CURSOR_EXISTS));
     }
 
-    /// Queues up to `count` rows of a cursor. Returns whether it may have more.
+    /// Queues up to `count` rows of a cursor. Returns whether the cursor may have more rows.
     pub(crate) async fn put_fetched(&mut self, form: Form, cursor: &mut Cursor, count: u32) -> Result<bool, WireError> {
         for _ in 0..count {
             let row = match self.while_connected(true, cursor.next()).await? {

@@ -2,7 +2,7 @@
 //!
 //! Requests and replies strictly alternate. The server may close the connection between commands (idle timeout or
 //! shutdown), but finishes a command that has begun. A socket failure drops the session without undoing its last
-//! statement. A statement that the session allows to be abandoned is cancelled as soon as the client disconnects.
+//! statement. If `Session::may_abandon` allows it, a statement is cancelled as soon as the client disconnects.
 
 use crate::command::Command;
 use crate::connect::{Opened, authenticate, connect};
@@ -139,7 +139,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 async fn becomes_true(flag: &mut watch::Receiver<bool>) {
-    // If the sender is dropped, the flag never becomes true.
+    // If the sender is dropped, the flag never becomes true, so wait forever.
     if flag.wait_for(|flag| *flag).await.is_err() {
         std::future::pending().await
     }

@@ -79,7 +79,7 @@ pub struct Prepared {
     pub columns: Vec<Column>,
 }
 
-/// The current state of an account.
+/// An account as [`Service::account`] returns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
     /// The service's identifier for the account.
@@ -95,7 +95,7 @@ pub struct Client {
     pub connection: u32,
     /// The user, as authenticated.
     pub user: String,
-    /// The key of the account that authenticated.
+    /// The [`Account::key`] of the authenticated account.
     pub account: String,
     /// The client's address.
     pub host: String,
@@ -117,8 +117,8 @@ pub trait Service: Send + Sync {
     /// to verify the response, which may arrive much later.
     fn account(&self, user: &str, host: &str) -> Result<Option<Account>, ServerError>;
 
-    /// Called when a login fails. The error is sent only after this returns, so the service can count and throttle
-    /// guesses.
+    /// Called when a login fails. The client gets its error only after this returns, so the service can count and
+    /// throttle password guesses.
     async fn refused(&self, user: &str, host: &str) {
         let _ = (user, host);
     }

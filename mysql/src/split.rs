@@ -28,7 +28,7 @@ pub fn statements(sql: &str) -> Vec<&str> {
     found
 }
 
-/// The length of `sql` with each quoted string and each comment counted as one byte: an upper bound of its tokens.
+/// The length of `sql` with each quoted string and each comment counted as one byte: an upper bound on the token count.
 pub fn unquoted_len(sql: &str) -> usize {
     tokens(sql, Comments::Whole)
         .map(|(kind, range)| if matches!(kind, Kind::Word | Kind::Executable) { range.len() } else { 1 })

@@ -1,10 +1,10 @@
-//! The prepared statements of one connection: their text, parameter types and long data.
+//! The prepared statements of one connection: their text, parameter types and long data (COM_STMT_SEND_LONG_DATA).
 //!
-//! Their number and total size are bounded. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports an
-//! overflow.
+//! Their number and total size are bounded. COM_STMT_SEND_LONG_DATA has no reply, so if it exceeds the size limit, the
+//! next execution reports the error.
 //!
-//! A statement has at most one cursor. It closes after the last row, on the next execution or when idle, because
-//! clients silently abandon half-read results. At the cursor limit, the least recently read one is closed.
+//! A statement has at most one cursor. A cursor closes after the last row, on the next execution or when idle, because
+//! clients silently abandon half-read results. At `MAX_CURSORS`, the least recently read cursor is closed.
 
 use crate::binary::{Arguments, ParamType, text_or_bytes};
 use crate::cursor::Cursor;
@@ -80,7 +80,7 @@ impl Statements {
         self.held = 0;
     }
 
-    /// Discards a statement's long data and cursor.
+    /// Discards a statement's cursor and the parameter data received by COM_STMT_SEND_LONG_DATA.
     pub(crate) fn reset(&mut self, id: u32) -> Result<(), ServerError> {
         let statement = self.open.get_mut(&id).ok_or_else(|| unknown(id, "mysqld_stmt_reset"))?;
         self.held -= statement.pieces_size();
@@ -90,7 +90,7 @@ impl Statements {
         Ok(())
     }
 
-    /// Appends long data to a parameter.
+    /// Appends the payload of a COM_STMT_SEND_LONG_DATA to a parameter.
     pub(crate) fn append(&mut self, id: u32, parameter: u16, data: &[u8]) {
         let Some(statement) = self.open.get_mut(&id).filter(|statement| parameter < statement.params) else { return };
         if self.held + data.len() > self.max_bytes {
@@ -101,7 +101,7 @@ impl Statements {
         }
     }
 
-    /// Stores a statement's cursor. At the limit, closes the least recently read one.
+    /// Stores a statement's cursor. If `MAX_CURSORS` are open, first closes the least recently read one.
     pub(crate) fn put_cursor(&mut self, id: u32, cursor: Cursor) {
         if self.cursors().count() >= MAX_CURSORS
             && let Some((_, left)) = self.cursors().min()
@@ -118,7 +118,7 @@ impl Statements {
         self.open.iter().filter_map(|(id, statement)| Some((statement.cursor.as_ref()?.read, *id)))
     }
 
-    /// Takes a statement's cursor. Return it with [`Statements::put_cursor`].
+    /// Removes and returns a statement's cursor. To keep it open, store it again with [`Statements::put_cursor`].
     pub(crate) fn take_cursor(&mut self, id: u32) -> Option<Cursor> {
         self.open.get_mut(&id)?.cursor.take()
     }

@@ -75,7 +75,7 @@ impl Value {
     pub fn literal(&self) -> Option<String> {
         Some(match self {
             Value::Null => "NULL".to_owned(),
-            // The space keeps `a-?` with -1 from becoming a comment.
+            // The leading space keeps `a-?` with the value -1 from becoming `a--1`, which could be read as a comment.
             Value::Int(value) if *value < 0 => format!(" {value}"),
             Value::Float(value) if !value.is_finite() => return None,
             Value::Double(value) if !value.is_finite() => return None,

@@ -28,7 +28,7 @@ struct Raw {
 }
 
 impl Raw {
-    /// Serve the other end of a pipe until `stop`.
+    /// Connects through an in-memory pipe to a new server, which runs until `stop` completes.
     fn start(options: ServerOptions, stop: impl Future<Output = ()> + Send + 'static) -> Raw {
         let (stream, far) = duplex(1 << 20);
         let peer = Peer { connection: 1, host: "pipe".to_owned() };

@@ -65,7 +65,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), sequence: u8, payload: &[u
     stream.flush().await.unwrap();
 }
 
-/// A client's first packet, up to the user name.
+/// The 32 bytes of a client's first packet that precede the user name.
 fn head(capabilities: u32) -> Vec<u8> {
     let mut head = capabilities.to_le_bytes().to_vec();
     head.resize(32, 0);

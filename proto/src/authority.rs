@@ -29,7 +29,7 @@ const SETTINGS: u8 = 4;
 #[derive(Clone)]
 pub struct Authority {
     connector: TlsConnector,
-    /// Verifies certificates at an arbitrary time, without checking host names.
+    /// Checks a certificate's validity at a given point in time, without checking host names.
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -92,7 +92,7 @@ impl Authority {
         matches!(judged, Err(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })))
     }
 
-    /// Performs the TLS handshake with `host` over the connection `port`.
+    /// Performs the TLS handshake with `host` over the TCP connection `port`.
     pub async fn handshake(&self, host: &str, port: TcpStream) -> Result<TlsStream<TcpStream>, Refused> {
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(name).map_err(|error| Refused::Other(format!("host {host}: {error}")))?;
@@ -100,8 +100,8 @@ impl Authority {
     }
 }
 
-/// Checks that a gRPC port answers the HTTP/2 preface. With TLS 1.3, a rejected client certificate shows only at this
-/// point.
+/// Checks that a gRPC port answers the HTTP/2 preface. With TLS 1.3, the client learns that its certificate was
+/// rejected only on this first read, not during the handshake.
 pub async fn check_http2(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
     stream.write_all(PREFACE).await?;
     stream.flush().await?;

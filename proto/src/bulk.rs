@@ -123,7 +123,7 @@ fn frames(mut message: impl Carrier) -> impl Iterator<Item = Frame<Bytes>> {
     head.put_bytes(0, PREFIX_BYTES);
     head.put_slice(&rest);
     let payload = payload.map(|(field, payload)| {
-        // A protobuf tag combines the field number with wire type 2 (length-delimited).
+        // Write the payload's protobuf tag (the field number and wire type 2, length-delimited), then its length.
         for number in [(field << 3 | 2) as usize, payload.len()] {
             // Encoding fails only on a full buffer, and `head` grows as needed.
             let _ = prost::encode_length_delimiter(number, &mut head);
@@ -138,7 +138,7 @@ fn frames(mut message: impl Carrier) -> impl Iterator<Item = Frame<Bytes>> {
 
 fn last(status: &Status) -> Frame<Bytes> {
     let mut trailers = HeaderMap::new();
-    // The status code is added even if the message is not a valid header value.
+    // Ignore the error: the status code is added even if the message is not a valid header value.
     let _ = status.add_header(&mut trailers);
     Frame::trailers(trailers)
 }

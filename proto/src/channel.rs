@@ -27,8 +27,8 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 /// Payload bytes of one streamed message.
 pub const MESSAGE_BYTES: usize = 512 << 10;
-/// The largest object that is put in a single message. A broker buffers such messages before admission, at most one per
-/// stream of each connection.
+/// The largest object that is put in a single message. Small, because a broker receives such a message before it
+/// reserves memory for it, at most one per stream of each connection.
 pub const SMALL_OBJECT_BYTES: usize = 32 << 10;
 /// The maximum accepted message size.
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
@@ -41,13 +41,13 @@ const SCAN_WINDOW_BYTES: u32 = 256 << 10;
 const SCANS_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const FRAME_BYTES: u32 = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum locally reset streams over a connection's lifetime. Every put rejected before its body is read causes one,
-/// and connections live for days. The transport's default is 1,024.
+/// Maximum streams that the server may reset over a connection's lifetime. Every put rejected before its body is read
+/// causes a reset, and connections live for days. The transport's default is 1,024.
 const MAX_LOCAL_RESETS: usize = 1 << 20;
 const MAX_STREAMS: u32 = 8_192;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// Maximum requests per connection that are reset before the server accepts them. A frontend that wakes from a pause
-/// finds hundreds from the leader, and the transport's default of 20 would close the connection.
+/// finds hundreds of such requests from the leader, and the transport's default of 20 would close the connection.
 const MAX_PENDING_RESETS: usize = 4_096;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -144,7 +144,7 @@ impl MutualTlsConnector {
         let socket = TcpStream::connect((host.as_str(), port)).await?;
         socket.set_nodelay(true)?;
         let stream = TlsConnector::from(self.0).connect(name, socket).await;
-        // A peer without TLS closes the connection during the handshake.
+        // A peer without TLS closes the connection during the handshake, so the error suggests checking its `[tls]`.
         let text =
             |error| format!("TLS handshake: {error}; does that process have certificates of this cluster, in [tls]?");
         Ok(TokioIo::new(stream.map_err(|error| io::Error::new(error.kind(), text(error)))?))

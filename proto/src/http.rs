@@ -1,4 +1,4 @@
-//! The HTTP server for pages and loads, plain or over TLS, with header size limits and timeouts.
+//! The HTTP server for web pages and stream loads, plain or over TLS, with header size limits and timeouts.
 
 use crate::listener::{self, Handshake, Io};
 use crate::{secret, tls};

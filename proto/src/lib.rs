@@ -18,7 +18,7 @@ pub mod tls;
 
 pub use compat::*;
 
-/// The generated messages and services, one package.
+/// The messages and services generated from the `coffer.v1` protobuf package.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines, reason = "generated code")]
 pub mod v1 {
     tonic::include_proto!("coffer.v1");

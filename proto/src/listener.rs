@@ -26,8 +26,8 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 pub const MAX_CONNECTIONS: usize = 4_096;
 /// Maximum open connections per port from one address (IPv6: one /64). Further ones are closed immediately.
 pub const MAX_PER_ADDRESS: usize = 1_024;
-/// Slots that one address may always use while any are free. Above this, an address may hold at most half as many slots
-/// as are free, so exhausting the port takes many addresses.
+/// Connection slots that one address may always use while any are free. Above this number, an address may hold at most
+/// half as many slots as are free, so exhausting the port takes many addresses.
 const MIN_PER_ADDRESS: usize = 16;
 /// Timeout for a client's handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ async fn accept(listener: TcpListener, greeting: Handshake, sender: mpsc::Sender
                     match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(socket, greeting)).await {
                         // Sending fails only if the service has stopped.
                         Ok(Ok(stream)) => drop(sender.send(Io { stream, peer, _place: place }).await),
-                        // Often a cluster process with different [tls] settings.
+                        // Warn, because a protocol mismatch is often a cluster process with different [tls] settings.
                         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData && strangers.should_log() => {
                             tracing::warn!(%peer, %error, "rejected a connection");
                         }
@@ -178,7 +178,7 @@ async fn preface(socket: &mut TcpStream) -> io::Result<Bytes> {
     Ok(read.freeze())
 }
 
-/// The key for per-address limits. IPv6 addresses are grouped by /64, which belongs to one machine or site.
+/// The key for per-address limits. IPv6 addresses are grouped by /64, because one machine or site owns a whole /64.
 pub fn origin(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((u128::from(address) & !u128::from(u64::MAX)).into()),

@@ -12,7 +12,7 @@ pub const DATA_QUALITY_ERROR: &str = "[DATA_QUALITY_ERROR]";
 /// The status that SHOW SNAPSHOT gives a snapshot that was never committed.
 pub const NO_INFO_FILE: &str = "ERROR: No info file found";
 
-/// The reason behind an error that a frontend sent over the MySQL protocol. The frontend may have put context before the text.
+/// The [`Reason`] for an error that a frontend sent over MySQL. The known text may appear anywhere in the message.
 pub fn sql_error_reason(message: &str) -> Option<Reason> {
     [CATALOG_NOT_READY, LEADER_LOST].iter().any(|known| message.contains(known)).then_some(Reason::NoLeader)
 }

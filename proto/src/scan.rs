@@ -1,10 +1,10 @@
-//! Scan conventions shared by frontend and backend: the version layout that lets another replica resume a scan, and the
-//! key sets that a join pushes down.
+//! Scan conventions shared by frontend and backend: the layout (the version ranges of a tablet's rowsets), which lets
+//! another replica resume a scan, and the key sets that a join pushes down.
 
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 
-/// Scan schema metadata key: the tablet's layout, present if the row order depends on it.
+/// Scan schema metadata key: the version ranges of the tablet's rowsets, present if the row order depends on them.
 pub const LAYOUT: &str = "coffer.layout";
 /// Scan schema metadata key: present if the ticket's condition was applied. Older backends ignore conditions and send
 /// all rows.
@@ -12,7 +12,7 @@ pub const CONDITION: &str = "coffer.condition";
 /// Scan schema metadata key: present if the ticket's `after_version` was applied.
 pub const AFTER_VERSION: &str = "coffer.after_version";
 
-/// Ranges of versions as text: `2-7,8-8`.
+/// Formats version ranges as text: `2-7,8-8`.
 pub fn format_layout(ranges: &[(u64, u64)]) -> String {
     ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect::<Vec<_>>().join(",")
 }
@@ -83,7 +83,7 @@ fn word_index(hash: u64, words: usize) -> usize {
     (((hash >> 32) * words as u64) >> 32) as usize
 }
 
-/// A mask of up to four bits, derived from the hash's lower 32 bits.
+/// A mask with up to four bits set, derived from the hash's lower 24 bits.
 fn bits(hash: u64) -> u64 {
     [0, 6, 12, 18].into_iter().fold(0, |bits, shift| bits | 1 << ((hash >> shift) & 63))
 }

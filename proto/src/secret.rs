@@ -1,9 +1,9 @@
 //! The shared cluster secret, which authenticates calls between processes.
 //!
 //! The secret itself never leaves the process. Two tokens are derived from it, and neither reveals the secret or the
-//! other. Every gRPC request carries the first in its user agent, the only header that a channel sets by itself, and
-//! services reject requests without it before reading them. `/metrics` accepts the second (`Authorization: Bearer`).
-//! The tokens authenticate but do not encrypt; that needs [`tls`](crate::tls).
+//! other token. Every gRPC request carries the call token in its user agent, the only header that a channel sets by
+//! itself, and services reject requests without it before reading them. `/metrics` accepts the metrics token
+//! (`Authorization: Bearer`). The tokens authenticate but do not encrypt; encryption needs [`tls`](crate::tls).
 //!
 //! Without a secret or TLS between processes, a process may listen only on loopback unless `trust_network` is set. With
 //! both a secret and `trust_network`, it sends the token but also serves requests without one, so a running cluster can

@@ -8,11 +8,11 @@ use coffer_stdx::{Error, ErrorKind};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// The metadata key of a [`Reason`]. It cannot go in the details, because release b35f628 expects those to be exactly a
-/// kind name.
+/// The gRPC metadata key that carries a [`Reason`]. The status details cannot carry it, because release b35f628 expects
+/// them to be exactly an [`ErrorKind`] name.
 const REASON_KEY: &str = "coffer-reason";
 
-/// The gRPC code of a kind.
+/// The gRPC status code for an error kind.
 pub fn code(kind: ErrorKind) -> Code {
     match kind {
         ErrorKind::Invalid => Code::InvalidArgument,
@@ -52,8 +52,8 @@ fn kind_of(code: Code) -> ErrorKind {
 /// above 16 KiB close the connection with all its other calls.
 const MAX_STATUS_BYTES: usize = 4 << 10;
 
-/// Converts an error to a gRPC status. A long message loses its middle, which keeps the operation at the start and the
-/// cause at the end.
+/// Converts an error to a gRPC status. A long message is shortened in the middle, to keep the operation at its start
+/// and the cause at its end.
 pub fn to_status(error: &Error) -> Status {
     let mut message = error.message().to_owned();
     if message.len() > MAX_STATUS_BYTES {
@@ -68,7 +68,7 @@ pub fn to_status(error: &Error) -> Status {
     status
 }
 
-/// Whether a status is a transport failure rather than a peer's response, which carries its kind in the details.
+/// Whether a status is a transport failure. A peer's own error response has its kind in the details, and is not one.
 /// Includes the internal error that h2 reports for a request that races with the peer's shutdown.
 pub fn is_transport(status: &Status) -> bool {
     let of_h2 = || status.code() == Code::Internal && status.message().starts_with("h2 protocol error");
@@ -93,8 +93,8 @@ pub fn from_status(status: &Status, peer: &str) -> Error {
 }
 
 /// Infers the reason from the message of an error without a reason code: a status from release b35f628, or a
-/// [`WireError`]. That release matches the same phrases in our messages, so they must not be reworded while it can be a
-/// peer.
+/// [`WireError`]. That release matches the same phrases in our messages, so do not reword them while a cluster may
+/// still include it.
 fn legacy_reason(kind: ErrorKind, message: &str) -> Option<Reason> {
     match kind {
         ErrorKind::Denied => message.contains("was dropped from cluster").then_some(Reason::FrontendDropped),
@@ -123,11 +123,11 @@ pub fn is_refused(status: &Status) -> bool {
     false
 }
 
-/// The status details that tell a client to try another peer. Not a kind name, so clients that do not know it see
-/// [`ErrorKind::Limit`].
+/// The status details that tell a client to try another peer. This is not an [`ErrorKind`] name, so a client that does
+/// not check for it sees [`ErrorKind::Limit`].
 const BUSY: &[u8] = b"BUSY";
 
-/// The status for a request that this peer has no memory for now, so that the client tries another.
+/// The status for a request that this process has no memory for now. It tells the client to try another peer.
 pub fn busy(message: &str) -> Status {
     Status::with_details(Code::ResourceExhausted, message, BUSY.into())
 }
@@ -147,7 +147,7 @@ fn describe(status: &Status) -> String {
         }
         source = cause.source();
     }
-    // This is how HTTP/2 misreads a TLS port's response to a plaintext client.
+    // A plaintext HTTP/2 client reports this text when it misreads a TLS port's response as a frame.
     if text.contains("frame with invalid size") {
         text.push_str(
             "; the peer uses another protocol, perhaps TLS, for which this process has no certificates in [tls]",
@@ -156,12 +156,12 @@ fn describe(status: &Status) -> String {
     text
 }
 
-/// Converts an error for embedding in a message.
+/// Converts an error to a [`WireError`], for embedding in a protobuf message.
 pub fn to_wire(error: &Error) -> WireError {
     WireError { kind: error.kind().name().to_owned(), message: error.message().to_owned() }
 }
 
-/// Converts an embedded error back. An unknown kind, from a newer peer, becomes [`ErrorKind::Bug`].
+/// Converts a [`WireError`] back to an error. An unknown kind, from a newer peer, becomes [`ErrorKind::Bug`].
 pub fn from_wire(error: &WireError) -> Error {
     let kind = ErrorKind::from_name(&error.kind).unwrap_or(ErrorKind::Bug);
     Error::new(kind, error.message.clone()).with_reason(legacy_reason(kind, &error.message))

@@ -61,12 +61,12 @@ pub use write::global::NewGlobalSnapshot;
 /// The base format version, used for everything that needs no newer one such as [`SNAPSHOT_VERSION`]. Readers reject a
 /// version that is newer than they support, and name it.
 pub const FORMAT_VERSION: u32 = 1;
-/// The version of the info and meta of a snapshot with views, LIST partitions, or tables that are not DUPLICATE KEY,
-/// had a DELETE or had column changes. Other snapshots use [`FORMAT_VERSION`], so that older readers accept them.
+/// The format version of a snapshot with views, LIST partitions, or tables that are not DUPLICATE KEY, had a DELETE or
+/// had column changes. Simpler snapshots use [`FORMAT_VERSION`], so that older readers accept them.
 pub const SNAPSHOT_VERSION: u32 = 2;
-/// The version of a snapshot with a widened SUM column.
+/// The format version of a snapshot with a SUM column whose type was widened.
 const WIDENED_SUM_VERSION: u32 = 3;
-/// The version of a global snapshot. Older readers would take it for an empty database.
+/// The format version of a snapshot of accounts and definitions. Older readers would take it for an empty database.
 const GLOBAL_SNAPSHOT_VERSION: u32 = 4;
 /// The version of a snapshot with a PRIMARY KEY table, or a JSON, binary, nested, sequence or AUTO_INCREMENT column.
 const EXTENDED_SCHEMA_VERSION: u32 = 5;

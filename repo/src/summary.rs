@@ -11,7 +11,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeMap;
 
-/// An info without its lists of tables and parts.
+/// The fields of a snapshot's `__info_` object, without the lists of tables and manifest parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotSummary {
     /// Label and timestamp.
@@ -22,7 +22,7 @@ pub struct SnapshotSummary {
     pub database_properties: BTreeMap<String, String>,
     /// The database's id in its cluster.
     pub database_id: u64,
-    /// The cluster that took it.
+    /// The id of the cluster that took the snapshot.
     pub cluster_id: String,
     /// The backup time, in milliseconds since 1970 UTC.
     pub backup_time_ms: u64,
@@ -32,11 +32,11 @@ pub struct SnapshotSummary {
     pub incremental: bool,
     /// Whether ON or EXCLUDE left out part of the database.
     pub partial: bool,
-    /// Bytes of the files that its job uploaded.
+    /// Bytes of the files that this snapshot's job uploaded.
     pub new_bytes: u64,
-    /// Bytes of the files that earlier jobs uploaded.
+    /// Bytes of the files that were reused from earlier snapshots.
     pub reused_bytes: u64,
-    /// The schedule that took it.
+    /// The schedule that took the snapshot.
     pub schedule: Option<ScheduleTag>,
 }
 
@@ -45,18 +45,18 @@ pub struct SnapshotSummary {
 pub struct Listed {
     /// Label, timestamp and status.
     pub entry: SnapshotEntry,
-    /// Present if it is complete and its info is readable.
+    /// `Some` if the snapshot is complete and its `__info_` object is readable.
     pub summary: Option<SnapshotSummary>,
-    /// Why its info is not readable.
+    /// Why the snapshot's `__info_` object is not readable.
     pub damage: Option<Error>,
-    /// Whether it is on hold.
+    /// Whether the snapshot is on hold.
     pub held: bool,
     /// What verifications have found.
     pub health: SnapshotHealth,
 }
 
 impl SnapshotSummary {
-    /// Whether it holds accounts and definitions instead of a database.
+    /// Whether the snapshot holds accounts and definitions instead of a database.
     pub fn is_global(&self) -> bool {
         self.database.is_empty()
     }

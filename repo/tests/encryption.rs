@@ -137,7 +137,7 @@ async fn plain_and_encrypted_never_turn_into_each_other() {
 async fn a_crash_at_any_step_of_a_passphrase_change_leaves_one_that_works() {
     let (original, repository) = filled(&passphrase()).await;
     let (new, mut outcomes) = (Credential::passphrase("new"), Vec::new());
-    // Call 1 opens the repository.
+    // Start at call 2, because call 1 opens the repository.
     for crash in 2.. {
         let store = copy_of(&*original).await;
         let faulty: Arc<dyn Store> = Arc::new(Faulty::new(store.clone(), move |call| {

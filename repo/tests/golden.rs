@@ -193,7 +193,7 @@ fn snapshot(label: &str) -> SnapshotId {
     SnapshotId::new(label, "2022-04-09-00-00-00").unwrap()
 }
 
-/// Writes the sample under a lease, a held incremental snapshot of it, and a third snapshot whose drop was interrupted.
+/// Writes the sample under a lease, an incremental snapshot of it that is on hold, and a half-dropped third snapshot.
 async fn write_shared(store: Arc<dyn Store>) {
     write(1, store.clone()).await;
     let repository = Repository::open(store.clone(), "golden").await.unwrap();

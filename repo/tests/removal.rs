@@ -143,7 +143,7 @@ async fn concurrent_drops_of_a_snapshot_leave_nothing() {
         let Ok(first) = Repository::open(Arc::new(racing), "r").await else { panic!("after {at} calls") };
         match remove(&first, &sample::id()).await {
             Ok(_) => {}
-            // The first drop looked for the snapshot after the second had finished.
+            // The first drop finds nothing if it looks for the snapshot after the second drop has finished.
             Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound, "after {at} calls: {error}"),
         }
         if !done.load(Ordering::SeqCst) {
@@ -244,7 +244,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
         let meta = SnapshotMeta { pack_prefix: pack.prefix().to_string(), ..sample::meta() };
         let theirs = sample::write_with(&repository, dir.path(), pack, &meta, &[]).await;
         let before = paths(&*store).await;
-        // A pack from an upload attempt that the info does not reference is deleted too.
+        // Add a pack from an earlier upload attempt, which `__info_` does not reference. The drop must delete it too.
         sample::write_all_but_info(&repository, dir.path(), PackId::random(sample::pack_id().prefix(), 1)).await;
         complete(&repository).await;
         if dies {
@@ -260,7 +260,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
     }
 }
 
-/// Writes a job's objects except its info, under a new pack prefix.
+/// Writes all objects of a job except `__info_`, under a new pack prefix.
 async fn upload(repository: &Repository) -> (SnapshotInfo, SnapshotMeta) {
     let dir = tempfile::tempdir().unwrap();
     let pack = PackId::random(PackPrefix::random(), 0);

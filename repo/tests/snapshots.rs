@@ -204,7 +204,7 @@ async fn at_most_one_concurrent_commit_of_a_label_survives() {
     let (store, repository) = repository().await;
     let dir = tempfile::tempdir().unwrap();
     let mine = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
-    // The other cluster commits between our listing and our write, triggered by the put of our info.
+    // Make the other cluster commit just before our `__info_` is written, which is after our first listing.
     let theirs = SnapshotInfo { pack_prefix: PackPrefix::random().to_string(), ..mine.clone() };
     let other = repository.clone();
     let raced = std::sync::Mutex::new(Some((other, theirs)));
@@ -219,7 +219,7 @@ async fn at_most_one_concurrent_commit_of_a_label_survives() {
         None
     });
     let racing = Repository::open(Arc::new(faulty), "r").await.unwrap();
-    // The other cluster might withdraw too, so only the retry returns a final error.
+    // The other cluster might undo its commit too, so only the retry returns a final error.
     assert_eq!(racing.write_info(&mine).await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(racing.write_info(&mine).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
     let listed = repository.snapshots().await.unwrap();
@@ -243,7 +243,7 @@ async fn a_cancelled_job_deletes_all_its_own_objects_and_no_others() {
         assert_eq!(paths(&*store).await, before);
     }
     sample::check(&repository).await.unwrap();
-    // The complete job is cancelled after its info was written. All its objects are deleted; the repository remains.
+    // Cancel the complete job, whose `__info_` exists. All its objects are deleted; the repository remains.
     let own: PackPrefix = kept.pack_prefix.parse().unwrap();
     repository.delete_leftovers(&sample::id(), &own, &sample::meta()).await.unwrap();
     assert_eq!(paths(&*store).await, ["__coffer_repository_r/__repo_info"]);
@@ -252,7 +252,7 @@ async fn a_cancelled_job_deletes_all_its_own_objects_and_no_others() {
 #[tokio::test]
 async fn a_cancelled_job_leaves_what_another_cluster_is_still_writing() {
     let (store, repository) = repository().await;
-    // Both jobs have the same label and timestamp, and neither has written an info.
+    // Both jobs have the same label and timestamp, and neither has written `__info_`.
     let dir = tempfile::tempdir().unwrap();
     let theirs = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
     let before = paths(&*store).await;
@@ -314,7 +314,7 @@ async fn a_snapshot_of_a_newer_format_is_refused_by_its_version() {
         assert_eq!(error.kind(), ErrorKind::NotSupported, "{error}");
         assert!(error.message().contains(&format!("has repository format version {format}")), "{error}");
     };
-    // First case: a readable info whose meta has a newer format.
+    // First case: `__info_` is readable, but `__meta_` has a newer format.
     let readable = SnapshotInfo { format: 2, ..info.clone() };
     let name = repository.write_info(&readable).await.unwrap();
     let read = repository.read_info(&sample::id()).await.unwrap();

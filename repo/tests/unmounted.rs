@@ -14,10 +14,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// More calls than a commit or a removal of the sample makes.
+/// An upper bound on the store calls that a commit or a drop of the sample makes.
 const CALLS: u64 = 16;
 
-/// A repository at the mount point `dir/at`, with all of the sample but its info.
+/// Creates a repository at the mount point `dir/at`, with all objects of the sample except `__info_`.
 async fn prepared(dir: &Path) -> (Arc<dyn Store>, Repository, SnapshotInfo) {
     let access = LocalAccess { roots: vec![dir.to_owned()], ..LocalAccess::default() };
     let store: Arc<dyn Store> = Arc::new(LocalStore::open(&dir.join("at"), &access).unwrap());

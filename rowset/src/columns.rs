@@ -27,7 +27,7 @@ pub(crate) fn position(file: &FileSchema, table: &Schema, column: &str) -> Optio
     file.fields().iter().position(|field| field.name().eq_ignore_ascii_case(stored))
 }
 
-/// A one-row array with the value to use for a column that a file lacks. `Corrupt` unless ALTER TABLE added the column.
+/// A one-row array with the value of `column` in files that lack it. Fails with `Corrupt` unless ALTER TABLE added it.
 pub(crate) fn absent_value(table: &Schema, column: &Column) -> Result<ArrayRef> {
     let missing = || Error::corrupt(format!("it has no column '{}'", column.name));
     let Some(value) = &table.added(&column.name).ok_or_else(missing)?.value else {
@@ -42,7 +42,7 @@ pub(crate) fn absent_value(table: &Schema, column: &Column) -> Result<ArrayRef> 
     Ok(builder.finish()?.column(0).clone())
 }
 
-/// Whether a file stores a column in a wider type than the table has. `Corrupt` if it cannot be a file of the table.
+/// Whether `file` stores a column in a wider type than `table` has. Fails with `Corrupt` if their columns mismatch.
 pub fn has_wider_column(origin: &dyn Origin, file: &DataFile, table: &Schema) -> Result<bool> {
     let (stored, mut is_wider) = (schema_of(origin, file)?, false);
     for column in &table.columns {
@@ -64,8 +64,8 @@ pub struct MergeColumns {
 }
 
 impl MergeColumns {
-    /// A merged file omits columns and type changes that are newer than its last version. A backup that began before
-    /// the ALTER TABLE may still pick up the file, on any replica, and store it under the earlier schema.
+    /// Choose the columns for merging `inputs`, omitting columns and type changes newer than all inputs. A backup that
+    /// began before the ALTER TABLE may still pick up the merged file on any replica and store it under the old schema.
     pub fn new<'a>(
         origin: &dyn Origin,
         table: &Schema,

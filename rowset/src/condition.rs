@@ -58,7 +58,7 @@ pub enum Value {
     Text(String),
 }
 
-/// Statistics of a column in a part of a file.
+/// Statistics of a column in one or more row groups.
 #[derive(Debug, Clone, Default)]
 pub struct Extent {
     /// A lower bound of the values.
@@ -87,13 +87,13 @@ impl Condition {
         self.names.iter().map(String::as_str).collect()
     }
 
-    /// A mask of the matching rows. `columns` corresponds to [`Condition::columns`].
+    /// A mask of the matching rows. `columns` has one array per entry of [`Condition::columns`].
     pub fn choose(&self, columns: &[ArrayRef], rows: usize) -> Result<BooleanArray, ArrowError> {
         let chosen = self.root.evaluate(columns, rows)?;
         Ok(if chosen.null_count() > 0 { prep_null_mask_filter(&chosen) } else { chosen })
     }
 
-    /// Whether any row in a part of a file can match. `extents` corresponds to [`Condition::columns`].
+    /// Whether any row of a row group can match. `extents` has the statistics of each of [`Condition::columns`].
     pub fn may_hold(&self, extents: &[Extent]) -> bool {
         self.root.may_hold(extents)
     }
@@ -231,7 +231,7 @@ fn fold(
     Ok(all)
 }
 
-/// Widen 64-bit decimals to 128 bits. Only columns that are also in the scan's output may have been read as 64-bit.
+/// Widen 64-bit decimals to 128 bits for comparison. A column may be 64-bit if it is also in the scan's output.
 fn widened(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     match column.data_type() {
         DataType::Decimal64(precision, scale) => cast(column, &DataType::Decimal128(*precision, *scale)),
@@ -322,14 +322,14 @@ fn numbers(column: &ArrayRef, test: impl Fn(i128) -> bool) -> Result<BooleanBuff
 }
 
 impl Extent {
-    /// The statistics of a top-level column. A nested column has none: it spans several chunks, whose statistics do not
-    /// describe its values.
+    /// The statistics of the top-level column at index `root`. A nested column has none: it spans several column
+    /// chunks, whose statistics do not describe its values.
     pub fn of_root(group: &RowGroupMetaData, root: usize) -> Extent {
         let field = group.schema_descr().root_schema().get_fields().get(root);
         field.map_or_else(Extent::default, |field| Extent::of_named(group, field.name()))
     }
 
-    /// As [`Extent::of_root`], by name, ignoring ASCII case.
+    /// Like [`Extent::of_root`], but finds the column by name, ignoring ASCII case.
     pub fn of_named(group: &RowGroupMetaData, name: &str) -> Extent {
         let is_it = |chunk: &&ColumnChunkMetaData| matches!(chunk.column_path().parts(), [only] if only.eq_ignore_ascii_case(name));
         group.columns().iter().find(is_it).map_or_else(Extent::default, Extent::of)
@@ -344,7 +344,7 @@ impl Extent {
             Statistics::Int32(of) => whole(of.min_opt().map(|v| i128::from(*v)), of.max_opt().map(|v| i128::from(*v))),
             Statistics::Int64(of) => whole(of.min_opt().map(|v| i128::from(*v)), of.max_opt().map(|v| i128::from(*v))),
             Statistics::ByteArray(_) => (text(statistics.min_bytes_opt()), text(statistics.max_bytes_opt())),
-            // Wide decimals and floats are not worth their special cases.
+            // Report no bounds for other types, such as wide decimals and floats, which would need special handling.
             _ => (None, None),
         };
         Extent {
@@ -355,13 +355,13 @@ impl Extent {
         }
     }
 
-    /// Combine the statistics of two parts.
+    /// Combine the statistics of two sets of rows.
     pub fn with(self, other: Extent) -> Extent {
         let end = |a: Option<Value>, b: Option<Value>, wanted: Ordering| {
             let (a, b) = (a?, b?);
             Some(if b.order(&a)? == wanted { b } else { a })
         };
-        // An all-NULL part has no bounds and does not change the other part's.
+        // An all-NULL set of rows has no bounds, so keep the bounds of the other set.
         let (one, two) = (self.is_null(), other.is_null());
         let nulls = self.nulls.zip(other.nulls).map(|(a, b)| a + b);
         let (least, greatest) = match (one, two) {

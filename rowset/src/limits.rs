@@ -1,7 +1,7 @@
 //! Memory limits for reading and writing files.
 
 pub const ROW_GROUP_ROWS: usize = 256 << 10;
-/// Maximum in-memory encoded size of a Parquet row group; exceeding it starts the next one.
+/// Maximum encoded size of a Parquet row group in memory; once it is exceeded, the writer starts a new row group.
 pub const ROW_GROUP_BYTES: usize = 64 << 20;
 /// Bytes of one Parquet data page before compression.
 pub const PAGE_BYTES: usize = 1 << 20;

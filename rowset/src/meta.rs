@@ -21,8 +21,8 @@ pub struct Rowset {
     pub rows: u64,
     /// Files, each sorted by the key columns; none for versions without rows.
     pub files: Vec<DataFile>,
-    /// The rowset has no files because DELETEs within its range removed all its rows. Only its last version is known to
-    /// be empty.
+    /// Whether the rowset has no files because DELETEs within its range removed all its rows. If so, it may have had
+    /// rows at any version before `to`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub emptied: bool,
 }

@@ -1,9 +1,9 @@
 //! Reads a tablet's rows in an order that is the same on every replica.
 //!
 //! AGGREGATE and UNIQUE KEY tables merge all files in key order. DUPLICATE KEY tables are read file by file, so their
-//! order depends on how far compaction has got. A read that resumes another replica's therefore names that replica's
-//! version ranges. A range that is one rowset here is read file by file; one that is still several is merged, as
-//! compaction would have done.
+//! order depends on the progress of compaction. A scan that resumes after a failure on another replica therefore passes
+//! that replica's rowset version ranges. A range that is one rowset here is read file by file; a range that is still
+//! several rowsets is merged, as compaction would have done.
 //!
 //! Only the requested columns are read, plus the key for a merge. Without a merge, the scan's condition is applied
 //! while reading; otherwise afterwards, because a merge needs all rows of a key.
@@ -43,7 +43,7 @@ pub struct ReadPlan {
     origin: Arc<dyn Origin>,
     table: Arc<Schema>,
     wanted: SchemaRef,
-    /// The columns of a merge; `positions` locates the output columns among them.
+    /// The columns that a merge reads. `positions` has the index of each output column among them.
     shape: Shape,
     positions: Vec<usize>,
     sums: Option<Arc<WidenedSums>>,
@@ -132,8 +132,8 @@ impl ReadPlan {
         Merge::new(self.sums.as_ref().map_or(&self.shape, |sums| sums.shape()).clone(), runs)
     }
 
-    /// Whether a file can be read without filtering, because no later DELETE applies. Equal keys were merged when it
-    /// was written.
+    /// Whether a file whose rowset ends at version `last` can be read without a merge, because no later DELETE applies.
+    /// The file's equal keys were already merged when it was written.
     fn is_plain(&self, last: u64) -> bool {
         !self.deletes.iter().any(|(version, _)| *version > last)
     }

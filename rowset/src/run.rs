@@ -34,7 +34,7 @@ const MIN_BATCH_ROWS: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
-    /// Maximum total rows.
+    /// The number of rows that the caller needs, if limited. The limit is applied to each row group.
     pub(crate) rows: Option<usize>,
     /// Approximate bytes per batch.
     pub(crate) batch_bytes: usize,
@@ -91,7 +91,7 @@ enum Source {
 #[derive(Debug, Clone)]
 struct Columns {
     mask: ProjectionMask,
-    /// Each column's position in the file; `positions` has its position in the reader's batches.
+    /// Each column's index in the file. `positions` has the same columns' indices in the reader's batches.
     roots: Vec<usize>,
     positions: Vec<usize>,
 }
@@ -211,7 +211,7 @@ impl Source {
     }
 }
 
-/// The columns of a file that are read, and where each field of `schema` comes from.
+/// The mask of the file columns to read, and the source of the values for each of `fields`.
 fn sources(
     metadata: &ArrowReaderMetadata,
     table: &Schema,

@@ -66,7 +66,7 @@ impl FileWriter {
         &self.path
     }
 
-    /// Bytes of the row groups that are complete.
+    /// Bytes written to the file so far, which excludes the current row group.
     pub fn bytes(&self) -> u64 {
         self.writer.bytes_written() as u64
     }

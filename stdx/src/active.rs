@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A set of ids; clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Active {
-    /// The number of guards of each id.
+    /// The number of live guards for each id.
     guards: Arc<Mutex<BTreeMap<u64, usize>>>,
 }
 
-/// Keeps an id in its set until it is dropped.
+/// Keeps an id in an [`Active`] set until this guard is dropped.
 #[derive(Debug)]
 #[must_use = "the id is removed when the guard is dropped"]
 pub struct ActiveGuard {
@@ -19,7 +19,7 @@ pub struct ActiveGuard {
 }
 
 impl Active {
-    /// Adds an id.
+    /// Adds an id, which stays in the set until the returned guard is dropped.
     pub fn enter(&self, id: u64) -> ActiveGuard {
         *self.lock().entry(id).or_default() += 1;
         ActiveGuard { set: self.clone(), id }

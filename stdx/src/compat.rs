@@ -1,4 +1,4 @@
-//! Deprecated paths of earlier releases. Each `in_*` module is re-exported where its items used to be.
+//! Deprecated paths of earlier releases. Each `in_*` module is re-exported by the module that used to hold its items.
 
 pub(crate) mod in_telemetry {
     #[deprecated(note = "renamed")]

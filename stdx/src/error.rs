@@ -34,7 +34,7 @@ pub enum ErrorKind {
     Limit,
     /// No space left: free or add space.
     NoSpace,
-    /// Stored bytes differ from what was written: stop and keep the evidence.
+    /// Stored bytes differ from what was written: stop, and keep the damaged data for diagnosis.
     Corrupt,
     /// The operation was cancelled on request: stop quietly.
     Cancelled,
@@ -177,7 +177,7 @@ impl Error {
         Error { kind, message: message.into(), number: 0, reason: None }
     }
 
-    /// Attaches a MySQL error number, which is not sent to other processes. 0 derives it from the kind.
+    /// Attaches a MySQL error number, which is not sent to other processes. With 0, it is derived from the error kind.
     pub fn numbered(mut self, number: u16) -> Error {
         self.number = number;
         self
@@ -261,7 +261,7 @@ impl From<std::io::Error> for Error {
     }
 }
 
-/// Adds the failed operation to an error's message, keeping its kind.
+/// Prefixes an error's message with the operation that failed, keeping the error's kind.
 pub trait Context<T> {
     /// Prefix the message with `doing()` and a colon.
     fn context<S: Into<String>>(self, doing: impl FnOnce() -> S) -> Result<T>;

@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The suffix of uncommitted temporary files. Code that opens a directory may remove them.
+/// The suffix of uncommitted temporary files. Such files may be removed when their directory is next opened.
 pub const TMP_SUFFIX: &str = "tmp";
 
 /// Sync a directory, so that the names in it are durable.
@@ -60,13 +60,13 @@ pub fn begin_write_back(file: &File, offset: u64, bytes: u64) {
     }
 }
 
-/// The shared sync state of a device. The map has one entry per disk.
+/// The [`SharedSync`] that merges concurrent syncs of `device`. Entries are never removed; there is only one per disk.
 fn shared(device: u64) -> Arc<SharedSync> {
     static DEVICES: Mutex<BTreeMap<u64, Arc<SharedSync>>> = Mutex::new(BTreeMap::new());
     Arc::clone(DEVICES.lock().unwrap_or_else(PoisonError::into_inner).entry(device).or_default())
 }
 
-/// Create a directory and its parents; durable.
+/// Durably creates a directory and its missing parents.
 pub fn create_dir(dir: &Path) -> Result<()> {
     let mut missing = Vec::new();
     let mut at = dir;
@@ -120,7 +120,7 @@ pub fn append_durably(path: &Path, bytes: &[u8]) -> Result<()> {
     if is_new { sync_dir(parent_of(path)?) } else { Ok(()) }
 }
 
-/// Rename within one file system; durable.
+/// Durably renames a path within one file system.
 pub fn rename_durably(from: &Path, to: &Path) -> Result<()> {
     rename(from, to)?;
     sync_dir(parent_of(to)?)?;

@@ -36,7 +36,7 @@ pub async fn within<T>(
     })
 }
 
-/// Whether the current task runs inside [`within`], so that a caller has a deadline.
+/// Whether the current task runs inside [`within`], which means that a caller is waiting with a deadline.
 pub fn is_awaited() -> bool {
     LAST.try_with(|_| ()).is_ok()
 }
@@ -70,9 +70,9 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// For one call to a peer on the same network: about two seconds in all.
+    /// The retry policy for a call to a peer on the same network: gives up after about two seconds.
     pub const CALL: Policy = Policy { attempts: 5, first_ms: 100, max_ms: 1_000 };
-    /// For one call to a remote store: about half a minute in all.
+    /// The retry policy for a call to a remote store: gives up after about half a minute.
     pub const STORE: Policy = Policy { attempts: 8, first_ms: 200, max_ms: 8_000 };
 
     /// The longest delay before try number `next` (2 is the first retry).

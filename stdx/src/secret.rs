@@ -17,7 +17,7 @@ impl Secret {
         Secret(value.into())
     }
 
-    /// The value; the caller must not print it.
+    /// Returns the plaintext value, which the caller must not print.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -41,7 +41,7 @@ pub const MASK: &str = "*XXX";
 /// Whether the value of a storage property must not be shown: keys, passwords, tokens, keytabs.
 pub fn is_secret_key(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    // Include common misspellings.
+    // The list includes common misspellings.
     ["secret", "passw", "pasw", "pwd", "access_key", "accesskey", "access.key", "token", "keytab", "private"]
         .iter()
         .chain(&["passphr", "pasphr", "encryption.pas", "encryption.key", "encryption-key", "account.key"])
@@ -49,8 +49,8 @@ pub fn is_secret_key(key: &str) -> bool {
         .any(|part| key.contains(part))
 }
 
-/// The range of `user:password` in `scheme://user:password@host`. S3 secret keys may contain slashes, so an `@` counts
-/// as part of the path only if the authority ends in a port number.
+/// The range of `user:password` in `scheme://user:password@host`. S3 secret keys may contain slashes, so an `@` after a
+/// slash is taken as part of the path only if the text before the first slash ends in a port number.
 pub fn login_of_url(text: &str) -> Option<Range<usize>> {
     let start = text.find("://")? + 3;
     let login = &text[start..start + text[start..].rfind('@')?];

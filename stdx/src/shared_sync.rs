@@ -1,8 +1,8 @@
-//! Group commit for file system syncs: all callers that arrive during one sync share the next.
+//! Group commit for file system syncs: all callers that arrive during one sync share the next one.
 //!
-//! A sync costs about the same for any number of callers, and concurrent ones slow each other down. Only a sync that
-//! starts after the call counts, so all earlier writes are covered. The kernel reports a failed write only once, so a
-//! failure is also returned to the callers that are waiting to share the next sync.
+//! A sync costs about the same for any number of callers, and concurrent syncs slow each other down. A caller waits for
+//! a sync that starts after its call, so all its earlier writes are covered. The kernel reports a failed write only
+//! once, so a failure is also returned to the callers that are waiting to share the next sync.
 
 use crate::error::{Error, Result};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -89,7 +89,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::sync::{Arc, mpsc};
 
-    /// Runs the sync `first` until `others` callers have queued behind it, then lets it finish.
+    /// Blocks the sync `first` until `others` callers queue behind it. Returns how many syncs they ran, and results.
     fn behind_one(others: usize, first: fn() -> Result<()>, outcome: fn() -> Result<()>) -> (usize, Vec<Result<()>>) {
         let (shared, count) = (Arc::new(SharedSync::default()), Arc::new(AtomicUsize::new(0)));
         let (begun, has_begun) = mpsc::channel();
@@ -136,7 +136,7 @@ mod tests {
             let (syncs, outcomes) = behind_one(4, || Ok(()), outcome);
             assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
         }
-        // The failed sync may have consumed the kernel's only report of a lost write of any waiter.
+        // A failed sync also fails the queued callers: it may have consumed the only report of their lost writes.
         let (syncs, outcomes) = behind_one(4, || Err(Error::unavailable("disk")), || Ok(()));
         assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
     }

@@ -59,7 +59,7 @@ impl LogConfig {
     }
 }
 
-/// Suppresses hdfs-native's warning about a close whose response was lost; the store handles that case itself.
+/// Suppresses hdfs-native's warning about a file close whose response was lost; the HDFS store handles that case.
 const QUIET: &str = "hdfs_native::file=error";
 
 fn filter(level: &str) -> Result<EnvFilter> {
@@ -131,7 +131,7 @@ impl<'a> MakeWriter<'a> for Output {
     }
 }
 
-/// Writes each event, which arrives in a single `write`, as one line with the given prefix.
+/// A writer that outputs each log event (one `write` call) as a single line, prefixed with the second field.
 struct Lines<W>(W, &'static str);
 
 impl<W: Write> Write for Lines<W> {

@@ -1,11 +1,11 @@
-//! Test helpers for external dependencies: the servers that `tests/run` starts and names in environment variables.
+//! Test helpers for external dependencies: the servers that `tests/run` starts and announces in environment variables.
 //!
-//! A test whose server is missing is skipped, and reported on standard error and in the file `COFFER_TEST_SKIPS`, which
-//! `tests/run` prints at the end. With `CI=true` it fails instead.
+//! A test whose server is missing is skipped, and reported on standard error and in the file named by
+//! `COFFER_TEST_SKIPS`, which `tests/run` prints at the end. With `CI=true` the test fails instead.
 
 use std::io::Write;
 
-/// Returns the value of `variable`, which is set when its server starts. If it is unset, reports `test` as skipped.
+/// Returns the environment variable `variable`, which is set when a server starts. If unset, reports `test` as skipped.
 ///
 /// # Panics
 /// With `CI=true`, if the variable is not set.

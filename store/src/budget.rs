@@ -1,7 +1,7 @@
 //! A memory budget, in bytes, shared by many streams.
 //!
 //! A caller acquires a permit before it allocates a buffer, and waits if the budget is exhausted. To avoid deadlock, a
-//! caller must not wait for a second permit while that wait stops it from releasing the first.
+//! caller must not wait for a second permit if the wait keeps it from releasing its first permit.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -54,7 +54,7 @@ impl Budget {
 }
 
 fn units(bytes: u64) -> u32 {
-    // tokio allows usize::MAX / 8 permits in a semaphore but u32 in one request.
+    // Saturate at `u32::MAX`, the most permits that tokio lets one request acquire.
     u32::try_from(bytes / UNIT).unwrap_or(u32::MAX)
 }
 

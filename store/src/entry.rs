@@ -1,4 +1,4 @@
-//! Entries of a complete listing, and their protobuf conversions.
+//! Entries of a listing that includes unreadable items, and their protobuf conversions.
 
 use crate::{Child, ChildStream, ObjectInfo, ObjectStream, path};
 use coffer_proto::v1;
@@ -22,7 +22,7 @@ pub enum Entry {
     Unreadable {
         /// The path below the location, for display only.
         path: String,
-        /// False if other entries may lie below it.
+        /// False if the entry may be a folder with other entries below it.
         is_leaf: bool,
         /// Why it cannot be read.
         reason: String,

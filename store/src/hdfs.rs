@@ -6,7 +6,7 @@
 //! each block on close.
 //!
 //! Every call has a timeout. Timeouts, lost connections and NameNode fail-overs are retried for a limited time
-//! (`pool`). `window` bounds the memory of a put, and the requested piece size bounds that of a get.
+//! (`pool`). `window` bounds the memory of a put. A get bounds its memory by requesting limited byte ranges.
 
 mod damage;
 mod diagnose;
@@ -62,13 +62,13 @@ use walk::{Depth, Walk};
 const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// Bytes requested from a DataNode at a time when read-ahead memory cannot be reserved.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
-/// HDFS packets of 64 KiB that are joined into one chunk. The copy costs less than a message and a write for each.
+/// Maximum HDFS packets (64 KiB each) joined into one chunk. Copying them costs less than sending each separately.
 const PACKETS_PER_CHUNK: usize = 8;
 /// Number of joined chunks that may be queued for the consumer.
 const BATCHES_AHEAD: usize = 1;
 /// Stall timeout for a read. Long enough for hdfs-native to try every replica.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
-/// Attempts to create the parent folders of a new name while another process removes them concurrently.
+/// Maximum attempts at a rename when another process keeps removing the target's empty parent folders.
 const FOLDER_TRIES: u32 = 3;
 
 /// A store backed by an HDFS folder.
@@ -82,8 +82,8 @@ impl HdfsStore {
     /// Policy for the retrying wrapper, which only resumes interrupted bodies. The store retries other calls itself.
     pub const RETRY: Policy = Policy { attempts: 1, first_ms: 200, max_ms: 2_000 };
 
-    /// Opens the location of `spec` without connecting. Read-ahead and retry buffers above the minimum are reserved
-    /// from `pieces`.
+    /// Opens the location of `spec` without connecting. `pieces` is the memory budget for read-ahead and retry buffers
+    /// above their minimum size.
     pub fn open(spec: &StorageSpec, access: &LocalAccess, pieces: &Budget) -> Result<HdfsStore> {
         let mut site = access.conf_dir.as_deref().map_or_else(|| Ok(BTreeMap::new()), site::read)?;
         if spec.patience_ms > 0 {
@@ -234,8 +234,8 @@ impl HdfsLocation {
     }
 }
 
-/// Reads a range piece by piece in its own task. An hdfs-native call that is no longer polled may hold a lock that
-/// other calls need.
+/// Reads a byte range of a file. It runs in its own task, because an hdfs-native call that is no longer polled may hold
+/// a lock that other calls need.
 struct RangeReader {
     place: Arc<HdfsLocation>,
     path: String,

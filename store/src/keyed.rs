@@ -1,7 +1,7 @@
-//! Carries the master key of an encrypted repository in a storage description, from a frontend to a backend.
+//! Carries the master key of an encrypted repository in a `StorageSpec`, from a frontend to a backend.
 //!
-//! A backend from before encryption ignores the key's field, and would write plaintext if `__repo_info` were missing. So the
-//! location also gets a scheme that no store opens until [`split`] has taken the key out.
+//! A backend that predates encryption ignores the key field, and would write plaintext if `__repo_info` were missing.
+//! So the location is also prefixed with `encrypted://`, which no store opens until [`split`] has removed it.
 
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;

@@ -86,8 +86,8 @@ pub trait Store: Send + Sync + Debug {
     /// contents of the subfolders.
     async fn children(&self, prefix: &str) -> Result<ChildStream>;
 
-    /// [`Store::list`] if `recursive`, else [`Store::children`], for callers that must not overlook anything. It follows
-    /// symbolic links, as `get` does, and also reports the entries that those two leave out.
+    /// Like [`Store::list`] if `recursive`, else [`Store::children`], for callers that must not overlook anything. Also
+    /// follows symbolic links, as `get` does, and reports the unreadable entries that `list` and `children` omit.
     async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
         plain_entries(self, prefix, recursive).await
     }
@@ -103,8 +103,8 @@ pub trait Store: Send + Sync + Debug {
     /// Renames an object, replacing any object at `to`.
     async fn rename(&self, from: &str, to: &str) -> Result<()>;
 
-    /// Switches to another broker after an object that must exist was not found through `tried` of them, since a broker
-    /// may lack a mount. Returns false if no other broker is left, and for stores without brokers.
+    /// Switches to another broker after `tried` brokers did not find an object that must exist, since a broker may lack
+    /// a mount. Returns false if no other broker is left, and for stores without brokers.
     fn take_other_way(&self, _tried: usize) -> bool {
         false
     }
@@ -136,7 +136,7 @@ pub trait Store: Send + Sync + Debug {
     }
 }
 
-/// Implements [`Store::entries`] for a store whose plain listings are already complete.
+/// Implements [`Store::entries`] with `list` and `children`, so it reports no unreadable entries.
 async fn plain_entries<S: Store + ?Sized>(store: &S, prefix: &str, recursive: bool) -> Result<EntryStream> {
     Ok(match recursive {
         true => store.list(prefix).await?.map_ok(Entry::Object).boxed(),

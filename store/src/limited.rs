@@ -118,7 +118,7 @@ mod tests {
         let limits: [Arc<Pair>; 2] = Default::default();
         let store = Arc::new(Limited::new(Arc::new(MemoryStore::new()), limits.clone()));
         store.put("a", from_bytes("abc"), PutOptions::default()).await.unwrap();
-        // The first chunk passes immediately; the following chunks wait for its cost.
+        // The first chunk passes immediately; later chunks wait until the limit has covered its size.
         limits[1].set(1, 0);
         store.put("b", from_bytes(vec![0; 1 << 20]), PutOptions::default()).await.unwrap();
         assert_eq!(read_all(&*store, "a", 3).await.unwrap(), "abc");

@@ -34,7 +34,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use walk::{Depth, Walk, WalkMode};
 use write::Pending;
 
-/// Bytes per read, equal to the payload of one message to a peer.
+/// Bytes per read, equal to the payload of one gRPC message.
 const READ_BYTES: u64 = coffer_proto::channel::MESSAGE_BYTES as u64;
 /// Concurrent reads per stream.
 const READS_AHEAD: usize = 2;
@@ -370,7 +370,7 @@ mod tests {
         let (dead, own) = (left("a"), leave("a", &temp_owner::name()));
         store.put("a/x", body::from_bytes("x"), PutOptions::default()).await.unwrap();
         assert!(!dead.exists() && own.exists());
-        // Deleting the last object of an already cached folder removes the abandoned file and the folder.
+        // Deleting the last object of a folder that a put has already swept removes the abandoned file and the folder.
         store.put("b/x", body::from_bytes("x"), PutOptions::default()).await.unwrap();
         let dead = left("b");
         store.delete("b/x", false).await.unwrap();

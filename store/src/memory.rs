@@ -23,7 +23,7 @@ impl MemoryStore {
     }
 
     fn objects(&self) -> MutexGuard<'_, BTreeMap<String, (Bytes, u64)>> {
-        // No code panics while it holds the lock with the map half changed.
+        // Ignore poisoning: no code panics in the middle of changing the map.
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -35,7 +35,7 @@ pub fn open_with_budget(spec: &StorageSpec, access: &LocalAccess, parts: &Budget
         return Ok(Arc::new(Retrying::new(Arc::new(remote), Policy::CALL)));
     }
     let store = direct(spec, access, parts)?;
-    // Statements, which set `patience_ms`, move few bytes and skip the rate limit so as not to queue behind jobs.
+    // SQL statements, which set `patience_ms`, move few bytes, so they skip the rate limit and never wait for jobs.
     Ok(match spec.limit.as_ref().filter(|_| spec.patience_ms == 0) {
         Some(limit) => Arc::new(Limited::new(store, [Limits::of_process().learn(limit)])),
         None => store,

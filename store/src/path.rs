@@ -8,7 +8,7 @@ pub const TEMPORARY: &str = ".coffer-tmp-";
 
 /// Maximum path length in bytes. S3 allows 1024 for location and path together.
 pub const MAX_PATH_BYTES: usize = 900;
-/// Maximum segment length in bytes: the Linux file name limit minus room for a temporary suffix.
+/// Maximum segment length in bytes, safely below Linux's file name limit of 255.
 pub const MAX_SEGMENT_BYTES: usize = 200;
 
 /// Validates an object path.

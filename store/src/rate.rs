@@ -4,8 +4,8 @@
 //! chunk may exceed one second's allowance and the average still holds. Streams are served in FIFO order. A new limit
 //! applies immediately, including to waiting streams.
 //!
-//! [`Limits`] holds the repository limits by key. They arrive with every request and with the leader's messages, and
-//! the highest version for a key wins. Nothing is persisted; after a restart the next request or message restores them.
+//! [`Limits`] holds the repositories' limits by key. Limits arrive with every request and with the leader's messages,
+//! and the highest version for a key wins. Nothing is persisted; after a restart the next message restores the limits.
 
 use coffer_proto::v1::{LimitInUse, RateLimit};
 use std::collections::BTreeMap;
@@ -154,7 +154,7 @@ impl Pair {
     }
 }
 
-/// Limits by key.
+/// The rate limits of repositories, by `RateLimit::key`.
 #[derive(Debug, Default)]
 pub struct Limits {
     known: Mutex<BTreeMap<String, Known>>,
@@ -226,7 +226,7 @@ mod tests {
                     Some(wait) => now += wait.max(Duration::from_nanos(1)),
                 }
             }
-            // The last chunk passes on credit, so it adds no wait.
+            // The last chunk passes before its tokens are earned, so it adds no wait.
             let paid = (passed - chunk) as f64 / 1_000.0;
             let took = (now - start).as_secs_f64();
             assert!((paid - 1.0..paid + 1.0).contains(&took), "{chunk}: {took} s for {paid} s");
@@ -310,7 +310,7 @@ mod tests {
         limits.learn(&limit("b"));
         assert_eq!(limits.in_use(), []);
         pair.upload.take(1).await;
-        // There is no limit in this direction.
+        // Downloads have no limit, so this traffic is not reported.
         pair.download.take(1).await;
         assert_eq!(limits.in_use(), [LimitInUse { key: "a".to_owned(), upload: true, download: false }]);
     }

@@ -48,7 +48,7 @@ pub struct RemoteStore {
 
 impl fmt::Debug for RemoteStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The properties hold credentials.
+        // Leave out the properties, because they hold credentials.
         f.debug_struct("RemoteStore")
             .field("location", &self.storage.location)
             .field("brokers", &self.brokers.names())
@@ -230,7 +230,7 @@ impl Store for RemoteStore {
         let range = range.unwrap_or(0..u64::MAX);
         let length = range.end.saturating_sub(range.start);
         if length == 0 {
-            // On the wire a length of 0 means "to the end".
+            // Only check that the object exists: in a `ReadRequest`, a length of 0 would mean "to the end".
             self.stat(path).await?;
             return Ok(stream::empty().boxed());
         }
@@ -291,7 +291,7 @@ impl Store for RemoteStore {
         );
         match asked.await.context(|| format!("list '{prefix}'")) {
             Ok((answer, broker)) => Ok(answers(answer.into_inner(), &broker.name).map_ok(Into::into).boxed()),
-            // An older broker does not support ListEntries.
+            // Fall back to a plain listing for an older broker that lacks ListEntries.
             Err(error) if error.kind() == ErrorKind::NotSupported => {
                 crate::plain_entries(self, prefix, recursive).await
             }
@@ -399,8 +399,8 @@ fn timeout_status(limit: Duration) -> Status {
     coffer_proto::status::to_status(&Error::timeout(message))
 }
 
-/// Waits up to `limit` for a stream to start. The rest has no deadline: streams may be long, and keep-alive detects
-/// dead peers.
+/// Waits up to `limit` for a response, or the start of a response stream. The rest of a stream has no deadline: it may
+/// be long, and keep-alive detects dead peers.
 async fn await_response<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     tokio::time::timeout(limit, call).await.unwrap_or_else(|_| Err(timeout_status(limit)))
 }

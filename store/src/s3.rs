@@ -161,7 +161,7 @@ impl Inner {
         Ok(path::join(&self.settings.prefix, path))
     }
 
-    /// The key of a folder, with its slash; empty for the whole bucket.
+    /// The key prefix of a folder, with a trailing slash. Empty for the whole bucket.
     fn folder(&self, prefix: &str) -> Result<String> {
         path::check_prefix(prefix)?;
         let folder = if prefix.is_empty() { self.settings.prefix.clone() } else { self.key(prefix)? };
@@ -200,7 +200,7 @@ impl Inner {
     async fn rejection_reason(&self, key: &str) -> Option<Failure> {
         let get = self.client().await.get_object().bucket(&self.settings.bucket).key(key).range("bytes=0-0");
         let failure = await_response(&self.request("look at", key), RESPONSE_TIMEOUT, get.send()).await.err()?;
-        // An empty object has no first byte.
+        // `InvalidRange` means that the GET was allowed, but the object is empty.
         (failure.code != "InvalidRange").then_some(failure)
     }
 
@@ -347,7 +347,7 @@ impl Store for S3Store {
         if bytes <= inner.scale.largest_copy {
             inner.copy(&source, &target).await?;
         } else {
-            // Avoid server-side multipart copy: it is rarely used, and one known server aborts on it.
+            // Stream the data instead of using multipart copy, a rarely used API on which one known server aborts.
             let options = PutOptions { length_hint: Some(bytes), ..PutOptions::default() };
             self.put(to, self.get(from, None).await?, options).await?;
         }

@@ -1,4 +1,4 @@
-//! The contract test suite that every store must pass. Tests run it against each backend, directly and through brokers.
+//! The contract test suite that every store must pass. Tests run it against each store, directly and through brokers.
 //!
 //! A [`Suite`] works below a folder that must be empty, and leaves it empty. It reports the first violation with the
 //! name of its case. Cases that need extra setup (credentials without permissions, a faulty network) run only if the
@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::Wire;
 
-/// Number of objects in the long listing, enough for several pages on every backend.
+/// Number of objects in the `long_listing` case, enough for several listing pages on every store.
 const NAMES: usize = 10_000;
-/// Default size of the big object: many parts, and larger than all buffers in the path.
+/// Default object size for the `big` case: many upload parts, and larger than any buffer that the data passes through.
 const BIG: u64 = (64 << 20) + 4_321;
 const STREAMS: usize = 200;
 
@@ -49,7 +49,7 @@ struct Sizes {
     streams: usize,
 }
 
-/// The same location, opened without permission.
+/// The store under test, opened with credentials that lack permissions.
 #[derive(Debug, Clone)]
 struct Denied {
     store: Arc<dyn Store>,
@@ -91,13 +91,13 @@ impl Suite {
         Suite { store, folder: folder.to_owned(), sizes, wire, reads_checked: false, silence: false, denied, only }
     }
 
-    /// Sets the size of the big object.
+    /// Sets the size of the object that the `big` case writes.
     pub fn big(mut self, bytes: u64) -> Suite {
         self.sizes.big = bytes;
         self
     }
 
-    /// Restricts the basic cases to `case`. The network cases are filtered only if `case` is one of them.
+    /// Runs only the named case from `CASES`. If `case` names a network case, the other network cases are skipped too.
     pub fn only(mut self, case: &'static str) -> Suite {
         self.only = Some(case);
         self

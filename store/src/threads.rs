@@ -35,7 +35,7 @@ pub(crate) struct Threads {
     pool: Arc<Pool>,
 }
 
-/// The thread share and progress of one mount.
+/// One mount's thread permits and stall timer.
 #[derive(Debug)]
 struct Mount {
     free: Arc<Semaphore>,
@@ -108,7 +108,7 @@ impl Threads {
         joined(self.unless_stalled(done, || self.stall_error()).await?)
     }
 
-    /// Wraps a value so that it is dropped on one of these threads.
+    /// Wraps a value so that it is dropped on one of this mount's blocking threads.
     pub(crate) fn keep<T: Send + 'static>(&self, value: T) -> DropOnThread<T> {
         DropOnThread { value: Some(value), threads: self.clone() }
     }
@@ -152,7 +152,7 @@ impl Threads {
     }
 }
 
-/// A value whose drop may block, such as an open file. It is always dropped on one of its mount's threads.
+/// A value whose drop may block, such as an open file. Within a runtime, it is dropped on one of its mount's threads.
 #[derive(Debug)]
 pub(crate) struct DropOnThread<T: Send + 'static> {
     // `None` once the value has been taken.
@@ -279,7 +279,7 @@ mod tests {
         let (let_go, held) = mpsc::channel::<()>();
         let kept = threads.keep(DropReporter(tell));
         hang(&threads, 1, &Arc::new(Mutex::new(held))).await;
-        // Work that never gets a thread also defers the drop.
+        // If the work times out while waiting for a thread, the value is not dropped until a thread is free.
         threads.run(move || kept.take().map(drop)).await.unwrap_err();
         assert_eq!(told.try_recv(), Err(mpsc::TryRecvError::Empty));
         drop(let_go);

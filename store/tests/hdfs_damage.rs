@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const BYTES: usize = 200_000;
 
-/// Stores an object that starts with its name, and returns the files of its replicas.
+/// Stores an object whose content is its name, repeated, and returns the block files of its replicas.
 async fn put(hdfs: &Hdfs, store: &dyn Store, name: &str) -> Result<Vec<PathBuf>> {
     store.put(name, from_bytes(name.bytes().cycle().take(BYTES).collect::<Vec<_>>()), PutOptions::default()).await?;
     Ok(hdfs.block_files(name.as_bytes())?)

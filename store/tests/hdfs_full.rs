@@ -54,8 +54,8 @@ async fn a_full_disk_is_reported_and_leaves_no_partial_object() -> Result<()> {
         testing::skip(test, "this user may not mount a small file system");
         return Ok(());
     };
-    // Several blocks of this size fit on the disk. Smaller ones would be written faster than a busy DataNode reports
-    // them, and HDFS allocates no new block until it does.
+    // Several blocks of this size fit on the disk. Smaller blocks would be written faster than a busy DataNode reports
+    // them, and HDFS allocates no new block until that report arrives.
     let options = format!("simple --set dfs.blocksize=4194304 --dir {}", dir.path().display());
     let Some(hdfs) = Hdfs::start(test, &options)? else { return Ok(()) };
     let properties = [("username", "root"), ("dfs.replication", "1"), ("dfs.blocksize", "4194304")];

@@ -92,7 +92,7 @@ async fn the_other_namenode_takes_over() -> Result<()> {
     assert_eq!((put?.bytes, looked?.bytes), (12 << 20, 1));
     assert!(read_all(&*store, "during", u64::MAX).await? == bytes);
 
-    // The active NameNode hangs with its connections open, and the restarted first one takes over.
+    // The active NameNode, nn2, hangs with its connections open, and the restarted nn1 takes over.
     hdfs.tell("start nn1")?;
     hdfs.tell("pause nn2")?;
     hdfs.tell("active nn1")?;

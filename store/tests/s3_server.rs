@@ -54,7 +54,7 @@ async fn run_child(what: &str, variables: &[(&str, &str)]) -> Result<Output> {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("AWS_")) {
         command.env_remove(name);
     }
-    // Neither the user's own files nor the machine's role may decide the outcome.
+    // Keep the user's AWS config and credentials files from affecting the outcome.
     command.envs([("AWS_CONFIG_FILE", "/nonexistent"), ("AWS_SHARED_CREDENTIALS_FILE", "/nonexistent")]);
     command.envs(variables.iter().copied()).kill_on_drop(true);
     let ended = tokio::time::timeout(TIMEOUT * 2, command.output()).await;
@@ -146,8 +146,8 @@ async fn keys_come_from_the_instance_role() -> Result<()> {
     Ok(())
 }
 
-/// Only a complete lack of credentials is `Denied`, which ends a job. An overloaded or unresponsive metadata service is
-/// transient.
+/// Only a complete lack of credentials is `Denied`, which fails a job. An overloaded or unresponsive metadata service
+/// gives a transient error.
 #[tokio::test]
 async fn without_any_keys_the_error_says_where_they_were_looked_for() -> Result<()> {
     let silent = TcpListener::bind("127.0.0.1:0").await?;
@@ -325,7 +325,7 @@ async fn a_full_bucket_is_reported_and_leaves_no_partial_object() -> Result<()> 
     store.delete("kept", false).await
 }
 
-/// Uses the checksum settings of AWS, which the tests cannot reach.
+/// Enables the checksums that are used with AWS, because the tests cannot reach AWS itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_object_is_uploaded_with_checksums() -> Result<()> {
     let test = "s3_server::a_large_object_is_uploaded_with_checksums";

@@ -14,13 +14,13 @@ pub fn default_text(start: u64) -> String {
     format!("{PREFIX}{start})")
 }
 
-/// Replaces the NULLs with consecutive ids.
+/// Replaces the NULLs in `values` with consecutive ids, starting at `first`.
 pub fn fill(values: &Int64Array, first: i64) -> Int64Array {
     let mut ids = first..=i64::MAX;
     values.iter().map(|value| value.or_else(|| ids.next())).collect()
 }
 
-/// The error for a load that supplies an id that it may also have generated for another row.
+/// The error for a load whose explicit ids fall within the range of ids that it generated for other rows.
 pub fn collision() -> Error {
     Error::invalid(
         "the load supplies AUTO_INCREMENT ids in the range that it generated for other rows, so one row could replace another; \
@@ -42,7 +42,7 @@ impl Schema {
         self.columns.iter().position(|column| column.auto_increment().is_some())
     }
 
-    /// The columns as a load supplies them: the AUTO_INCREMENT column may be NULL or missing.
+    /// The schema of a load's input rows, in which the AUTO_INCREMENT column may be NULL or missing.
     pub fn for_input(&self) -> Schema {
         let mut input = self.clone();
         if let Some(at) = self.auto_increment() {

@@ -19,7 +19,7 @@ pub fn days_of(year: u32, month: u32, day: u32) -> Option<i32> {
     if year > 9999 || !(1..=12).contains(&month) || day < 1 || day > days_in_month(year, month) {
         return None;
     }
-    // Years begin in March, so that the leap day is the last of its year.
+    // Count years from March, so that a leap day is the last day of its year.
     let shifted = i64::from(year) - i64::from(month <= 2);
     let era = shifted.div_euclid(400);
     let year_of_era = shifted.rem_euclid(400);
@@ -51,13 +51,13 @@ fn days_in_month(year: u32, month: u32) -> u32 {
     }
 }
 
-/// Read a date; a time after it is checked and dropped.
+/// Parse a date as days since 1970-01-01. A time after the date is validated and ignored.
 pub fn parse_date(text: &[u8]) -> Option<i32> {
     let (days, rest) = date_part(text)?;
     if rest.is_empty() { Some(days) } else { time_part(rest, 6).map(|_| days) }
 }
 
-/// Read a date and a time (midnight when absent), rounded to `scale` digits of a second.
+/// Parse a date and time (midnight if absent) as microseconds since 1970, rounded to `scale` fractional digits.
 pub fn parse_datetime(text: &[u8], scale: u8) -> Option<i64> {
     let (days, rest) = date_part(text)?;
     let time = if rest.is_empty() { 0 } else { time_part(rest, scale)? };
@@ -71,7 +71,7 @@ pub fn format_date(days: i32) -> String {
     format!("{year:04}-{month:02}-{day:02}")
 }
 
-/// `YYYY-MM-DD hh:mm:ss`, with `scale` digits of a second after a point when `scale` is not 0.
+/// Format as `YYYY-MM-DD hh:mm:ss`, followed by `scale` fractional digits if `scale` is not 0.
 pub fn format_datetime(micros: i64, scale: u8) -> String {
     let (days, within) = (micros.div_euclid(DAY_US), micros.rem_euclid(DAY_US));
     let mut text = format_date(days as i32);

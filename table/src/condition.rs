@@ -46,11 +46,11 @@ pub enum Comparison {
 /// One comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Name of a key column.
+    /// The column's name. In a DELETE it must be a key column.
     pub column: String,
     /// The comparison operator.
     pub comparison: Comparison,
-    /// The operands, as load file text: any number for IN and NOT IN, none for IS NULL, otherwise one.
+    /// The operands, written as in a load file: one or more for IN and NOT IN, none for NULL tests, otherwise one.
     pub values: Vec<String>,
 }
 
@@ -67,22 +67,22 @@ pub struct Predicate {
 pub enum Removal {
     /// A DELETE, which adds no rows.
     Delete(Predicate),
-    /// The version also adds rows, or overwrites the tablet. Older backends, which would drop those rows, cannot parse
-    /// this form.
+    /// A version that also adds rows, or overwrites the tablet. Older backends cannot parse this form, which keeps them
+    /// from applying the removal and dropping the new rows.
     Replace {
         /// Selects the older rows to remove.
         replace: Predicate,
     },
 }
 
-/// A predicate ready to be applied to batches whose first columns are the key columns of a schema.
+/// A compiled [`Predicate`]. It finds columns by schema position, so batches must keep the schema's column order.
 #[derive(Debug)]
 pub struct Filter {
     conditions: Vec<(usize, Comparison, Vec<ArrayRef>)>,
 }
 
 impl Predicate {
-    /// All rows. Only an overwrite carries it; tablets replace their rowsets and never store it.
+    /// Matches all rows. Used only by an overwrite, which replaces a tablet's rowsets, so no tablet stores it.
     pub const ALL: Predicate = Predicate { conditions: Vec::new() };
 
     /// Compile for a DELETE, whose conditions must be on key columns. Fails with `Invalid` if one does not match the
@@ -137,7 +137,7 @@ impl Condition {
     }
 }
 
-/// Compare a literal as rounded to the column's type (`kept`) with its exact `text`.
+/// How `kept`, a literal rounded to the column's type, compares with the exact value of the literal's `text`.
 fn rounded(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
     let text = text.as_bytes();
     let exact = match kind {
@@ -151,8 +151,8 @@ fn rounded(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
     exact.unwrap_or(Ordering::Equal)
 }
 
-/// Rewrite a comparison with literals that the column's type cannot represent into an equivalent one with representable
-/// values.
+/// Rewrite a comparison whose literals were rounded to the column's type, so that it matches the same rows as with the
+/// exact literals. Each value comes with the direction in which it was rounded.
 fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Comparison, Vec<ArrayRef>) {
     use Comparison::{Equal, Greater, GreaterOrEqual, In, IsNotNull, Less, LessOrEqual, NotEqual, NotIn};
     let Some(first) = values.iter().map(|(_, rounded)| *rounded).find(|rounded| rounded.is_ne()) else {
@@ -163,7 +163,7 @@ fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Compar
         (Less | LessOrEqual, _) => Less,
         (Greater | GreaterOrEqual, Ordering::Less) => Greater,
         (Greater | GreaterOrEqual, _) => GreaterOrEqual,
-        // No row can equal a value that the type cannot represent.
+        // No row can equal a literal that the type cannot represent, so drop the rounded values.
         (others, _) => {
             let there: Vec<ArrayRef> =
                 values.into_iter().filter(|(_, at)| at.is_eq()).map(|(value, _)| value).collect();

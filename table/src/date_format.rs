@@ -27,7 +27,7 @@ pub fn format(micros: i64, form: &str) -> Option<String> {
     Moment::of(micros).map(|moment| moment.format(with_specifiers(form)))
 }
 
-/// A format in `%` specifiers. Doris also accepts exactly three Java patterns, which this translates.
+/// Translates the three Java date patterns that Doris accepts into `%` specifiers; other formats are unchanged.
 pub fn with_specifiers(form: &str) -> &str {
     match form {
         "yyyyMMdd" => "%Y%m%d",
@@ -37,7 +37,7 @@ pub fn with_specifiers(form: &str) -> &str {
     }
 }
 
-/// The year and week of a day (since 1970) in one of the modes 0 to 7 of MySQL's `week`; `None` outside of the calendar.
+/// The year and week number of `days` since 1970, as MySQL's `WEEK` in `mode` 0 to 7; `None` outside years 0 to 9999.
 pub fn week(days: i32, mode: u8) -> Option<(i32, i32)> {
     Moment::of(i64::from(days).checked_mul(DAY_US)?).map(|moment| moment.week(Weeks::of(mode)))
 }
@@ -155,7 +155,7 @@ impl Reading<'_> {
         number.parse().ok()
     }
 
-    /// Match a name by its first `letters` letters, and return its index in `names`.
+    /// Consume one of `names`, cut to `letters` characters, from the input. Returns its index in `names`.
     fn name(&mut self, names: &[&'static str], letters: usize) -> Option<u32> {
         let short = |name: &'static str| name.get(..letters).unwrap_or(name);
         let named = |name: &&str| self.rest.get(..name.len()).is_some_and(|text| text.eq_ignore_ascii_case(name));
@@ -271,7 +271,7 @@ impl Moment {
         MONTHS[(self.month as usize - 1) % 12]
     }
 
-    /// Year and number of the week.
+    /// The week number of this date under the rules `weeks`, as `(year of that week, number)`.
     fn week(&self, weeks: Weeks) -> (i32, i32) {
         let start = weeks.start(self.year);
         if self.days < start {
@@ -292,9 +292,9 @@ impl Moment {
 struct Weeks {
     /// Weeks begin on Monday instead of Sunday.
     monday_first: bool,
-    /// The first week is the first with at least four days in the year, instead of the first that begins in it.
+    /// Whether week 1 is the first week with at least four days in the year, instead of the first that begins in it.
     four_days: bool,
-    /// Days before the first week belong to the previous year's last week, instead of week 0.
+    /// Whether days before week 1 belong to the previous year's last week, instead of week 0.
     of_year: bool,
 }
 
@@ -318,7 +318,7 @@ impl Weeks {
     }
 }
 
-/// The day number of January 1. Years outside the supported range are only used to find where weeks begin.
+/// January 1 of `year`, in days since 1970. Also handles the years -1 and 10000, which week numbering needs.
 fn first_day(year: i32) -> i32 {
     match u32::try_from(year).ok().and_then(|year| days_of(year, 1, 1)) {
         Some(day) => day,

@@ -18,12 +18,12 @@ thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// A per-thread zone cache. Loads and queries convert every row, so they must not take the database's lock each time.
+/// A per-thread zone cache. Loads and queries convert every row, and must not lock the zone database each time.
 #[derive(Default)]
 struct Cache {
     /// A reusable buffer for the zone's name, which is all that [`Tz`] exposes.
     name: String,
-    /// `None` for fixed offsets and for zones that the host lacks.
+    /// The cached rules by zone name; `None` for a zone that the host lacks.
     zones: Vec<(String, Option<TimeZone>)>,
     filled: Option<Instant>,
 }

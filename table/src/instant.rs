@@ -26,7 +26,7 @@ pub fn parse_date(text: &[u8], target: Option<Tz>) -> Option<i32> {
     calendar::parse_date(text).or_else(|| {
         let (written, suffix) = split(text)?;
         calendar::parse_date(written)?;
-        // The fraction must not round up into the next day.
+        // Drop the fractional seconds, so that they cannot round up into the next day.
         let seconds = calendar::parse_datetime(written.split(|byte| *byte == b'.').next()?, 0)?;
         i32::try_from(convert(seconds, suffix, target?)?.div_euclid(DAY_US)).ok()
     })
@@ -58,7 +58,7 @@ fn offset_seconds(suffix: &str) -> Option<i64> {
     }
     let offset = suffix.strip_prefix("UTC").or_else(|| suffix.strip_prefix("GMT")).unwrap_or(suffix);
     let (offset, label) = offset.split_at(offset.find([' ', '[']).unwrap_or(offset.len()));
-    // Three letters or more, so that neither `PM` nor PostgreSQL's `BC` passes for a label.
+    // Require three or more letters, so that `PM` and PostgreSQL's `BC` are not taken for zone abbreviations.
     let is_abbreviation = |name: &str| name.len() >= 3 && name.bytes().all(|byte| byte.is_ascii_uppercase());
     if !(label.is_empty() || is_abbreviation(&label[1..]) || (label.starts_with('[') && label.ends_with(']'))) {
         return None;

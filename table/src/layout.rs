@@ -27,7 +27,7 @@ pub struct LayoutPartition {
     pub id: u64,
     /// Partition name.
     pub name: String,
-    /// The partition's keys; `None` for the single partition of an unpartitioned table.
+    /// The partition's key range or list; `None` for the single partition of an unpartitioned table.
     pub range: Option<KeyRange>,
     /// Tablet ids in bucket order.
     pub tablets: Vec<u64>,

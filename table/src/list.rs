@@ -9,7 +9,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use coffer_stdx::{Error, Result};
 
 impl ListValue {
-    /// Read a literal's text (quotes removed).
+    /// Parse the text of a literal, without its quotes, as a value of type `kind`.
     pub fn parse(kind: ColumnType, text: &str) -> Result<ListValue> {
         match kind {
             ColumnType::Char { length } | ColumnType::Varchar { length } => {
@@ -40,7 +40,7 @@ impl ListValue {
     }
 }
 
-/// Whether a table may be partitioned by lists of this type.
+/// Whether a column of this type may be a LIST partition column.
 pub fn is_list_key(kind: ColumnType) -> bool {
     kind.is_range_key() || kind.is_text() || kind == ColumnType::Boolean
 }

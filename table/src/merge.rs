@@ -18,14 +18,14 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 const BATCH_ROWS: usize = 8 << 10;
-/// Input batches that the pool may hold beyond two per run before output is flushed.
+/// Number of input batches that a merge may hold, beyond two per run, before it flushes its output.
 const SPARE_BATCHES: usize = 16;
-/// Input with more sorted runs than this is treated as unordered.
+/// When sorting, input that consists of more sorted runs than this is treated as unordered.
 const MAX_SORTED_RUNS: usize = 16;
 
 const ORDER: SortOptions = SortOptions { descending: false, nulls_first: true };
 
-/// A row's location: the index of its batch in the pool, and its index in that batch.
+/// A row's location: the index of its batch in `Merge::pool`, and its index in that batch.
 type Place = (usize, usize);
 
 /// The columns of a merge and their aggregation rules.
@@ -34,7 +34,7 @@ pub struct Shape {
     arrow: SchemaRef,
     /// Number of leading key columns.
     keys: usize,
-    /// The aggregate of each value column; `None` keeps all rows.
+    /// The aggregate of each value column; `None` for DUPLICATE KEY tables, which keep all rows.
     rules: Option<Vec<Aggregate>>,
 }
 
@@ -93,18 +93,18 @@ struct Loaded {
     columns: Vec<ArrayRef>,
     rows: usize,
     keys: Option<Rows>,
-    /// Per rule, the values in a byte-comparable encoding; used for MIN, MAX and the sequence column.
+    /// Per value column, its values in a byte-comparable encoding; set only for MIN, MAX and the sequence column.
     orders: Vec<Option<Rows>>,
 }
 
-/// The completed groups of equal keys, and the one that is still open.
+/// The groups of rows with equal keys: the completed groups, and the one that is still open.
 #[derive(Default)]
 struct Groups {
     first: Vec<Place>,
     last: Vec<Place>,
-    /// Per rule, the winning row of each group, for rules that select a row.
+    /// Per value column, each group's selected row; used for MIN, MAX and REPLACE_IF_NOT_NULL.
     chosen: Vec<Vec<Place>>,
-    /// Per rule, the sum of each group, for SUM rules.
+    /// Per value column, each group's sum; used for SUM.
     sums: Vec<Vec<Option<Sum>>>,
     open: Option<Group>,
 }
@@ -142,7 +142,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         Ok(merge)
     }
 
-    /// Load the next batch of a run into the pool; returns whether there was one.
+    /// Load the next non-empty batch of the run at `cursor` into `pool`. Returns false at the end of the run.
     fn load(&mut self, cursor: usize) -> Result<bool> {
         for batch in self.cursors[cursor].input.by_ref() {
             let batch = batch?;
@@ -168,7 +168,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         compare_keys(&self.pool, next(a), next(b)).then(a.cmp(&b))
     }
 
-    /// The end index of the top cursor's rows that sort before the second cursor's next row.
+    /// The end index of the rows of cursor `top` that sort before every other cursor's next row, up to `BATCH_ROWS`.
     fn stretch(&self, top: usize) -> usize {
         let Cursor { slot, row, .. } = self.cursors[top];
         let most = self.pool[slot].rows.min(row + BATCH_ROWS);
@@ -427,7 +427,7 @@ pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
             order.sort_unstable();
             order.into_iter().map(|(_, row)| row).collect()
         }
-        // A few sorted runs, as in concatenated export files: the stable sort merges them.
+        // The input is a few sorted runs, as in concatenated export files. The stable sort merges such runs quickly.
         _ => {
             let mut order: Vec<u32> = (0_u32..).take(rows.num_rows()).collect();
             order.sort_by_key(|row| encoded.row(*row as usize));

@@ -25,7 +25,7 @@ pub fn format(array: &dyn Array, row: usize) -> String {
     out
 }
 
-/// As [`format`], but valid, compact JSON: keys are strings, and booleans are `true` and `false`.
+/// Like [`format`], but produces valid, compact JSON: keys are strings, and booleans are `true` and `false`.
 pub fn format_json(array: &dyn Array, row: usize) -> String {
     let mut out = String::new();
     write(&mut out, array, row, Style::Json);
@@ -99,7 +99,7 @@ fn scalar(out: &mut String, array: &dyn Array, row: usize, style: Style) {
     let options = FormatOptions::new().with_display_error(true);
     let text = ArrayFormatter::try_new(array, &options)
         .map_or_else(|error| error.to_string(), |formatter| formatter.value(row).to_string());
-    // JSON has no NaN and no infinity.
+    // JSON has no NaN or infinity, so in JSON quote any number whose text does not end with a digit.
     let is_bare =
         array.data_type().is_numeric() && (style == Style::Doris || text.ends_with(|last: char| last.is_ascii_digit()));
     if is_bare {

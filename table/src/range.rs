@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 
-/// A value of a partition column, in an order that matches SQL's.
+/// A value of a partition column. Its `Ord` matches the SQL ordering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scalar {
@@ -27,7 +27,7 @@ pub enum ListValue {
     Text(String),
 }
 
-/// One bound. NULL keys sort with [`Bound::Min`].
+/// One column's bound in a partition range. NULL keys sort as [`Bound::Min`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bound {
@@ -67,7 +67,7 @@ impl KeyRange {
         self.lower.as_slice() <= key && key < self.upper.as_slice()
     }
 
-    /// Whether both have the same keys, ignoring the order of lists.
+    /// Whether `self` and `other` cover the same keys, ignoring the order of LIST values.
     pub fn has_keys_of(&self, other: &KeyRange) -> bool {
         let [ours, theirs] = [self, other].map(|range| range.list.iter().collect::<HashSet<_>>());
         self.lower == other.lower && self.upper == other.upper && ours == theirs

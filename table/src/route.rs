@@ -14,7 +14,7 @@ use coffer_stdx::{Error, Result};
 use std::collections::{BTreeSet, HashMap};
 
 const NULL_BYTES: [u8; 4] = [0; 4];
-/// The target of a row that matches no partition.
+/// The partition or tablet index of a row that matches no partition.
 const NOWHERE: u32 = u32::MAX;
 
 /// Routes the batches of one load. Keeps the round-robin position of RANDOM tables between batches.
@@ -75,7 +75,7 @@ impl Router {
         Ok(self.collect(&targets))
     }
 
-    /// The distinct partition keys of some rows.
+    /// The distinct partition keys of the rows of `batch` at the indices `rows`.
     pub fn partition_keys(&self, batch: &RecordBatch, rows: &[u32]) -> BTreeSet<Vec<ListValue>> {
         rows.iter().map(|row| self.key(batch, *row as usize)).collect()
     }
@@ -112,7 +112,7 @@ impl Router {
         Ok(keys.chunks_exact(width).map(|key| self.partitions.find(key)).collect())
     }
 
-    /// The index of the LIST partition that has a row's key, or [`NOWHERE`].
+    /// The index of the LIST partition that has a row's key, or [`NO_PARTITION`].
     fn listed(&self, batch: &RecordBatch, row: usize) -> u32 {
         self.partitions.keys.get(&self.key(batch, row)).copied().unwrap_or(NOWHERE)
     }
@@ -134,7 +134,7 @@ impl Router {
     }
 }
 
-/// Partitions in the order of their ranges; bounds as numbers, MIN and MAXVALUE as the extremes of i128.
+/// A lookup table of partitions, sorted by range. Bounds are numbers, with the extremes of `i128` for unbounded ends.
 #[derive(Debug)]
 struct Partitions {
     width: usize,
@@ -191,7 +191,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// The index of the partition that contains `key`, or [`NOWHERE`].
+    /// The index of the partition that contains `key`, or [`NO_PARTITION`].
     fn find(&self, key: &[i128]) -> u32 {
         let (mut low, mut high) = (0, self.spans.len());
         while low < high {
@@ -208,7 +208,7 @@ impl Partitions {
         &bounds[partition * self.width..(partition + 1) * self.width]
     }
 
-    /// The position in `tablets` for a partition and bucket hash, or [`NOWHERE`].
+    /// The position in `tablets` for a partition and bucket hash, or [`NO_PARTITION`].
     fn tablet(&self, partition: u32, hash: u64) -> u32 {
         match self.spans.get(partition as usize) {
             Some((first, count)) => first + (hash % u64::from(*count)) as u32,
@@ -383,7 +383,7 @@ mod tests {
             };
             let row = batch(vec![Some(1)], vec![None], vec![None]);
             let mut counts = vec![0; buckets as usize];
-            // Transaction ids of one table are not consecutive.
+            // Skip ids, because the transaction ids of one table are not consecutive in practice.
             for transaction in (5_000..7_000).step_by(2) {
                 let mut router = Router::new(&schema(), &layout).unwrap().for_load(transaction);
                 counts[router.route(&row).unwrap().tablets[0].0 as usize] += 1;

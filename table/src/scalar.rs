@@ -35,7 +35,7 @@ impl Scalar {
         }
     }
 
-    /// The value as a number whose order is the value's order.
+    /// The value as an integer that sorts in the same order.
     pub fn order(self) -> i128 {
         match self {
             Scalar::Int(value) => value,
@@ -66,7 +66,7 @@ impl Bound {
             Bound::Min => match kind {
                 ColumnType::Date => calendar::format_date(calendar::FIRST_DAY),
                 ColumnType::DateTime { .. } => format!("{} 00:00:00", calendar::format_date(calendar::FIRST_DAY)),
-                // Print the minimum that clients expect, although Coffer's LARGEINT has one digit less.
+                // Clients expect `i128::MIN`, although Coffer's LARGEINT has only 38 digits.
                 ColumnType::LargeInt => i128::MIN.to_string(),
                 _ => whole_range(kind).map_or_else(|| "MINVALUE".to_owned(), |(lowest, _)| lowest.to_string()),
             },

@@ -20,8 +20,8 @@ pub struct Column {
     pub kind: ColumnType,
     /// Whether NULL is allowed.
     pub nullable: bool,
-    /// The DEFAULT clause, if any: load file text, `AUTO_INCREMENT(start)`, or CURRENT_TIMESTAMP or CURRENT_DATE for
-    /// the time of the load ([`Column::default_at`]).
+    /// The DEFAULT clause, if any: a value written as in a load file, `AUTO_INCREMENT(start)`, or CURRENT_TIMESTAMP or
+    /// CURRENT_DATE for the time of the load ([`Column::default_at`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
     /// Whether this is a key column, by which rows are sorted. Key columns come first.
@@ -50,7 +50,7 @@ impl Column {
         }
     }
 
-    /// Whether the column uses an extended type or attribute; see [`Schema::is_extended`].
+    /// Whether the column has a type or attribute that needs feature version 9; see [`Schema::is_extended`].
     pub fn is_extended(&self) -> bool {
         !self.kind.is_ordered()
             || matches!(self.kind, ColumnType::Binary { .. })
@@ -74,7 +74,7 @@ impl Column {
         self.default_is_now() && self.default.as_ref().is_some_and(|text| text.contains(" ON UPDATE "))
     }
 
-    /// The DEFAULT as load file text, for rows loaded at `now_us` (microseconds since 1970, UTC).
+    /// The DEFAULT, written as in a load file, for rows loaded at `now_us` (microseconds since 1970, UTC).
     pub fn default_at(&self, now_us: i64) -> Option<String> {
         match self.kind {
             ColumnType::DateTime { scale } if self.default_is_now() => Some(calendar::format_datetime(now_us, scale)),
@@ -117,7 +117,7 @@ pub enum RestoreSchema {
 }
 
 impl RestoreSchema {
-    /// How files of `snapshot` are restored into the table `existing`, or into a new table.
+    /// Decide whether files with the schema `snapshot` need conversion for the table `existing` (`None` for a new one).
     pub fn new(snapshot: &Schema, existing: Option<&Schema>) -> RestoreSchema {
         match existing.filter(|existing| existing.first_storage_mismatch(snapshot).is_some()) {
             Some(existing) => RestoreSchema::Converted { from: snapshot.clone(), to: existing.clone() },
@@ -158,7 +158,7 @@ impl Schema {
         }
     }
 
-    /// The position of the sequence column.
+    /// The position of the sequence column, whose largest value decides which of the rows with equal keys is kept.
     pub fn sequence(&self) -> Option<usize> {
         self.columns.iter().position(|column| column.aggregate == Some(Aggregate::Sequence))
     }

@@ -3,8 +3,8 @@
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::DataType;
 
-/// The size of a column's values in bytes. Equal values have equal sizes, so all replicas split their files at the same
-/// rows.
+/// The size of a column's values in bytes. It depends only on the values, so that all replicas split their files at the
+/// same rows.
 pub fn value_bytes(array: &dyn Array) -> usize {
     let rows = array.len();
     let span = |offsets: &[i32]| (offsets[0] as usize, (offsets[rows] - offsets[0]) as usize);

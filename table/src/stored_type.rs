@@ -1,7 +1,7 @@
 //! Compares a column's type in a file with its type in the table, and converts the file's values.
 //!
-//! A file has a narrower type if it was written before the column was widened. It has a wider type if release 0.1.0 compacted
-//! it while a backup was running; its values were all loaded under the narrower type, so they convert back without loss.
+//! A file has a narrower type if it was written before the column was widened. It has a wider type if release 0.1.0
+//! compacted it during a backup; its values were all loaded under the narrower type, so they convert back losslessly.
 
 use crate::model::Aggregate;
 use crate::schema::Column;
@@ -24,7 +24,7 @@ pub enum Fit {
 }
 
 impl Column {
-    /// How `stored` relates to the column's type. `Corrupt` if no widening connects the two.
+    /// How the file's type `stored` relates to the column's type. Fails with `Corrupt` if they are incompatible.
     pub fn fit(&self, stored: &DataType) -> Result<Fit> {
         let own = self.kind.arrow();
         if is_same(stored, &own) {
@@ -54,7 +54,7 @@ impl Column {
 }
 
 impl ColumnType {
-    /// The narrowest of the `stored` types that holds all of them, or this type if there is none.
+    /// The widest of the `stored` types, if it holds all the others and is narrower than `self`; otherwise `self`.
     pub fn narrowest_for(self, stored: &[&DataType]) -> ColumnType {
         let widest = stored.iter().find(|wide| stored.iter().all(|other| other == *wide || widens(other, wide)));
         match widest.filter(|widest| widens(widest, &self.arrow())) {
@@ -109,7 +109,7 @@ fn cast(values: &ArrayRef, kind: &DataType) -> Option<ArrayRef> {
     cast_with_options(values, kind, &CastOptions { safe: false, ..CastOptions::default() }).ok()
 }
 
-/// Narrow sums that were computed in a wider type, rounding or wrapping them as `own` would have.
+/// Convert sums from a wider type to `own`, rounding or wrapping them as if they had been computed in `own`.
 fn narrow_sums(values: &ArrayRef, own: &DataType) -> Option<ArrayRef> {
     let (scale, most) = match own {
         DataType::Float32 => return cast(values, own),

@@ -152,7 +152,7 @@ enum Values {
     Text { offsets: Vec<i32>, data: Vec<u8> },
 }
 
-/// Run `$do` with `$values` bound to the variant's vector, or `$text` for the text variant.
+/// Evaluate `$do` with `$values` bound to the variant's vector; for `Values::Text`, evaluate `$text` instead.
 macro_rules! each_vector {
     ($self:expr, $values:ident => $do:expr, $offsets:ident, $data:ident => $text:expr) => {
         match $self {
@@ -335,7 +335,7 @@ fn parse_large(text: &[u8]) -> Result<i128, Misfit> {
     parse_integral(text).ok_or(Misfit::Value)
 }
 
-/// A number of at most 38 digits whose fraction is zero, or `true` or `false`.
+/// Parse a number of at most 38 digits whose fraction is zero, or `true` (1) or `false` (0).
 fn parse_integral(text: &[u8]) -> Option<i128> {
     match parse_decimal(text, 38, 0) {
         Some(value) => rounding(text, 0).is_eq().then_some(value),
@@ -389,14 +389,14 @@ impl<'t> Written<'t> {
         self.whole.iter().chain(self.fraction)
     }
 
-    /// The number of leading digits that form the value at `scale`; the next digit rounds it. If negative, the value
-    /// rounds to zero.
+    /// How many leading digits remain after rounding to `scale` fractional digits; the next digit decides the rounding.
+    /// A negative count means that the value rounds to zero.
     fn kept(&self, scale: u8) -> i64 {
         self.whole.len() as i64 + i64::from(scale) + i64::from(self.exponent)
     }
 }
 
-/// Compare a decimal rounded to `scale` fractional digits with its exact `text`.
+/// How the number `text`, rounded to `scale` fractional digits, compares with its exact value.
 pub(crate) fn rounding(text: &[u8], scale: u8) -> Ordering {
     let Some(number) = Written::read(text) else { return Ordering::Equal };
     let kept = number.kept(scale);

@@ -55,7 +55,7 @@ pub enum ColumnType {
     String,
     /// JSON, stored as compact text of at most [`MAX_STRING_BYTES`].
     Json,
-    /// VARIANT: like JSON, and other text becomes a JSON string.
+    /// VARIANT: like JSON, except that text that is not valid JSON is stored as a JSON string.
     Variant,
     /// VARBINARY(length), at most [`MAX_STRING_BYTES`].
     Binary {
@@ -110,7 +110,7 @@ impl ColumnType {
         matches!(self, ColumnType::Json | ColumnType::Variant)
     }
 
-    /// Whether values have an order, as keys, MIN and MAX need.
+    /// Whether values of this type can be compared, which key columns, MIN and MAX require.
     pub fn is_ordered(self) -> bool {
         !matches!(self, ColumnType::Json | ColumnType::Variant | ColumnType::Nested(_))
     }
@@ -150,7 +150,7 @@ impl ColumnType {
     }
 }
 
-/// The form of SHOW CREATE TABLE and DESC, lower case: `decimal(15,2)`, `datetime(6)`.
+/// Prints the type in lower case, as SHOW CREATE TABLE and DESC do: `decimal(15,2)`, `datetime(6)`.
 impl fmt::Display for ColumnType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! Converts single column values from and to load file text.
+//! Converts single column values from and to their text form in load files.
 
 use crate::calendar::{format_date, format_datetime};
 use crate::model::Model;

@@ -10,7 +10,7 @@ impl Schema {
     /// Changes a column to a type that holds all values of its current type.
     pub fn widen_column(&mut self, at: usize, kind: ColumnType) -> Result<()> {
         let before = self.columns[at].clone();
-        // Existing rows keep the DEFAULT as the narrower type rounded it.
+        // Rows that predate the column must keep their value, so round its stored DEFAULT to the old, narrower type.
         if let Some(value) = self.added_text_mut(&before.name) {
             *value = kept_text(&before, value)?;
         }

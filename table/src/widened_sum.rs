@@ -1,8 +1,8 @@
 //! Sums over files that were written before and after a SUM column was widened.
 //!
-//! A sum wraps or rounds in its type, and compaction makes that permanent. For the result to be independent of compaction,
-//! values are always summed in the type that they were loaded under. Each type that the column had is a *stage*: the total of
-//! one stage is widened and added to the next. ALTER TABLE therefore never changes a visible value.
+//! A sum wraps or rounds in its type, and compaction makes that permanent. For the result to be independent of
+//! compaction, values are always summed in the type that they were loaded under. Each type that the column had is a
+//! *stage*: one stage's total is widened and added to the next, so ALTER TABLE never changes a visible value.
 //!
 //! A read gives each stage its own column ([`WidenedSums::split`]), merges as usual, and adds the columns up
 //! ([`WidenedSums::combine`]). Compaction only merges files of the same stages, under [`schema_of_file`].
@@ -21,17 +21,17 @@ use coffer_stdx::{Error, Result};
 #[derive(Debug)]
 pub struct WidenedSums {
     table: Schema,
-    /// The columns before a split and after combining.
+    /// The schema of batches before `split` and after `combine`.
     plain: SchemaRef,
-    /// The plain columns, then one column for each earlier stage.
+    /// The columns of `plain`, then one column for each earlier type of each widened column.
     shape: Shape,
-    /// For each widened column, the positions of its stages in `shape`. The last is the column itself.
+    /// For each widened column, the positions in `shape` of its earlier types' columns, then of the column itself.
     stages: Vec<Vec<usize>>,
 }
 
 impl WidenedSums {
-    /// Create the stage columns for batches with the columns of [`Shape::new`]. Returns `None` if none is a widened
-    /// SUM.
+    /// Plan the extra columns for batches with the key columns and the value columns at `values`, as in [`Shape::new`].
+    /// Returns `None` if no column in `values` is a widened SUM.
     pub fn new(table: &Schema, values: &[usize]) -> Result<Option<WidenedSums>> {
         if values.iter().all(|at| table.summed_as(&table.columns[*at].name).is_empty()) {
             return Ok(None);
@@ -50,12 +50,12 @@ impl WidenedSums {
         Ok(Some(WidenedSums { table: table.clone(), plain: Shape::new(table, values)?.arrow().clone(), shape, stages }))
     }
 
-    /// The shape of split batches.
+    /// The shape of the batches that [`WidenedSums::split`] returns.
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
-    /// Moves the values of a batch read from `file` to the columns of the file's stages.
+    /// Moves each widened column's values, in a batch read from `file`, to the column for the type that `file` stores.
     pub fn split(&self, batch: &RecordBatch, file: &FileSchema) -> Result<RecordBatch> {
         let fields = self.shape.arrow().fields();
         let nulls = |at: usize| new_null_array(fields[at].data_type(), batch.num_rows());
@@ -70,7 +70,7 @@ impl WidenedSums {
         RecordBatch::try_new(self.shape.arrow().clone(), columns).map_err(internal)
     }
 
-    /// Adds up the stages of a merged batch.
+    /// Adds up the per-type columns of each widened SUM column in a merged batch, undoing [`WidenedSums::split`].
     pub fn combine(&self, batch: &RecordBatch) -> Result<RecordBatch> {
         let mut columns = batch.columns().to_vec();
         for pair in self.stages.iter().flat_map(|stages| stages.windows(2)) {
@@ -84,7 +84,7 @@ impl WidenedSums {
     }
 }
 
-/// The table's schema with each widened SUM column in the type of the file's stage.
+/// The table's schema, with each widened SUM column in the type that it had when `file` was written.
 pub fn schema_of_file(table: &Schema, file: &FileSchema) -> Schema {
     let mut schema = table.clone();
     for column in &mut schema.columns {
@@ -96,8 +96,8 @@ pub fn schema_of_file(table: &Schema, file: &FileSchema) -> Schema {
     schema
 }
 
-/// The first stage whose type holds the file's values; stage 0 if the file predates the column, where it contributes 0
-/// or NULL.
+/// The index of the first of a column's successive types that holds the file's values. Returns 0 if the file predates
+/// the column, in which case it contributes 0 or NULL.
 fn stage(table: &Schema, column: &str, file: &FileSchema) -> usize {
     let stored = table.stored_name(column);
     let Some(field) = file.fields().iter().find(|field| field.name().eq_ignore_ascii_case(stored)) else { return 0 };
@@ -105,7 +105,7 @@ fn stage(table: &Schema, column: &str, file: &FileSchema) -> usize {
     table.summed_as(column).iter().take_while(is_narrower).count()
 }
 
-/// Orders the types of one column: every widening adds bytes or decimal digits.
+/// A sort key for the successive types of one column: every widening adds bytes or decimal digits.
 fn width(kind: &DataType) -> (Option<usize>, u8) {
     (kind.primitive_width(), if let DataType::Decimal128(precision, _) = kind { *precision } else { 0 })
 }

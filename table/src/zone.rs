@@ -26,7 +26,7 @@ pub fn standard(name: &str) -> &str {
     }
 }
 
-/// For an accepted but ambiguous abbreviation, a message with the meaning that applies and the names to use instead.
+/// A warning if `name` is an accepted but ambiguous abbreviation: how Coffer reads it, and what to use instead.
 pub fn ambiguity(name: &str) -> Option<String> {
     let name = name.trim().to_ascii_uppercase();
     let (meaning, others) = match name.as_str() {
@@ -49,7 +49,7 @@ pub fn to_local(micros: i64, zone: Tz) -> Option<i64> {
 /// moment of the transition.
 pub fn to_utc_seconds(micros: i64, zone: Tz) -> Option<i64> {
     let local = micros.div_euclid(SECOND_US);
-    // No zone is more than a day away from UTC.
+    // Every UTC offset is less than a day, so the result lies between these bounds.
     let (mut before, mut after) = (local - DAY_S, local + DAY_S);
     let old = offset(before, zone)?;
     let new = offset(local - old, zone)?;

@@ -42,7 +42,7 @@ impl Builder {
         self
     }
 
-    /// Start the processes without registering the backends and brokers with the frontend.
+    /// Do not register any node with the first frontend. The other frontends are then not started either.
     pub fn strangers(mut self) -> Builder {
         self.join = false;
         self
@@ -126,7 +126,7 @@ impl Builder {
             "fe" => {
                 table.insert("host".into(), text("127.0.0.1"));
                 table.insert("meta_dir".into(), text(&data));
-                // All frontends share the key file. With power cuts it is on the node's own disk, where it can be lost.
+                // Frontends share one key file, except with power cuts: then each has one on its own simulated disk.
                 let key = if self.power { node.data.join("key") } else { repos.to_owned() };
                 let key = key.with_file_name("metadata.key").display().to_string();
                 table.insert("metadata_key_file".into(), text(&key));
@@ -314,7 +314,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             eprintln!("{}", self.logs());
         }
-        // The script prints and records any leaked secret, which makes `tests/run` fail.
+        // The `leaks` script searches the cluster's directory for secrets. Any finding makes `tests/run` fail.
         let test = std::thread::current().name().unwrap_or("a test").to_owned();
         let _ = std::process::Command::new(crate::crate_dir().join("leaks")).arg(self.dir()).arg(test).status();
         if std::env::var_os("COFFER_TEST_KEEP").is_some()

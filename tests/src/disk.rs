@@ -16,7 +16,7 @@ impl SmallDisk {
         mount(&["-t", "tmpfs", "-o", &size, "none"], at).then(|| SmallDisk(at.to_owned()))
     }
 
-    /// Make it read-only, as a kernel does with a broken disk, or writable again.
+    /// Remount the disk read-only, as the kernel does with a broken disk, or writable again.
     pub fn set_read_only(&self, on: bool) -> anyhow::Result<()> {
         let option = if on { "remount,ro" } else { "remount,rw" };
         anyhow::ensure!(mount(&["-o", option], &self.0), "cannot {option} {}", self.0.display());

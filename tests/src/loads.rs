@@ -9,7 +9,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(240);
 pub const ROWS: u64 = 60;
 
-/// Load into `d.table`, retrying with the same label until the load is acknowledged.
+/// Send the rows of load `number` to `d.<table>`, retrying with the same label until the load is acknowledged.
 pub async fn load(cluster: &Cluster, table: &str, number: u64) -> Outcome {
     eventually(&format!("load {number} into {table}"), TIMEOUT, || async {
         let load = StreamLoad::new(cluster.leader().await?, "d", table).header("timeout", "30");
@@ -22,7 +22,7 @@ pub async fn load(cluster: &Cluster, table: &str, number: u64) -> Outcome {
     .await
 }
 
-/// Fail unless a table holds the first `loads` loads and nothing else.
+/// Fail unless `table` holds exactly the rows that [`load`] sends for the numbers `0..loads`.
 pub async fn compare(cluster: &Cluster, table: &str, loads: u64) -> Outcome {
     let mut sql = cluster.sql();
     sql.run("DROP TABLE IF EXISTS d.reference FORCE").await?;

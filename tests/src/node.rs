@@ -1,8 +1,8 @@
 //! Starts, stops, kills and freezes one real process, which never outlives its test.
 //!
 //! Dropping a [`Node`] kills the process, also when the test panics. If the test process itself dies, even by SIGKILL,
-//! a watchdog shell that receives process ids over a pipe sees the pipe close and kills the rest. The watchdog has its
-//! own process group, so that Ctrl-C does not reach it first.
+//! a watchdog shell, which receives process ids over a pipe, sees the pipe close and kills the remaining processes. The
+//! watchdog has its own process group, so that Ctrl-C does not reach it first.
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal};

@@ -37,7 +37,7 @@ impl PortBlock {
         anyhow::bail!("no free block of {BLOCK} ports between {FIRST} and {END}")
     }
 
-    /// The next loopback address of the block.
+    /// Take the block's next port and return it as `127.0.0.1:<port>`.
     pub fn address(&mut self) -> anyhow::Result<String> {
         anyhow::ensure!(self.next < self.end, "a test cluster has at most {BLOCK} ports");
         self.next += 1;

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 pub enum Loss {
     /// All unsynced changes are lost.
     All,
-    /// Unsynced file contents are lost, but all names survive, as after a periodic journal commit.
+    /// Unsynced file contents are lost, but all directory entries survive, as after a periodic journal commit.
     Bytes,
 }
 
@@ -20,7 +20,8 @@ pub enum Loss {
 #[derive(Debug)]
 pub struct Power {
     disks: PathBuf,
-    /// Holds the preload library and each disk's record of durable state.
+    /// A temporary directory for the `LD_PRELOAD` library and, per disk, its record of the synced files and
+    /// directories.
     own: TempDir,
 }
 
@@ -58,7 +59,7 @@ impl Power {
         Ok(())
     }
 
-    /// Start a new record for a disk, with its current contents durable.
+    /// Create the record of a disk's synced state, starting with the disk's current contents.
     fn begin(&self, disk: &str) -> anyhow::Result<()> {
         fs::create_dir(self.own.path().join(disk))?;
         self.shell(disk, "sync -f .")
@@ -68,7 +69,7 @@ impl Power {
     pub fn cut(&self, disks: &[&str], loss: Loss, kill: impl FnOnce()) -> anyhow::Result<()> {
         let records = disks.iter().map(|disk| File::open(self.own.path().join(disk)));
         let records: Vec<File> = records.collect::<Result<_, _>>()?;
-        // The locks block all further syncs, so that no more writes are acknowledged.
+        // Lock each disk's record. This blocks further syncs, so no write is acknowledged while processes are killed.
         records.iter().try_for_each(File::lock)?;
         kill();
         drop(records);
@@ -86,7 +87,7 @@ impl Power {
     }
 }
 
-/// Recreate the record's entry `key` at `place`. `put_before` tracks files already recreated, for hard links.
+/// Recreate the synced file or directory `key` of `record` at `place`. Files in `put_before` become hard links.
 fn put(record: &Path, key: &Path, place: &Path, put_before: &mut HashMap<PathBuf, PathBuf>) -> anyhow::Result<()> {
     let kept = record.join(key);
     if let Some(first) = put_before.get(key) {

@@ -33,7 +33,7 @@ impl S3 {
         )
     }
 
-    /// `bucket/prefix` for one test. Tests share a process, so each needs its own `suffix`.
+    /// A `bucket/prefix` for one test. The prefix is the process id, which tests share, so each needs its own `suffix`.
     pub fn place(&self, bucket: &str, suffix: &str) -> String {
         format!("{bucket}/{}{suffix}", std::process::id())
     }

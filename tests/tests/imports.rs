@@ -1,4 +1,4 @@
-//! Imports run one way: at every level of every crate, sibling modules form no cycle.
+//! Checks that sibling modules have no cyclic imports, at any level of any crate.
 //!
 //! A module may use the items of its ancestors, and `compat` may use anything.
 
@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// A module or item: the crate's directory, then the path inside the crate.
 type ItemPath = Vec<String>;
-/// The siblings that each module uses, itself or through its descendants.
+/// For each module, the sibling modules that it or its descendants use.
 type Graph = BTreeMap<ItemPath, BTreeSet<ItemPath>>;
 
 /// Read the modules in and below `dir`, without their tests.
@@ -32,7 +32,7 @@ fn read_modules(dir: &Path, parent: &[String], modules: &mut BTreeMap<ItemPath, 
     Ok(())
 }
 
-/// Identifiers, `::` and single characters, without comment lines.
+/// Splits `text` into identifiers, `::` and single characters, skipping comment lines.
 fn tokens(text: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     for mut rest in text.lines().map(str::trim).filter(|line| !line.starts_with("//")) {

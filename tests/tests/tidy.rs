@@ -78,7 +78,7 @@ fn sources() -> Vec<PathBuf> {
         collect(&root().join(member.as_str().expect("a path")), &mut found);
     }
     found.sort();
-    // Some members are inside others.
+    // Remove duplicates, because some workspace members are nested in others.
     found.dedup();
     found.iter().map(|path| path.strip_prefix(root()).expect("below the root").to_owned()).collect()
 }
@@ -160,7 +160,7 @@ fn testing_one_crate_selects_the_features_of_the_workspace() {
     let workspace = compiled("--workspace");
     let mut selections: Vec<String> =
         ALLOWED_DEPENDENCIES.iter().map(|(name, _)| format!("-p coffer-{name}")).collect();
-    // The selection with which `tests/run` builds the programs.
+    // Also check the package selection with which `tests/run` builds the binaries.
     selections.push("--workspace --edges no-dev".to_owned());
     let mut faults = Vec::new();
     for selection in selections {
@@ -195,7 +195,8 @@ fn only_the_query_crate_and_the_server_depend_on_datafusion() {
     assert_eq!(users, ["fe-query", "fe"]);
 }
 
-/// The manifests set `test = false` on programs that have a library, and `doctest = false` on libraries.
+/// Cargo would silently skip some tests: the manifests set `test = false` on binaries that have a library, and `doctest
+/// = false` on libraries.
 #[test]
 fn no_test_is_where_cargo_would_skip_it() {
     let mut faults = Vec::new();

@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// The id prefixes of a job's tasks, except its release task.
+/// The task kinds (id prefixes) that belong to a backup or restore job, except "release".
 pub(super) const JOB_KINDS: [&str; 6] = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];
 
 /// A class of tasks that share a concurrency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// Short work on tablets: publish, discard, drop, activate, release, emptying the trash.
+    /// Short tasks on tablets: publish, discard, drop, activate, release, unlink, and emptying the trash.
     Tablets,
-    /// Making snapshots, preparing restores.
+    /// Making snapshots, preparing restores, and estimating uploads.
     Snapshots,
     Uploads,
     /// Downloads and verifications.
@@ -80,9 +80,9 @@ pub fn lane(work: &Work) -> Lane {
     }
 }
 
-/// Id prefixes ("<kind>/<job>/") of the running tasks that must be cancelled before `work` starts. A new leader does
-/// not know every task that its predecessor started. A release must leave no task writing for the job, and two snapshot
-/// tasks would collide in one directory.
+/// Id prefixes ("<kind>/<job or tablet>/") of the running tasks that must be cancelled before `work` starts. A new
+/// leader does not know every task that its predecessor started. After a release, no task may still write for the job,
+/// and two snapshot tasks would collide in one directory.
 pub fn superseded_prefixes(work: &Work) -> Vec<String> {
     match work {
         // A pending removal of a surplus replica must not finish after the new copy is made.
@@ -116,8 +116,8 @@ pub async fn run(ctx: &TaskContext, work: Work) -> Result<Output> {
     Err(fault.map_or(error, |fault| Error::unavailable(format!("a data directory failed meanwhile: {fault}"))))
 }
 
-/// Probes the disks and returns the fault of any in `disks`. Only one probe runs at a time, and it serves all tasks
-/// that failed before it, so a hung disk or a repository outage ties up at most one thread.
+/// Probes the disks and returns the fault of the first failed one in `disks`. Only one probe runs at a time, and all
+/// tasks that failed before it share its result, so a hung disk or a repository outage ties up at most one thread.
 async fn fault_of(disks: &[Arc<Disk>], store: &Arc<TabletStore>, within: Duration) -> Option<String> {
     let failed = Instant::now();
     let look = async {

@@ -57,13 +57,13 @@ struct Running {
     cancel: CancellationToken,
     progress: ProgressSink,
     reported: v1::Progress,
-    /// Cancelled when the task has ended.
+    /// A token that is cancelled once the task has ended, so that other tasks can wait for its end.
     ended: CancellationToken,
 }
 
 #[derive(Debug)]
 struct Entered {
-    /// Signals the task's end on drop, even after a panic.
+    /// Cancels the task's `Running::ended` token on drop, even after a panic.
     ended: DropGuard,
     /// The end signals of the tasks that must finish first.
     after: Vec<CancellationToken>,
@@ -179,7 +179,7 @@ impl TaskQueue {
         let mut state = sync::lock(&self.state);
         state.running.remove(&result.id);
         if state.results.len() >= TASKS {
-            // Results have gone unsent for too long. Drop the oldest; the leader resends any task that it still needs.
+            // The queue of unsent results is full. Drop the oldest; the leader resends any task that it still needs.
             state.results.pop_front();
         }
         state.results.push_back(result);
@@ -205,7 +205,7 @@ impl TaskQueue {
         }
     }
 
-    /// Tasks waiting or running.
+    /// The number of queued and running tasks.
     pub fn running(&self) -> usize {
         sync::lock(&self.state).running.len()
     }
@@ -221,7 +221,7 @@ impl TaskQueue {
         let Some(at) = state.results.iter().position(|result| result.id == id) else { return };
         let mut result = state.results.remove(at).filter(is_full_success);
         if let Some(Output::Tablets(done)) = result.as_mut().and_then(|result| result.output.as_mut()) {
-            // The stats were sent, and would be stale if the result were sent again.
+            // Drop the tablet stats from the retained result, because they would be stale if it were sent again.
             done.stats = Vec::new();
         }
         state.delivered.extend(result);
@@ -266,12 +266,12 @@ fn is_full_success(result: &v1::TaskResult) -> bool {
     result.error.is_none() && failures == 0
 }
 
-/// "<kind>" of "<kind>/<job>/<part>".
+/// The "<kind>" part of a task id, "<kind>/<job>/<part>".
 fn kind(id: &str) -> &str {
     id.split('/').next().unwrap_or(id)
 }
 
-/// The backup or restore that a task belongs to: "upload/<job>/<part>".
+/// The id of the backup or restore job in a task id such as "upload/<job>/<part>". `None` for other kinds of task.
 fn job_of(id: &str) -> Option<u64> {
     let (kind, rest) = id.split_once('/')?;
     (kind == "release" || dispatch::JOB_KINDS.contains(&kind))

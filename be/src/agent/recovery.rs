@@ -1,4 +1,4 @@
-//! The Recovery service: lists this backend's replicas for the leader, and carries out its plan after a metadata recovery.
+//! The Recovery service: lists this backend's replicas, and carries out the leader's plan after a metadata recovery.
 
 use crate::agent::queue::TaskQueue;
 use crate::cluster::Cluster;
@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// A probe also tries this many of a copy's last versions. Replicas may differ by a few loads that were being published.
+/// How many of a copy's newest versions `Probe` also tries. Replicas may differ by a few partly published loads.
 const LAST_VERSIONS: u64 = 4;
 
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ impl RecoveryService {
         .await
     }
 
-    /// Runs blocking `work` for a leader that is not fenced off.
+    /// Runs blocking `work` with the leader's epoch, after rejecting a stale leader and fencing off all earlier ones.
     async fn run<T: Send + 'static>(
         &self,
         leader: Option<v1::RecoveryLeader>,

@@ -9,14 +9,14 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Facts that are constant for the life of the process.
+/// Properties of this process that are reported to the leader and never change.
 #[derive(Debug, Clone)]
 pub struct Process {
     pub start_time_ms: u64,
     pub http_port: u16,
 }
 
-/// The answer to a Hello. Blocking.
+/// Builds the `Registered` reply to the leader's Hello. Blocking.
 pub fn registered(process: &Process, store: &TabletStore) -> Result<v1::Registered> {
     Ok(v1::Registered {
         start_time_ms: process.start_time_ms,
@@ -61,7 +61,7 @@ pub fn heartbeat(store: &TabletStore, running_tasks: usize) -> v1::BackendHeartb
     }
 }
 
-/// A full report in messages of bounded size; also brings the disks' data bytes up to date.
+/// Builds a full tablet report, split into messages of bounded size. Also updates each disk's `data_bytes`.
 pub fn tablets(store: &TabletStore) -> Vec<v1::TabletReport> {
     let mut stats = Vec::new();
     let mut metas: HashMap<PathBuf, Vec<Arc<TabletMeta>>> = HashMap::new();
@@ -79,8 +79,8 @@ pub fn tablets(store: &TabletStore) -> Vec<v1::TabletReport> {
     in_parts(stats)
 }
 
-/// The data size of one disk's tablets. Files hard-linked by a restore count once, identified by hash rather than
-/// inode.
+/// The data size of one disk's tablets. A file that a restore hard-linked counts once; such files are identified by
+/// hash rather than inode.
 fn data_bytes(metas: &[Arc<TabletMeta>]) -> u64 {
     let linking = metas.iter().filter(|meta| meta.provenance.as_ref().is_some_and(|provenance| provenance.reused > 0));
     let linked: HashMap<&str, u64> =

@@ -50,7 +50,7 @@ impl AgentService {
         AgentService { shared: Arc::new(shared) }
     }
 
-    /// Tasks waiting or running.
+    /// The number of queued and running tasks.
     pub fn running_tasks(&self) -> usize {
         self.shared.queue.running()
     }

@@ -27,7 +27,7 @@ struct World {
     has_boundaries: bool,
     backups: Vec<TabletRecord>,
     packs: BTreeMap<PackId, Vec<u8>>,
-    /// The interesting cases that occurred.
+    /// The names of the edge cases that this run has exercised.
     covered: BTreeSet<&'static str>,
 }
 
@@ -67,7 +67,7 @@ impl World {
     fn compact(&self, rng: &mut StdRng) {
         let replica = self.replicas.choose(rng).unwrap();
         if rng.random_bool(0.6) {
-            // The next merge then forgets the DELETEs that only the replaced rowsets needed.
+            // Remove the replaced rowsets, so that the next merge drops the DELETE predicates that only they needed.
             replica.store.tablet(TABLET).unwrap().forget_replaced(Duration::ZERO).unwrap();
         }
         if rng.random_bool(0.3) && merge_once(replica, TABLET).unwrap() {
@@ -87,7 +87,7 @@ impl World {
     fn plan(&self, rng: &mut StdRng, local: TabletRecord) -> TabletRecord {
         let Some(newest) = self.backups.last() else { return local };
         if rng.random_bool(0.3) {
-            // Newer snapshots were dropped, packs were lost or became sparse, or the lineage is in doubt.
+            // Simulate dropped snapshots (an older base), lost or sparse packs, and a base with a different history.
             let mut some_packs =
                 || self.packs.keys().copied().filter(|_| rng.random_bool(0.2)).collect::<BTreeSet<_>>();
             let rules = Rules { unusable: some_packs(), sparse: some_packs(), round: Some(self.version) };
@@ -129,7 +129,7 @@ impl World {
     fn back_up(&mut self, rng: &mut StdRng) {
         let replica = self.replicas.choose(rng).unwrap().clone();
         let tablet = replica.store.tablet(TABLET).unwrap();
-        // Loads can overtake a job. Its version then comes from replaced rowsets, unless those are gone.
+        // Loads may commit after a job picks its version, which is then read from replaced rowsets if they still exist.
         let lag: u64 = if self.has_boundaries { 0 } else { rng.random_range(0..3) };
         let (meta, _pin) = tablet.pinned((self.version - lag).max(2), |_| true).unwrap_or_else(|_| tablet.hold());
         let local = record_of(&meta);

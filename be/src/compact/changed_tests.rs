@@ -13,7 +13,7 @@ use coffer_table::value::read_value;
 use coffer_table::{Column, ColumnType, Comparison, Condition, Predicate, Schema};
 use std::sync::Arc;
 
-/// Rows at a version under these columns, in order.
+/// Reads `columns` of the rows at `version`, using `schema`, in scan order.
 pub(super) fn read(store: &Arc<TabletStore>, version: u64, schema: &Schema, columns: &[&str]) -> Vec<String> {
     read_where(store, version, schema, columns, None)
 }

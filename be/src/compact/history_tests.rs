@@ -17,7 +17,7 @@ const SEEDS: u64 = 40;
 const STEPS: usize = 40;
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
-/// Types in the order in which they widen, each with values that overflow or round when summed.
+/// Families of types, each in widening order. Each type has test values that overflow or round when summed.
 const FAMILIES: [&[(ColumnType, [&str; 3])]; 4] = [
     &[
         (TinyInt, ["127", "100", "-3"]),
@@ -36,7 +36,7 @@ const FAMILIES: [&[(ColumnType, [&str; 3])]; 4] = [
         (DateTime { scale: 0 }, ["2024-01-01", "2024-01-01 10:00:00", "2024-01-01 10:00:00.6"]),
         (DateTime { scale: 6 }, ["2024-01-01", "2024-01-01 10:00:01", "2024-01-01 10:00:00.6"]),
     ],
-    // Sums of these are the same in any order, but two of the FLOAT 2^127 overflow only as a FLOAT.
+    // Sums of 2^127 and 0 do not depend on the order. 2^127 + 2^127 overflows a FLOAT but not a DOUBLE.
     &[(Float, ["1.7014118346046923e38", "0", "0"]), (Double, ["1.7014118346046923e38", "0", "0"])],
 ];
 
@@ -145,7 +145,7 @@ fn check(seed: u64) -> usize {
         }
         assert_eq!(rows(merged, version, &schema), rows(plain, version, &schema), "seed {seed}, step {step}");
     }
-    // Rewriting the files for a table without this history keeps the rows too.
+    // Converting the files to a schema with no column history (an empty `Past`) also preserves the rows.
     let (tablet, twin) = (plain.store.tablet(TABLET).unwrap(), Schema { past: Past::default(), ..schema.clone() });
     let mut meta = (*tablet.meta()).clone();
     meta.schema = schema.clone();

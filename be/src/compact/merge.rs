@@ -1,11 +1,11 @@
 //! Merges adjacent rowsets of a tablet into one.
 //!
 //! The rows are merged into a new file, which is synced. Then, with publishing locked, the inputs are recorded as
-//! replaced, the meta is replaced durably, and readers switch over. A crash before the meta is replaced leaves an
-//! unreferenced file, which the next start removes; after it the merge is complete. The meta names either the old
-//! rowsets or the new one, so no rows are lost or duplicated.
+//! replaced, the tablet's meta file is replaced durably, and readers switch over. A crash before that replacement
+//! leaves an unreferenced file, which the next start removes; after it the merge is complete. The meta file names
+//! either the old rowsets or the new one, so no rows are lost or duplicated.
 //!
-//! Readers pin the files of the old rowsets, and their versions stay readable for `replaced_keep_s`.
+//! Readers pin the files of the old rowsets, and the old versions stay readable for `replaced_keep_s`.
 
 use super::policy::{self, Size};
 use super::{Claimed, Compaction, segment};
@@ -34,7 +34,7 @@ pub(super) fn once(compaction: &Compaction, id: u64, size: Size) -> Result<bool>
     chosen_by(compaction, id, |segment, busy| policy::choose(segment, busy, size))
 }
 
-/// Merges the first rowsets that `choose` picks, given a segment and the version ranges that it must leave alone.
+/// Runs the first merge that `choose` picks, given each run from `segment::split` and the version ranges to skip.
 pub(super) fn chosen_by(
     compaction: &Compaction,
     id: u64,
@@ -46,7 +46,7 @@ pub(super) fn chosen_by(
     // Choose under the lock, so that no rowset is in two merges.
     let mut merging = sync::lock(&compaction.merging);
     let mut busy = versions(&merging, id);
-    // Another merge may have finished since the tablet was split.
+    // Also skip rowsets that another merge has replaced since `segment::split` ran.
     let range = |rowset: &Rowset| (rowset.from, rowset.to);
     let current: BTreeSet<(u64, u64)> = tablet.meta().rowsets.iter().map(range).collect();
     busy.extend(segments.iter().flat_map(|segment| &segment.rowsets).map(range).filter(|old| !current.contains(old)));
@@ -74,7 +74,7 @@ pub(super) fn chosen_by(
     Ok(true)
 }
 
-/// The versions of a tablet that are being merged.
+/// The inclusive version ranges of tablet `id` that are being merged.
 pub(super) fn versions(merging: &[Claimed], id: u64) -> Vec<(u64, u64)> {
     merging.iter().filter(|(tablet, ..)| *tablet == id).map(|(_, from, to)| (*from, *to)).collect()
 }
@@ -91,7 +91,7 @@ impl Drop for Claim<'_> {
     }
 }
 
-/// A merge output that no meta references yet. Removed on drop unless `keep` is called.
+/// A merged file that the tablet's metadata does not reference yet. Removed on drop unless `keep` is called.
 struct PendingOutput {
     path: PathBuf,
     file: DataFile,
@@ -132,7 +132,7 @@ fn write(
     }
     let files = inputs.iter().flat_map(|rowset| &rowset.files);
     let MergeColumns { read, written } = MergeColumns::new(&*origin, &meta.schema, files)?;
-    // DELETEs may name values that only the table's current types hold, so rows are narrowed after they were read.
+    // Read in the table's current types, which a DELETE's values may require, and narrow the rows only for writing.
     let columns: Vec<usize> = (0..read.columns.len()).collect();
     let plan = ReadPlan::build(origin, &read, &meta.deletes, &columns, read.arrow(), None)?;
     let mut writer = FileWriter::create(&tablet.dir(), &written)?;
@@ -207,7 +207,7 @@ fn install(
 struct Throttle<'a> {
     compaction: &'a Compaction,
     began: Instant,
-    /// The minimum duration of the whole merge.
+    /// How long the whole merge must take to stay within the configured rate.
     min_duration: Duration,
     rows: u64,
     done: u64,

@@ -5,8 +5,8 @@
 //! agree.
 //!
 //! Up to `compaction_workers` merges run at once, plus one small merge. Each uses one thread, up to `compaction_mib_s`
-//! MiB/s of reads and writes, and memory for [`crate::limits::MERGE_BYTES`] of rows and one row group. The extra slot
-//! exists because a 1 GiB merge takes a minute, during which small loads would reach the rowset limit.
+//! MiB/s of reads and writes, and memory for [`crate::limits::MERGE_BYTES`] of rows and one row group. The extra small
+//! merge is allowed because a 1 GiB merge takes a minute, during which small loads would reach the rowset limit.
 //!
 //! A crash leaves either the old rowsets and an unreferenced file, or the merged rowset; see [`merge`].
 
@@ -75,7 +75,7 @@ impl Compaction {
         }
     }
 
-    /// The merges that a tablet needs.
+    /// The sizes (small, large) of the merges that a tablet currently needs.
     fn wanted(&self, id: u64) -> impl Iterator<Item = Size> + use<> {
         let tablet = self.store.tablet(id).filter(|_| self.config.compaction_workers > 0);
         let merging = merge::versions(&sync::lock(&self.merging), id);
@@ -94,7 +94,7 @@ impl Compaction {
         (id, size, done.unwrap_or(false))
     }
 
-    /// Deletes replaced rowsets that are older than `replaced_keep_s`.
+    /// Deletes the rowsets that merges replaced more than `replaced_keep_s` ago.
     async fn forget_replaced(&self) {
         let (store, keep) = (self.store.clone(), Duration::from_secs(self.config.replaced_keep_s.get()));
         let forget = move || -> Result<()> {

@@ -48,7 +48,7 @@ fn schema(model: Model) -> Schema {
 enum Step {
     Load(Vec<Row>),
     Delete(Comparison, i32),
-    /// One version deletes the smaller keys and loads rows.
+    /// Deletes the rows with smaller keys and loads new rows, in a single version.
     Replace(i32, Vec<Row>),
     Overwrite(Vec<Row>),
     Merge,

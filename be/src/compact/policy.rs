@@ -3,14 +3,13 @@
 //! Rowsets fall into size classes: below 1 MiB, 4 MiB, 16 MiB and so on. Those of 256 MiB or more are left alone. The
 //! policy finds the smallest class with [`SAME_CLASS`] members ([`MIN_ROWSETS`] for the first class) that no larger
 //! rowset separates, and merges them with everything in between. So above 1 MiB a row is rewritten about once per
-//! class. An unlucky order of sizes can leave many rowsets; from [`MANY_ROWSETS`] on, smaller ones are merged together
-//! with larger ones.
+//! class. An unlucky order of sizes can leave many rowsets; from [`MANY_ROWSETS`] on, a merge may mix classes.
 //!
 //! Merges in the first class are small ([`Size`]): they take seconds at most and run alongside larger ones.
 //!
-//! Merges do not cross the tablet's boundaries. In key models, newer rowsets are also merged into the oldest one once
-//! they reach a quarter of its size, because only that frees the rows they overwrite. At half its size this merge may
-//! cross an older boundary.
+//! Merges do not cross a compaction boundary, a version after which an incremental backup starts. In tables that merge
+//! rows by key, newer rowsets are also merged into the oldest one once they reach a quarter of its size, because only
+//! that frees the rows they overwrite. At half its size this merge may cross an older boundary.
 
 use crate::tablet::{Rowset, TabletMeta};
 use std::collections::BTreeSet;
@@ -23,7 +22,7 @@ const SAME_CLASS: usize = 4;
 /// From this many mergeable rowsets on, merges may mix size classes.
 const MANY_ROWSETS: usize = 50;
 const MAX_ROWSETS: usize = 64;
-/// Maximum files per merge. Each holds one page per column in memory.
+/// Maximum input files per merge, because each open file keeps one Parquet page per column in memory.
 const MAX_FILES: usize = 64;
 /// Maximum input bytes per merge, which also bounds the merged file.
 const MAX_BYTES: u64 = 1 << 30;
@@ -32,19 +31,19 @@ const FIRST_CLASS_BYTES: u64 = 1 << 20;
 /// The class of rowsets that are too large to be merged.
 const TOO_LARGE: u32 = 5;
 
-/// A key model merges into its oldest rowset once that is at most this many times as large as the newer ones together.
+/// If rows merge by key, newer rowsets are merged into the oldest once it is at most this many times their total size.
 const BASE_MERGE_RATIO: u64 = 4;
-/// Like `BASE_MERGE_RATIO`, for a merge across an older boundary. The next backup to that repository then uploads at
-/// most three times the changed bytes.
+/// Like `BASE_MERGE_RATIO`, for a merge across an older compaction boundary. The next backup based on that boundary
+/// then uploads at most three times the changed bytes.
 const CROSSING_RATIO: u64 = 2;
-/// Number of latest boundaries that are never crossed: the newest backup and the visible version.
+/// How many of the latest compaction boundaries are never crossed: the newest backup's version and the visible version.
 const FIRM_BOUNDARIES: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Size {
-    /// Rowsets of the smallest class: at most 64 MiB.
+    /// A merge of rowsets in the smallest size class: at most 64 MiB in total.
     Small,
-    /// Rowsets of any larger class.
+    /// A merge of rowsets in any larger size class.
     Large,
 }
 
@@ -84,21 +83,21 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
     })
 }
 
-/// The runs of rowsets that no boundary separates, by position.
+/// The index ranges of the runs of rowsets that no compaction boundary separates.
 fn between_boundaries(meta: &TabletMeta) -> Vec<Range<usize>> {
     let mut cuts = BTreeSet::from([0, meta.rowsets.len()]);
     let is_crossed = |boundary: &u64| {
         meta.rowsets.iter().any(|rowset| !rowset.files.is_empty() && (rowset.from..rowset.to).contains(boundary))
     };
     for boundary in meta.boundaries.iter().filter(|boundary| !is_crossed(boundary)) {
-        // An empty rowset can grow across a boundary. It then stays apart from both sides.
+        // An empty rowset may span a boundary. Cut before and after it, so that it is merged with neither side.
         cuts.insert(meta.rowsets.partition_point(|rowset| rowset.to <= *boundary));
         cuts.insert(meta.rowsets.partition_point(|rowset| rowset.from <= *boundary));
     }
     cuts.iter().zip(cuts.iter().skip(1)).map(|(start, end)| *start..*end).collect()
 }
 
-/// The oldest non-empty rowset and its successors, if the successors are large enough to overwrite much of it.
+/// If rows merge by key: the oldest non-empty rowset plus newer ones, once they are big enough to overwrite much of it.
 fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usize>> {
     let first = meta
         .rowsets
@@ -106,7 +105,7 @@ fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usiz
         .position(|rowset| !rowset.files.is_empty())
         .filter(|_| !meta.schema.model.is_duplicate())?;
     let bytes = |range: Range<usize>| meta.rowsets[range].iter().map(size).sum::<u64>();
-    // A merge up to `end`, if the rowsets from `newer` on are large enough compared with those before.
+    // Chooses a merge in `first..end` if the rowsets from `newer` on have at least 1/`ratio` of the older ones' size.
     let merge = |newer: usize, end: usize, ratio: u64| {
         let window = fitting_prefix(&meta.rowsets, first..end, SAME_CLASS).filter(|window| window.end > newer)?;
         let (old, new) = (bytes(first..newer), bytes(newer..window.end));
@@ -141,7 +140,7 @@ fn choose_in_run(
     (first..(run.end + 1).saturating_sub(least)).find_map(|at| fitting_prefix(rowsets, at..run.end, least))
 }
 
-/// The longest prefix of `run` that fits the limits of one merge, if it is long enough to be worth merging.
+/// The longest prefix of `run` that fits the limits of one merge, if it has at least `least` rowsets.
 fn fitting_prefix(rowsets: &[Rowset], run: Range<usize>, least: usize) -> Option<Range<usize>> {
     let (from, mut end, mut files, mut bytes) = (run.start, run.start, 0, 0);
     while end < run.end && end - from < MAX_ROWSETS {
@@ -161,7 +160,7 @@ fn size(rowset: &Rowset) -> u64 {
 
 fn class_of(rowset: &Rowset) -> u32 {
     let units = size(rowset) / FIRST_CLASS_BYTES;
-    // 0 below one unit, then one more for each factor of four.
+    // Class 0 is below `FIRST_CLASS_BYTES`; each further class is four times as large.
     units.checked_ilog(4).map_or(0, |class| class + 1)
 }
 
@@ -211,7 +210,7 @@ mod tests {
         assert_eq!(found, [0, 0, 1, 1, 2, 4, TOO_LARGE]);
     }
 
-    /// The longest sequence of sizes up to `class` in which no class has enough neighbours to merge.
+    /// The longest sequence of rowset sizes, in classes up to `class`, in which no class has enough members to merge.
     fn mixed(class: u32) -> Vec<u64> {
         if class == 0 {
             return vec![1; MIN_ROWSETS - 1];

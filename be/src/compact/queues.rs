@@ -1,6 +1,6 @@
 //! Separate queues for small and large merges, so that neither kind blocks the other. No I/O.
 //!
-//! There is one more slot than workers, and large merges never use it, so small merges can always run.
+//! Up to `workers + 1` merges run at once, of which at most `workers` are large, so a small merge can always run.
 
 use super::policy::Size;
 use std::collections::{HashSet, VecDeque};

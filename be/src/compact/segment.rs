@@ -17,7 +17,7 @@ pub(super) fn split(tablet: &Tablet, mut meta: TabletMeta) -> Result<Vec<TabletM
     }
     let mut segments: Vec<TabletMeta> = Vec::new();
     for rowset in std::mem::take(&mut meta.rowsets) {
-        // All files of a rowset have one schema. Only the footer is read here; a merge verifies the files that it takes.
+        // All files of a rowset share one schema, so read only the first footer. The merge verifies its inputs later.
         let schema = match rowset.files.first() {
             Some(file) => {
                 let path = tablet.file_path(&file.name);

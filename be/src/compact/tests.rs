@@ -165,7 +165,7 @@ fn a_restart_cleans_up_an_interrupted_merge() {
     assert!(!tablet.dir().join("0.parquet").exists() && !tablet.has_replaced());
     assert_eq!((read(&second.store, 9, "").unwrap(), (*tablet.meta()).clone()), (rows.clone(), old));
     merge_all(&second);
-    // An unreadable list of replaced rowsets only loses their grace period.
+    // A corrupt list of replaced rowsets loses no current rows; the replaced rowsets are merely removed early.
     std::fs::write(tablet.dir().join("replaced"), b"garbage").unwrap();
     drop((tablet, second));
     let third = compaction(dir.path());

@@ -18,10 +18,10 @@ use tonic::{Response, Status};
 
 /// Retries long enough to outlast an election. Both calls are safe to repeat: a lost reservation only leaves a gap.
 const RETRY: Policy = Policy { attempts: 12, first_ms: 200, max_ms: 5_000 };
-/// A load reserves as many ids as it has used so far, up to this many.
+/// Cap on reserving ahead. A load reserves as many ids as it has used so far, or more if one batch needs them.
 const MAX_RESERVATION: u64 = 1 << 20;
 
-/// Creates the partitions for these keys, where the table's rule allows, and returns the new plan.
+/// Asks the leader to create partitions for `keys`, if the table's partitioning allows, and returns the new load plan.
 pub(super) async fn add_partitions(
     cluster: &Cluster,
     transaction_id: u64,
@@ -59,10 +59,10 @@ pub(super) struct Ids {
     next: i64,
     left: u64,
     used: u64,
-    /// The largest value that rows supplied, and whether the leader has yet to learn it.
+    /// The largest id that the input rows supplied, and whether it has yet to be reported to the leader.
     above: i64,
     unreported: bool,
-    /// Whether rows with equal ids would be merged. The id spans are tracked only in that case.
+    /// Whether rows with equal ids would be merged. `generated` and `supplied` are tracked only in that case.
     merges: bool,
     pub(super) generated: Option<v1::IdSpan>,
     pub(super) supplied: Option<v1::IdSpan>,
@@ -125,7 +125,7 @@ impl Ids {
         if self.generated.is_some_and(collides) { Err(auto_increment::collision()) } else { Ok(()) }
     }
 
-    /// Moves the table's counter past the supplied values, so that later ids cannot repeat them.
+    /// Moves the table's AUTO_INCREMENT counter past the ids in the input, so that later ids cannot repeat them.
     pub(super) async fn finish(&mut self, cluster: &Cluster) -> Result<()> {
         if self.unreported { self.reserve(cluster, 0).await } else { Ok(()) }
     }

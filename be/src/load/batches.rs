@@ -141,7 +141,7 @@ mod tests {
         assert!(parts.len() > 1 && parts.iter().all(|part| batch_bytes(part) <= BATCH_BYTES));
         assert_eq!(parts.iter().map(RecordBatch::num_rows).sum::<usize>(), 600_000);
         assert_eq!(cut(batch(&[1])).len(), 1);
-        // 4 bytes of the id, 4 of the offset, 2 of "n1".
+        // A row takes 10 bytes: 4 for the id, 4 for the string offset and 2 for "n1".
         assert_eq!((batch_bytes(&batch(&[1])), batch_bytes(&batch(&[10, 1]).slice(1, 1))), (10, 10));
     }
 

@@ -3,7 +3,7 @@
 //!
 //! A backend failure does not fail the load as long as each written tablet keeps a majority of its replicas; the
 //! frontend makes the final decision from the returned replica lists. A backend that is much slower than the majority
-//! is dropped in the same way, so that a failing disk does not slow down every load.
+//! is treated as failed, so that a failing disk does not slow down every load.
 
 use crate::limits::ROUTE_BUFFER_BYTES;
 use crate::load::LoadDeps;
@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A backend gets twice the time the majority needed to make its rows durable, plus this grace period. After that it
-/// misses the load and is repaired later.
+/// A backend gets twice the time that the majority needed to make the rows durable, plus this grace period. A slower
+/// backend is excluded from the load and repaired later.
 const FINISH_GRACE: Duration = Duration::from_secs(2);
 /// While sending rows, the total wait for one slow backend is limited to this plus the time the load spent on
 /// everything else.
@@ -36,10 +36,10 @@ const SEND_GRACE: Duration = Duration::from_secs(5);
 pub struct Coordinator {
     deps: LoadDeps,
     head: Arc<LoadHead>,
-    /// All partitions; the router may know only some.
+    /// All partitions of the load plan. `router` may be restricted to some of them.
     layout: Layout,
     router: Router,
-    /// Whether rows may go only to named partitions.
+    /// Whether the load is restricted to a list of partitions that the user named.
     restricted: bool,
     /// The input schema of [`Coordinator::push`].
     input: Arc<Schema>,
@@ -51,9 +51,9 @@ pub struct Coordinator {
     targets: BTreeMap<u64, Target>,
     pending: Vec<RecordBatch>,
     pending_bytes: usize,
-    /// Rows by tablet as (pending batch, row in it).
+    /// The pending rows of each tablet, as (index in `pending`, row index in that batch).
     routed: BTreeMap<u64, Vec<(usize, usize)>>,
-    /// Rows sent so far by tablet.
+    /// The number of rows sent so far, by tablet.
     sent: BTreeMap<u64, u64>,
     held: Held,
     begun: Instant,
@@ -81,8 +81,8 @@ impl Coordinator {
         Ok(coordinator)
     }
 
-    /// Begin one coordinator's part of a load. Backends wait for all senders, so if there are several, each connects to
-    /// every backend of the plan at the start, even if it will have no rows for it.
+    /// Begins one coordinator's part of a load. Backends wait for all coordinators (senders), so if there are several,
+    /// each connects to every backend of the plan at the start, even to one for which it will have no rows.
     pub fn as_sender(deps: &LoadDeps, plan: v1::LoadPlan, sender: Sender) -> Result<Coordinator> {
         let schema: Schema = parse(&plan.schema, "schema")?;
         let layout: Layout = parse(&plan.layout, "layout")?;
@@ -130,7 +130,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The table's columns as a load supplies them.
+    /// The schema of the batches that [`Coordinator::push`] accepts.
     pub fn schema(&self) -> &Arc<Schema> {
         &self.input
     }
@@ -173,7 +173,7 @@ impl Coordinator {
         for tablet in plan.tablets {
             self.replicas.entry(tablet.tablet_id).or_insert(tablet.backend_ids);
         }
-        // The other senders would not connect to a backend that came up since the load began.
+        // Add backends that came up since the load began only if this is the sole sender: others would not connect.
         if self.head.sender == Sender::ONLY {
             self.addresses.extend(plan.backends.into_iter().map(|backend| (backend.backend_id, backend.grpc)));
         }
@@ -216,7 +216,7 @@ impl Coordinator {
         check_majority(tablet, replicas.len(), &failed)
     }
 
-    /// Whether a slow backend may be dropped. Several senders could each drop a different one and lose the majority.
+    /// Only a sole coordinator may drop a slow backend: several could each drop a different one and lose the majority.
     fn may_drop_slow_backends(&self) -> bool {
         self.head.sender == Sender::ONLY
     }
@@ -258,7 +258,7 @@ impl Coordinator {
         }
     }
 
-    /// Drop backends that did not accept these rows in time, unless a tablet needs them for its majority.
+    /// Drops the `late` backends from the load. If a tablet would lose its majority, waits for them to accept `rows`.
     async fn drop_slow_backends(&mut self, late: Vec<u64>, rows: &Arc<Rows>) {
         let gone = self.failed().map(|(backend, _)| backend).chain(late.iter().copied()).collect();
         let spared = can_spare(&self.replicas, &gone);
@@ -372,7 +372,7 @@ fn remaining_wait(elapsed: Duration, waited: Duration) -> Duration {
     (SEND_GRACE + elapsed).saturating_sub(2 * waited)
 }
 
-/// Whether every tablet keeps a majority of its replicas without these backends.
+/// Whether every tablet keeps a majority of its replicas without the backends in `gone`.
 fn can_spare(replicas: &HashMap<u64, Vec<u64>>, gone: &HashSet<u64>) -> bool {
     let kept = |all: &Vec<u64>| all.iter().filter(|backend| !gone.contains(backend)).count();
     replicas.values().all(|all| kept(all) > all.len() / 2)
@@ -427,7 +427,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stalled_backend_does_not_block_a_load_with_a_majority() {
         let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        // The coordinator has no memory budget, so it sends rows immediately.
+        // Give the coordinator a memory budget of one byte, so that it sends rows immediately.
         let (own, one, two) = (deps(dirs[0].path(), 1), deps(dirs[1].path(), 64 << 20), deps(dirs[2].path(), 64 << 20));
         let addresses =
             [serve(TabletsService::new(one)).await, serve(TabletsService::new(two)).await, serve(Stuck).await];

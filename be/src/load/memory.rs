@@ -1,8 +1,8 @@
 //! A shared memory budget for the rows of all running loads.
 //!
-//! Loads never wait for memory, so they cannot deadlock on it. A holder above its share (the budget divided by the
-//! number of holders) writes its rows to files or forwards them before it accepts more. Total use therefore stays below
-//! the budget plus one message per holder.
+//! Loads never wait for memory, so they cannot deadlock on it. Each component that buffers rows is a *holder*
+//! ([`Held`]). A holder above its share (the budget divided by the number of holders) writes its rows to files or
+//! forwards them before it accepts more. Total use therefore stays below the budget plus one message per holder.
 //!
 //! Writing a file needs memory outside the budget, because its rows are read back, concatenated and sorted. So only a
 //! few files larger than [`SMALL_FILE_BYTES`] are written at a time, however many loads run. A writer that holds a
@@ -32,7 +32,7 @@ impl LoadMemory {
         Arc::new(LoadMemory { limit, holders: AtomicU64::new(0), gauge, permits: places, freed: Condvar::new() })
     }
 
-    /// Register a new holder with zero bytes.
+    /// Registers a new row buffer with the budget, starting at zero bytes.
     pub fn hold(self: &Arc<Self>) -> Held {
         self.holders.fetch_add(1, Ordering::Relaxed);
         Held { memory: self.clone(), bytes: 0 }
@@ -47,7 +47,7 @@ impl LoadMemory {
         })
     }
 
-    /// The number of bytes that each holder may currently use.
+    /// The bytes that each [`Held`] may currently use: an equal share of the budget.
     pub fn share(&self) -> usize {
         (self.limit / self.holders.load(Ordering::Relaxed).max(1)) as usize
     }
@@ -64,7 +64,7 @@ impl Drop for WritePermit<'_> {
     }
 }
 
-/// Memory reserved by one part of a load.
+/// Accounts for the memory of one row buffer (a coordinator's or a receiver's) until dropped.
 #[derive(Debug)]
 pub struct Held {
     memory: Arc<LoadMemory>,
@@ -77,7 +77,7 @@ impl Held {
         self.bytes = bytes;
     }
 
-    /// Whether this holder exceeds its share of the budget.
+    /// Whether this buffer exceeds its share of the budget.
     pub fn is_over(&self) -> bool {
         self.bytes > self.memory.share()
     }

@@ -38,7 +38,7 @@ pub struct Receiver {
     buffers: BTreeMap<u64, Buffer>,
     /// Rows received per tablet. The files may hold fewer, because rows with equal keys are merged.
     taken: BTreeMap<u64, u64>,
-    /// Bytes in memory, in buffers and in the file being written.
+    /// Bytes of rows in memory: those in `buffers`, plus those being written in the background.
     buffered: usize,
     held: Held,
 }
@@ -56,14 +56,14 @@ enum Writer {
     Gone,
 }
 
-/// Rows of one tablet that are not in a data file yet, in arrival order: first the runs, then the batches.
+/// Rows of one tablet that are not in a data file yet, in arrival order: first `runs` (spill files), then `batches`.
 #[derive(Debug, Default)]
 struct Buffer {
     runs: Vec<PathBuf>,
     batches: Vec<RecordBatch>,
     /// Bytes in memory.
     bytes: usize,
-    /// Bytes in runs and in memory.
+    /// Bytes in spill files and in memory together.
     total: usize,
 }
 
@@ -136,7 +136,7 @@ impl Receiver {
         self.held.set(bytes);
     }
 
-    /// Spill the largest tablet buffers to runs, freeing at least half of the buffered bytes.
+    /// Spills the largest tablet buffers to temporary files, freeing at least half of the buffered bytes.
     async fn spill(&mut self) -> Result<()> {
         let mut sizes: Vec<(usize, u64)> =
             self.buffers.iter().map(|(tablet, buffer)| (buffer.bytes, *tablet)).collect();
@@ -169,7 +169,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// Wait for the file being written.
+    /// Waits for the background file write, if any, to finish.
     async fn wait(&mut self) -> Result<()> {
         let writer = self.idle().await?;
         self.writer = Writer::Idle(writer);

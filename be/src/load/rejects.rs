@@ -60,7 +60,7 @@ pub fn with_line(reason: &str, line: &[u8]) -> String {
     format!("Reason: {reason}. src line [{shown}{dots}];")
 }
 
-/// `(name=value, ...)` of some columns of a row.
+/// Formats the given columns of a row as `(name=value, ...)`.
 pub fn describe_key(batch: &RecordBatch, schema: &Schema, columns: &[usize], row: usize) -> String {
     let value = |column: &usize| {
         let array = batch.column(*column);

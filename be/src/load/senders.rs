@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const MAX_SENDERS: u32 = 1_024;
-/// All senders connect when the load starts. One still missing after this timeout never will, or connected before this
-/// backend restarted.
+/// All senders connect when the load starts. A sender still missing after this timeout will never connect, or it
+/// connected before this backend restarted.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One of the coordinators of a transaction.
@@ -31,7 +31,7 @@ impl Sender {
     /// The single coordinator of an ordinary load.
     pub const ONLY: Sender = Sender { index: 0, count: 1 };
 
-    /// Sender `index`, from 0, of `count`. Earlier releases send a count of 0, which means 1.
+    /// Creates sender number `index` (from 0) out of `count`. Earlier releases send a count of 0, which means 1.
     pub fn new(index: u32, count: u32) -> Result<Sender> {
         let count = count.max(1);
         if index >= count || count > MAX_SENDERS {
@@ -88,7 +88,7 @@ enum Slot {
 }
 
 impl Writers {
-    /// Start writing as `sender`. Conflict if it has already sent rows of this transaction.
+    /// Starts writing as `sender`. Fails with `Conflict` if that sender has already sent rows of this transaction.
     pub(super) fn join(&self, store: &Arc<TabletStore>, transaction: u64, sender: Sender) -> Result<SenderWriter> {
         let mut open = sync::lock(&self.open);
         open.retain(|_, shared| shared.strong_count() > 0);
@@ -150,7 +150,7 @@ pub(super) struct SenderWriter {
 }
 
 impl SenderWriter {
-    /// The directory for one more file of a tablet. Blocking.
+    /// The staging directory in which to write a new file for `tablet`. Blocking.
     pub(super) fn dir(&mut self, tablet: u64) -> Result<PathBuf> {
         let mut state = sync::lock(&self.shared.state);
         self.shared.check(&state)?;

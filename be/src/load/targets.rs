@@ -1,8 +1,8 @@
-//! The backends that a load writes to: this one in process, the others over one `Tablets.Write` stream each.
+//! The backends that a load writes to (its *targets*): this one in process, others over a `Tablets.Write` stream each.
 //!
 //! A failure affects only that target; the coordinator decides whether enough are left. A target dropped before
 //! [`Target::finish`] tells its backend to discard the rows. Breaking the stream is not enough: a server cannot tell a
-//! cancelled call from a completed one, and backends of early builds would keep the partial rows as a complete load.
+//! cancelled call from a completed one, and older backends would keep the partial rows as a complete load.
 
 use crate::limits::WRITE_QUEUE;
 use crate::load::LoadDeps;
@@ -24,10 +24,10 @@ use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
-/// How long an aborted load, whose queued rows stay in memory, waits for a slow backend to read the abort.
+/// How long to wait for a slow backend to read a load's abort message. The queued rows stay in memory until then.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Rows of one tablet for one or more targets; encoded once, when the first remote target needs it.
+/// Rows of one tablet, shared by the backends that get them. Encoded once, when the first remote backend needs them.
 #[derive(Debug)]
 pub struct Rows {
     tablet: u64,
@@ -64,7 +64,7 @@ pub struct LoadHead {
 /// A queue item: rows, or `None` for the end of the load.
 type Next = Option<Arc<Rows>>;
 
-/// One backend of a load.
+/// One backend that a load writes to, with its send queue and the task that drains the queue.
 #[derive(Debug)]
 pub struct Target {
     backend: u64,
@@ -92,8 +92,8 @@ impl Target {
                 Some(address) => {
                     let forgotten = async {
                         ended.cancelled().await;
-                        // A backend that has received all rows needs no abort message: it cannot mistake a partial load
-                        // for a complete one.
+                        // Give the backend time to read the abort message. Stop waiting once the end marker is sent,
+                        // because the backend then has all rows and cannot keep a partial load.
                         let _ = tokio::time::timeout(ABORT_TIMEOUT, whole.cancelled()).await;
                     };
                     tokio::select! {
@@ -150,7 +150,7 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        // This has no effect on a finished task. An unfinished one never sees the end of the load, so it aborts.
+        // Cancelling has no effect on a finished task. An unfinished task aborts the load on its backend.
         self.cancelled.cancel();
     }
 }
@@ -185,7 +185,7 @@ async fn send(
         senders: head.sender.count(),
     };
     let open = v1::WriteMessage { kind: Some(write_message::Kind::Open(open)) };
-    // The end marker has no rows, so older backends ignore it.
+    // The end marker (`last: true`) has no rows, so older backends that do not know it ignore it.
     let end = v1::WriteBatch { tablet_id: 0, batch: encode_none(&head.schema)?, last: true };
     let (failed, mut failure) = mpsc::channel(1);
     let (over, whole) = (over.clone(), whole.clone());
@@ -208,7 +208,7 @@ async fn send(
                 }
                 None => (None, None),
             };
-            // Backends of all versions reject an empty message and discard the rows they received.
+            // An empty message aborts the load: backends of all releases reject it and discard the rows they received.
             Some((v1::WriteMessage { kind: batch.map(write_message::Kind::Batch) }, rows))
         }
     });

@@ -1,8 +1,8 @@
 //! The CloneTablet task: replaces this backend's replica with a copy of another backend's.
 //!
 //! Files that are identical in the old replica are hard-linked; the others are downloaded and checked against the
-//! BLAKE3 hash in the meta. The old replica is untouched until the new one is complete (see `tablet::replace`). If a
-//! source fails, the next one is tried.
+//! BLAKE3 hash in the tablet's metadata. The old replica is untouched until the new one is complete (see
+//! `tablet::replace`). If a source fails, the next one is tried.
 
 use crate::tablet::replace::{Replacement, check_description};
 use crate::tablet::{DataFile, TabletMeta, checksum_mismatch};

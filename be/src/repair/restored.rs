@@ -1,6 +1,6 @@
-//! Serves the tablets of a running restore to the other replicas.
+//! Serves the tablets of a running restore to the backends that restore other replicas of them.
 //!
-//! Streams are pulled: a message is read when the connection has room for it, so a slow receiver holds no thread.
+//! A message is read from disk only when the connection has room for it, so a slow receiver holds no thread.
 
 use crate::snapshot::find_in;
 use crate::tablet::layout::meta_file;
@@ -38,7 +38,7 @@ fn check_count(items: usize) -> Result<()> {
     )))
 }
 
-/// The directory and meta of a tablet that the job has completed here. Blocking.
+/// The directory and metadata of a tablet that restore `job` has downloaded here, activated or not. Blocking.
 fn find(store: &TabletStore, job: u64, tablet: u64) -> Result<Option<(PathBuf, TabletMeta)>> {
     match find_in(store, |layout| layout.restore_tablet(job, tablet))? {
         Some((_, dir)) => Ok(Some((dir.clone(), TabletMeta::load(&meta_file(&dir))?))),
@@ -46,7 +46,7 @@ fn find(store: &TabletStore, job: u64, tablet: u64) -> Result<Option<(PathBuf, T
     }
 }
 
-/// Stream the metas of the requested tablets that are complete on this backend.
+/// Streams the metadata of those requested tablets that are fully restored on this backend.
 pub(super) fn describe(
     store: Arc<TabletStore>,
     request: v1::DescribeRestoredTablets,
@@ -60,7 +60,7 @@ pub(super) fn describe(
     Ok(metas.try_filter_map(|meta| async { Ok(meta.map(|meta| v1::TabletDescription { meta: meta.into() })) }))
 }
 
-/// The bytes of the files, back to back.
+/// Streams the contents of the requested files, concatenated in request order.
 pub(super) async fn read(
     store: Arc<TabletStore>,
     request: v1::ReadRestoredFiles,
@@ -83,7 +83,7 @@ struct Files {
 }
 
 impl Files {
-    /// Only names that the tablets' metas list are accepted.
+    /// Resolves the requested files to paths. Fails on a name that its tablet's metadata does not list.
     fn named(store: &TabletStore, request: &v1::ReadRestoredFiles) -> Result<Files> {
         let mut waiting = VecDeque::new();
         for of_tablet in request.files.chunk_by(|one, next| one.tablet_id == next.tablet_id) {

@@ -2,8 +2,8 @@
 //! corrupt bytes that no query reads for months. A tablet with a corrupt file is marked bad, reported to the leader and
 //! repaired from another replica.
 //!
-//! A damaged tablet meta is rewritten from its copy in memory. It would otherwise go unnoticed until the next restart,
-//! possibly of all backends at once.
+//! A damaged tablet meta file is rewritten from its copy in memory. The damage would otherwise go unnoticed until the
+//! next restart, which may hit all backends at once.
 
 use crate::config::Config;
 use crate::tablet::TabletStore;
@@ -107,7 +107,7 @@ mod tests {
             assert_eq!(std::fs::read(&path).unwrap(), good);
         }
         assert_eq!(store.count(), 1);
-        // On a full disk a damaged meta is overwritten in place; a readable one never is.
+        // On a full disk, an unreadable meta file is overwritten in place, but a readable, outdated one is left alone.
         let path = meta_file(&store.tablet(8).unwrap().dir());
         let older = TabletMeta::empty(8, 1, 2, schema()).encode().unwrap();
         for (damage, after) in [(&b"nonsense"[..], &good), (&older, &older)] {

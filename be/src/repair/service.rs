@@ -1,4 +1,4 @@
-//! The `Replicas` service: serves metas and files of healthy tablets to backends that repair or restore theirs.
+//! The `Replicas` service: serves healthy tablets' metadata and files to backends that repair or restore replicas.
 //!
 //! A file is hashed while it is sent, so the source detects damage too: it marks its replica bad and returns an error,
 //! and the receiver discards the data.
@@ -39,7 +39,7 @@ impl ReplicasService {
 
     fn find_file(&self, wanted: &v1::ReadTabletFile) -> Result<(Arc<Tablet>, DataFile)> {
         let tablet = self.store.find(wanted.tablet_id)?;
-        // Files replaced by compaction are still served, because the peer may have fetched the meta earlier.
+        // Also serve files that compaction replaced, because the peer may have listed the files before the merge.
         let file = tablet.find_file(&wanted.name).ok_or_else(|| {
             Error::not_found(format!("tablet {} has no file {} any more", wanted.tablet_id, wanted.name))
         })?;
@@ -57,7 +57,7 @@ impl ReplicasService {
             if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) {
                 self.store.mark_file_bad(&tablet, &name, error.message());
             }
-            // Ignore the send error: the receiver has disconnected.
+            // Ignore a send error, which only means that the receiver has disconnected.
             let _ = out.send(Err(status::to_status(&error))).await;
         }
     }

@@ -1,5 +1,5 @@
 //! Tablet statistics that need no row reads: row counts, and minimum and maximum values from the Parquet footers.
-//! Frontends use them for planning, and to answer count, min and max where they are exact.
+//! Frontends use the statistics for planning and, when they are exact, to answer COUNT, MIN and MAX.
 
 use crate::tablet::meta::{DataFile, FIRST_VERSION};
 use crate::tablet::rows::counts_are_exact;
@@ -15,7 +15,7 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The statistics of a ticket's tablets, in ticket order. Fails with the same errors as a scan.
+/// The statistics of the tablets that `ticket` lists, in the same order. Fails with the same errors as a scan.
 pub(super) fn facts(store: &TabletStore, ticket: &v1::ScanTicket) -> Result<v1::ScanFacts> {
     let mut tablets = Vec::with_capacity(ticket.tablets.len());
     for wanted in &ticket.tablets {
@@ -80,14 +80,14 @@ fn has_table_type(file: &FileSchema, table: &Schema, name: &str) -> bool {
     stored.zip(table.index_of(name)).is_some_and(|(field, at)| *field.data_type() == table.columns[at].kind.arrow())
 }
 
-/// Read a file's Parquet footer, and whether the file is already verified. Verifying it here would read the whole file.
+/// Read a file's Parquet footer, skipping the costly checksum. The flag is whether the file was verified recently.
 fn read_footer(tablet: &Tablet, file: &DataFile) -> Result<(ParquetMetaData, bool)> {
     let (opened, verified) = tablet.open_unverified(file)?;
     let end = ParquetMetaDataReader::new().parse_and_finish(&opened).map_err(from_parquet)?;
     Ok((end, verified))
 }
 
-/// Convert a statistic for the reply. Strings are omitted, because footers truncate long ones.
+/// Convert a min or max value to its protobuf form. `None` for strings, because footers truncate long ones.
 fn to_wire(value: Value) -> Option<v1::ScanValue> {
     let kind = match value {
         Value::Whole(value) => v1::scan_value::Kind::Whole(value.to_le_bytes().to_vec().into()),

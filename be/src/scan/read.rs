@@ -17,7 +17,7 @@ use coffer_table::Schema;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Maximum rows in a batch without columns: more than any batch with columns has, and far from overflowing.
+/// Maximum rows in a count-only batch (one without columns): larger than any normal batch, but far from overflowing.
 const COUNT_ROWS: u64 = 1 << 30;
 
 /// A scan whose tablets are all available at the requested versions. It holds no thread between batches.
@@ -26,15 +26,15 @@ pub struct Scan {
     tablets: VecDeque<Wanted>,
     schema: SchemaRef,
     open: Option<RowReader>,
-    /// Rows still to be returned in batches without columns.
+    /// Rows of the current tablet that are still to be returned in count-only batches (those without columns).
     counted: u64,
     /// Rows remaining before the scan's limit.
     left: u64,
-    /// The rowset version ranges in which to read the tablet; only for single-tablet scans.
+    /// The version ranges of the replica whose scan this one resumes; they fix the row order. Single-tablet scans only.
     layout: Option<Vec<(u64, u64)>>,
 }
 
-/// A tablet to read; its files are pinned until the scan is done with it.
+/// A tablet to read. Its files stay pinned until the scan has finished reading it.
 #[derive(Debug)]
 struct Wanted {
     origin: Arc<dyn Origin>,
@@ -176,7 +176,7 @@ fn keep_after(meta: &mut TabletMeta, version: u64) -> Result<()> {
     Ok(())
 }
 
-/// The table's schema, if ALTER TABLE changed it. A tablet only gets the new schema with its next load.
+/// The table's schema from the ticket, set if ALTER TABLE changed it. A tablet's own copy lags until its next load.
 fn changed_columns(ticket: &v1::ScanTicket) -> Result<Option<Schema>> {
     if ticket.schema.is_empty() {
         return Ok(None);
@@ -355,7 +355,7 @@ mod tests {
             builder.end_row();
             load(&store, 7, version, &wide, &[builder.finish().unwrap()]);
         }
-        // First one file read directly, then two files that are merged.
+        // Version 2 has one file, which is read directly; version 3 has two files, which are merged.
         for version in [2, 3] {
             let narrow = v1::ScanTicket { narrow: true, ..ticket(&[(7, version)], &["a", "b", "c"], 0) };
             assert_eq!(rows(&store, &narrow).unwrap(), vec!["-1.25,123456789.01,5.50"; version as usize - 1]);

@@ -1,4 +1,4 @@
-//! Arrow Flight with two methods, `DoGet` and `GetFlightInfo` of a [`v1::ScanTicket`]; all others are not supported.
+//! The Arrow Flight service: `DoGet` returns the rows of a [`v1::ScanTicket`], and `GetFlightInfo` its statistics.
 
 use crate::limits::{SCAN_QUEUE, SCANS};
 use crate::metrics::Metrics;
@@ -66,7 +66,7 @@ impl ScanService {
     /// wait for each other at the frontend cannot deadlock here.
     async fn pump(self, mut scan: Scan, batches: Batches) {
         loop {
-            // The semaphore is never closed.
+            // `acquire_owned` fails only on a closed semaphore, and this one is never closed.
             let Ok(place) = self.permits.clone().acquire_owned().await else { return };
             let read = blocking(move || {
                 let some: Vec<_> = std::iter::from_fn(|| scan.next_batch().transpose()).take(READ_AHEAD).collect();

@@ -1,6 +1,6 @@
-//! The on-disk form of snapshots: bundles of several tablets, in `snapshot/<job>/<first>-<last>-<run>/`, where first
-//! and last bound the tablet ids. A bundle holds hard links `<tablet>-<file>`, the concatenated metas (`metas`) and
-//! their index (`index`).
+//! The on-disk form of snapshots. A *bundle* is a directory `snapshot/<job>/<first>-<last>-<run>/` for several tablets,
+//! with ids from `first` to `last`. It holds hard links named `<tablet>-<file>`, the tablets' concatenated metadata
+//! (`metas`) and an index into that file (`index`).
 //!
 //! Creating a directory and a meta file per tablet would take longer than all the links together.
 
@@ -45,13 +45,13 @@ impl AddAssign for Size {
     }
 }
 
-/// One tablet in the index.
+/// One tablet's entry in a bundle's `index` file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Entry {
     tablet: u64,
     version: u64,
     size: Size,
-    /// Offset of the tablet's meta in `metas`.
+    /// Byte offset of the tablet's metadata in the bundle's `metas` file.
     offset: u64,
     length: usize,
 }
@@ -62,7 +62,7 @@ pub(super) struct Writer {
     metas: Vec<u8>,
 }
 
-/// A bundle that still has its temporary name.
+/// A bundle directory that has not been renamed to its final name yet.
 pub(super) struct Written {
     pub(super) tmp: PathBuf,
     /// The bundle's final path.
@@ -81,7 +81,7 @@ impl Writer {
         self.index.iter().map(|entry| (entry.tablet, entry.size)).collect::<Vec<_>>().into_iter()
     }
 
-    /// Hard-link all files of a tablet from the directory `from`. An error names the file that caused it, if any.
+    /// Hard-link a tablet's files from `from` into the bundle. An error comes with the file that caused it, if any.
     pub(super) fn add<'a>(&mut self, from: &Path, meta: &'a TabletMeta) -> Result<(), (Option<&'a DataFile>, Error)> {
         for file in meta.files() {
             let linked = self.bundle.tmp.join(linked_name(meta.tablet_id, &file.name));
@@ -99,7 +99,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Write the metas and the index. They are durable only after the file system is synced.
+    /// Write the bundle's `metas` and `index` files. They are durable only after the file system is synced.
     pub(super) fn finish(self) -> Result<Written> {
         for (name, bytes) in [(METAS, self.metas), (INDEX, encode(&self.index)?)] {
             let path = self.bundle.tmp.join(name);
@@ -141,7 +141,7 @@ impl TabletSnapshot {
         self.entry.size
     }
 
-    /// The link to one of the tablet's files.
+    /// The path of the snapshot's hard link to the tablet file `name`.
     pub(crate) fn file_path(&self, name: &str) -> PathBuf {
         self.bundle.join(linked_name(self.entry.tablet, name))
     }
@@ -160,7 +160,7 @@ impl TabletSnapshot {
     }
 }
 
-/// A complete bundle.
+/// The directory of a complete bundle: the snapshots of several tablets.
 pub(crate) struct Bundle(Arc<Path>);
 
 impl Bundle {
@@ -177,7 +177,7 @@ impl Bundle {
     }
 }
 
-/// The bundles of a job that may hold one of these tablets. Blocking.
+/// The job's bundles (snapshot directories) whose id range includes one of `tablets`. Blocking.
 pub(crate) fn bundles(store: &TabletStore, job: u64, tablets: &[u64]) -> Result<Vec<Bundle>> {
     let mut wanted = tablets.to_vec();
     wanted.sort_unstable();

@@ -5,8 +5,8 @@ use crate::task::TaskContext;
 use coffer_proto::v1;
 use coffer_stdx::Result;
 
-/// Whether all the tablets are empty at their versions. The metadata usually proves that a row exists; otherwise key
-/// columns are scanned up to the first surviving row. Blocking.
+/// Whether all `tablets` are empty at their versions. The metadata usually proves that a row exists; otherwise each
+/// tablet is scanned up to its first undeleted row. Blocking.
 pub(super) fn all_deleted(ctx: &TaskContext, tablets: &[v1::TabletVersion]) -> Result<bool> {
     let mut doubtful = Vec::new();
     for wanted in tablets {

@@ -68,7 +68,7 @@ pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
     }
     asked.retain(|tablet| made.binary_search_by_key(&tablet.tablet_id, |(id, _)| *id).is_ok());
     let reader = ctx.clone();
-    // A snapshot that cannot be checked is still a good backup.
+    // A failure to check for remaining rows must not fail the backup, so assume that some rows remain.
     let all_deleted = blocking(move || deleted::all_deleted(&reader, &asked)).await.unwrap_or_else(|error| {
         tracing::warn!(job, %error, "cannot tell whether DELETEs left any rows in a snapshot");
         false
@@ -102,8 +102,8 @@ struct Linked {
     bundles: Vec<(PathBuf, Written)>,
 }
 
-/// Snapshots from an earlier run. A bundle that is invalid or has a tablet at another version is removed, and its
-/// tablets are linked again.
+/// The tablet snapshots that an earlier run of this task made. A bundle that is invalid or has a tablet at another
+/// version is removed, so that its tablets are linked again.
 async fn made_before(
     ctx: &TaskContext,
     job: u64,
@@ -129,7 +129,7 @@ async fn made_before(
     found.map_err(|error| Error::bug(format!("earlier snapshots of job {job}: {error}")))?
 }
 
-/// The wanted snapshots of a bundle; fails if one is unreadable or at another version.
+/// The bundle's snapshots of the `wanted` tablets (id to version). Fails if one is unreadable or at another version.
 fn check(bundle: &Bundle, wanted: &HashMap<u64, u64>) -> Result<Vec<TabletSnapshot>> {
     let mut found = Vec::new();
     for snapshot in bundle.snapshots()? {
@@ -173,7 +173,7 @@ async fn link_all(ctx: &TaskContext, job: u64, run: &RunId, tablets: Vec<v1::Tab
     all.await.map_err(|error| Error::bug(format!("snapshots of job {job}: {error}")))?
 }
 
-/// The open bundles for one group of tablets, by data directory.
+/// The bundle writers for one group of tablets, one per data directory.
 struct Writers {
     job: u64,
     /// The group's range of tablet ids.

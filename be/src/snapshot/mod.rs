@@ -34,8 +34,8 @@ pub(crate) fn find_in(
     Ok(None)
 }
 
-/// Makes file names unique to one run of a task. A cancelled run may keep doing file work briefly, which must not
-/// collide with the next run.
+/// A random id that makes file names unique to one run of a task. A cancelled run may briefly keep writing files, which
+/// must not collide with those of the next run.
 #[derive(Debug, Clone)]
 pub(crate) struct RunId(String);
 
@@ -52,8 +52,8 @@ impl RunId {
     }
 }
 
-/// Rename all entries to their final names, with two syncs per data directory. The directories are handled
-/// concurrently.
+/// Commit each data directory's batch of renames, concurrently. Each commit syncs the file system before and after its
+/// renames.
 pub(crate) async fn commit(batches: BTreeMap<PathBuf, Batch>) -> Result<()> {
     let commits = batches.into_iter().map(|(root, batch)| async move {
         tokio::task::spawn_blocking(move || batch.commit(&root))

@@ -1,6 +1,6 @@
-//! Removes a job's data from this backend: uploaded links early, and everything at the end. Missing files are ignored,
-//! so removal is idempotent. Leftovers from a crash, or on a data directory that recovers, are reported to the leader
-//! as jobs that still own data.
+//! Removes a job's data from this backend: a tablet's hard links once it is uploaded, and the rest when the job ends.
+//! Missing files are ignored, so removal is idempotent. If a crash or a failed data directory leaves files behind, the
+//! backend later reports to the leader that the job still owns data.
 
 use crate::snapshot::bundle::bundles;
 use crate::tablet::TabletStore;

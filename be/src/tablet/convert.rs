@@ -11,8 +11,8 @@ use coffer_table::Schema;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Replaces the files of `meta` in `dir` and returns the new meta, which the caller makes durable with them.
-/// `check_cancelled` is called for every batch. Blocking.
+/// Rewrites the files of `meta` in `dir` for the schema `target`. Returns the new meta; the caller must make it and the
+/// files durable. `check_cancelled` is called for every batch. Blocking.
 pub(crate) fn convert(
     dir: &Path,
     meta: &TabletMeta,

@@ -18,7 +18,7 @@ pub(crate) struct Copy {
 pub(crate) enum Choice {
     /// Serve the first copy, which contains all rows of the others.
     Serve(Copy, Vec<Copy>),
-    /// The copies have diverged: serve none.
+    /// The copies have diverged, so serve none. Holds the newest copy and the reason.
     Differ(Copy, String),
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn choose(mut copies: Vec<Copy>) -> Option<Choice> {
     }
 }
 
-/// Whether `newest` was exactly `older` when it was at that version.
+/// Whether `newest`, read at the version of `older`, has the same table, partition and rowsets as `older`.
 fn contains(newest: &TabletMeta, older: &TabletMeta) -> bool {
     newest.at(older.version).is_ok_and(|then| {
         (then.table_id, then.partition_id, &then.rowsets) == (older.table_id, older.partition_id, &older.rowsets)

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// On a small disk, 1/`RESERVE_DIVISOR` of the space is kept free.
+/// 1/`RESERVE_DIVISOR` of a disk is kept free, up to `DISK_RESERVE_BYTES`.
 const RESERVE_DIVISOR: u64 = 20;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct Disk {
     testing: Mutex<()>,
 }
 
-/// A guard for space that a restore is about to use; see [`Disk::promise`].
+/// A guard for space that a restore is about to use; see [`Disk::reserve_space`].
 #[derive(Debug)]
 pub(crate) struct Promise {
     disk: Arc<Disk>,
@@ -63,8 +63,8 @@ struct Claim {
     clock: TrashClock,
 }
 
-/// Counts the milliseconds for which the directory has been open, across restarts, to within one sweep interval. Unlike
-/// wall-clock time it never jumps, so a briefly wrong date does not empty the trash.
+/// The clock that ages trash entries: total milliseconds for which the directory has been open. A restart loses at most
+/// one sweep interval. Unlike wall-clock time it never jumps, so a wrong date cannot empty the trash.
 #[derive(Debug)]
 struct TrashClock {
     before_ms: u64,
@@ -153,7 +153,7 @@ impl Disk {
         )
     }
 
-    /// Backup and restore jobs that own directories here.
+    /// The ids of the backup and restore jobs that have a directory on this disk.
     pub(crate) fn jobs(&self) -> Result<Vec<u64>> {
         let mut jobs = id_entries(&self.layout.snapshots())?;
         jobs.extend(id_entries(&self.layout.restores())?);
@@ -170,7 +170,7 @@ impl Disk {
         self.promised_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes of tablets at the last report.
+    /// Total bytes of the tablets on this disk, as of the last report to the leader.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes.load(Ordering::Relaxed)
     }
@@ -179,7 +179,7 @@ impl Disk {
         self.data_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes in the trash at the last sweep.
+    /// Total bytes in this disk's trash, as of the last measurement.
     pub fn trash_bytes(&self) -> u64 {
         self.trash_bytes.load(Ordering::Relaxed)
     }
@@ -188,7 +188,7 @@ impl Disk {
         self.trash_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// The current time of the trash clock, in milliseconds.
+    /// The current time of this disk's [`TrashClock`], in milliseconds; 0 if the directory was never locked.
     pub(crate) fn trash_now(&self) -> u64 {
         let state = sync::lock(&self.state);
         let now = |clock: &TrashClock| clock.before_ms + clock.opened.elapsed().as_millis() as u64;
@@ -280,8 +280,8 @@ fn claim(layout: &DirLayout) -> Result<Claim> {
     for folder in layout.folders() {
         fsx::create_dir(&folder).context(|| format!("data directory {}", root.display()))?;
     }
-    // A missing or unreadable clock restarts at 0. Trash entries then seem to be from the future, and are kept for
-    // another period.
+    // If the clock file is missing or unreadable, restart at 0. Trash entries then seem to be from the future, and are
+    // kept for another retention period.
     let text = fs::read_to_string(layout.trash_clock()).unwrap_or_default();
     let clock = TrashClock { before_ms: text.trim().parse().unwrap_or(0), opened: Instant::now() };
     Ok(Claim { lock, clock })
@@ -322,7 +322,7 @@ fn read_text(path: &Path) -> Result<Option<String>> {
     }
 }
 
-/// The ids of the directory entries that are named by an id.
+/// The ids that name the entries of `folder`. Entries with other names are logged and skipped.
 pub(crate) fn id_entries(folder: &Path) -> Result<Vec<u64>> {
     let mut ids = Vec::new();
     for entry in fs::read_dir(folder).context(|| format!("list {}", folder.display()))? {
@@ -385,7 +385,7 @@ mod tests {
         fs::remove_dir_all(&root).unwrap();
         fs::rename(&aside, &root).unwrap();
         disk.probe().unwrap();
-        // A directory that cannot be locked at startup is locked as soon as possible.
+        // A directory that cannot be locked at startup is locked by the first probe that succeeds.
         fs::write(&aside, b"a file").unwrap();
         let late = open(&aside);
         assert!(!late.usable() && late.fault().unwrap().contains("aside") && late.space() == (0, 0));

@@ -1,12 +1,12 @@
 //! Manages the set of data directories: tablet placement and disk failures.
 //!
 //! A new tablet's directory is chosen from its id, weighted by free space. So directories of any size fill up evenly, a
-//! small table's tablets spread over several, and concurrent first loads choose the same one.
+//! small table's tablets spread over several directories, and concurrent first loads of a tablet choose the same one.
 //!
-//! All directories are probed every few seconds. The tablets on a failed one are reported as bad and never read. The
-//! leader repairs them from other replicas, into another directory of this backend or, if none is left, on another
-//! backend. When a directory recovers, its unrepaired tablets are served again, however stale; the rest go to its
-//! trash.
+//! All directories are probed every few seconds. The tablets in a failed directory are reported as bad and never read.
+//! The leader repairs them from other replicas, into another directory of this backend or, if none is left, on another
+//! backend. When a directory recovers, its unrepaired tablets are served again, however stale, and its old copies of
+//! repaired tablets go to the trash.
 
 use crate::sync;
 use crate::tablet::disk::{Disk, id_entries};
@@ -59,7 +59,7 @@ impl TabletStore {
         roomiest.cloned().ok_or_else(|| Error::unavailable("no data directory of this backend works"))
     }
 
-    /// Probe all disks: take the tablets on failed ones offline, and reattach those that recovered. Blocking.
+    /// Probe all disks: take the tablets on failed disks offline, and reattach the disks that recovered. Blocking.
     pub fn look_after_disks(&self) {
         for disk in self.disks() {
             match (disk.probe(), disk.usable()) {
@@ -92,7 +92,7 @@ impl TabletStore {
     fn fail(&self, disk: &Arc<Disk>, error: &Error) {
         let is_new = disk.usable();
         disk.set_fault(Some(error.message().to_owned()));
-        // Repeated on every probe, to catch tablets that an in-flight publish registered since the last one.
+        // Do this after every failed probe, because an in-flight publish may have registered more tablets on the disk.
         let lost: Vec<u64> =
             self.tablets().iter().filter(|tablet| Arc::ptr_eq(tablet.disk(), disk)).map(|tablet| tablet.id()).collect();
         let bad = |id: &u64| (*id, BadTablet { path: disk.layout().tablet(*id), reason: error.message().to_owned() });
@@ -114,7 +114,7 @@ impl TabletStore {
             return Err(Error::conflict(format!("it belongs to cluster {theirs}, not to {ours}")));
         }
         self.check_epoch(disk)?;
-        // Jobs may have ended while the disk was offline.
+        // Jobs may have ended while the disk was offline, so list the jobs with data here for the leader to release.
         let jobs = disk.jobs()?;
         self.staging().load(disk)?;
         let (mut back, mut old) = (0, 0);
@@ -122,7 +122,7 @@ impl TabletStore {
             // Lock per tablet: there may be 100,000 of them, and loads into other tablets must continue.
             let _no_publish = sync::lock(self.publishing());
             match self.tablet(id) {
-                // Already registered by an incomplete attempt, or by a publish in flight when the disk failed.
+                // Already registered by an earlier reattach attempt, or by a publish in flight when the disk failed.
                 Some(here) if Arc::ptr_eq(here.disk(), disk) => continue,
                 Some(_) => {
                     self.move_to_trash(disk, id)?;
@@ -153,12 +153,12 @@ impl TabletStore {
     }
 }
 
-/// Choose a disk with more than `bytes` free, weighted by free space. Consecutive tablet ids alternate between disks,
-/// and a tablet's choice is stable under small changes in free space.
+/// Choose the index of a disk with more than `bytes` free, weighted by `rooms` (free bytes per disk). Consecutive
+/// tablet ids are spread over the disks, and small changes in free space rarely change a tablet's disk.
 fn choose(tablet: u64, bytes: u64, rooms: &[u64]) -> Option<usize> {
     let fitting = || rooms.iter().enumerate().filter(|(_, room)| **room > bytes);
     let all = fitting().fold(0_u64, |sum, (_, room)| sum.saturating_add(*room));
-    // Multiples of the golden ratio spread over a circle more evenly than those of any other number.
+    // Fibonacci hashing: multiplying by 2^64 / golden ratio spreads consecutive ids evenly.
     let turned = u128::from(tablet.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let mut point = ((turned * u128::from(all)) >> 64) as u64;
     for (disk, room) in fitting() {

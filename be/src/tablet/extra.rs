@@ -1,4 +1,4 @@
-//! The folder `extra/` of a set-aside tablet: the rows of its later loads, as files that a stream load accepts.
+//! Writes `extra/` in a tablet that metadata recovery set aside: the rows of later loads, as files for a stream load.
 
 use crate::tablet::meta::{Rowset, TabletMeta};
 use coffer_rowset::{Directory, FileWriter, ReadPlan};
@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 pub(super) const EXTRA: &str = "extra";
 
-/// Fills `extra/` with the rows of the versions after `version`, under file names that sort by version. `rowsets` includes the
-/// replaced ones. `catalog` is the table's schema, if it still exists.
+/// Fills `extra/` with the rows of the versions after `version`, under file names that sort by version. `rowsets` must
+/// include those that compaction replaced. `catalog` is the table's schema, if the table still exists.
 pub(super) fn write(
     dir: &Path,
     meta: &TabletMeta,
@@ -38,15 +38,15 @@ pub(super) fn write(
     Ok(())
 }
 
-/// The rowset that follows `version`. If none starts at `version + 1`, it is an empty rowset that spans `version`, or
-/// an overwrite, which spans all earlier versions.
+/// The next rowset after `version`: the longest that starts at `version + 1`, or else the shortest that spans
+/// `version`. The latter is an empty rowset, or an overwrite, which spans all earlier versions.
 fn following(rowsets: &[Rowset], version: u64) -> Option<&Rowset> {
     let later = || rowsets.iter().filter(|rowset| rowset.to > version);
     let starting = later().filter(|rowset| rowset.from == version + 1).max_by_key(|rowset| rowset.to);
     starting.or_else(|| later().filter(|rowset| rowset.from <= version).min_by_key(|rowset| rowset.to))
 }
 
-/// The tablet's columns under the names that a load expects; `None` if its files have those names.
+/// The schema `own` with the column names that a load into `catalog` expects; `None` if the files already use them.
 fn renamed(own: &Schema, catalog: &Schema) -> Option<Schema> {
     let mut target = Schema { past: Past::default(), ..own.clone() };
     let mut differs = false;
@@ -59,7 +59,7 @@ fn renamed(own: &Schema, catalog: &Schema) -> Option<Schema> {
     differs.then_some(target)
 }
 
-/// Returns the name of the new file in `extra/`.
+/// Rewrite `rowset` as one file in `extra/`, with the column names of `target`. Returns the file's name.
 fn rewrite(dir: &Path, own: &Schema, rowset: &Rowset, target: &Schema) -> Result<String> {
     let columns: Vec<usize> = (0..own.columns.len()).collect();
     let plan = ReadPlan::build(Arc::new(Directory(dir.to_owned())), own, &[], &columns, target.arrow(), None)?;

@@ -18,7 +18,7 @@ use std::path::Path;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replaced {
     pub(crate) rowset: Rowset,
-    /// When the rowset was replaced, in milliseconds of the disk's trash clock (see `trash`).
+    /// When the rowset was replaced, in milliseconds on the clock of `Disk::trash_now`.
     pub(crate) since_ms: u64,
 }
 
@@ -63,7 +63,7 @@ impl History {
     }
 }
 
-/// Read a tablet's list of replaced rowsets, omitting active ones. An unreadable list counts as empty.
+/// Read a tablet's replaced rowsets, omitting any with active or missing files. An unreadable list counts as empty.
 pub(crate) fn read(dir: &Path, meta: &TabletMeta) -> Vec<Replaced> {
     let Ok(bytes) = fs::read(replaced_file(dir)) else { return Vec::new() };
     let mut found: Vec<Replaced> = meta::decode(&bytes).unwrap_or_default();

@@ -98,7 +98,7 @@ impl DirLayout {
         self.staging().join(transaction.to_string())
     }
 
-    /// The list of files that a load wrote. The load is complete on this disk once it exists.
+    /// The file that lists a load's data files. Once this file exists, the load is complete on this disk.
     pub fn staged_manifest(&self, transaction: u64) -> PathBuf {
         self.staged_load(transaction).join("manifest")
     }
@@ -107,7 +107,7 @@ impl DirLayout {
         self.staged_load(transaction).join(tablet.to_string())
     }
 
-    /// A spool file, which is unlinked right after it is opened.
+    /// A temporary file for spooling data, which is unlinked right after it is opened.
     pub fn spool(&self, name: &str) -> PathBuf {
         self.root.join(format!("spool-{name}"))
     }
@@ -120,7 +120,7 @@ impl DirLayout {
         self.snapshots().join(job.to_string())
     }
 
-    /// Restored tablets of all jobs that are not active yet.
+    /// The directory of restored tablets that are not active yet, with one subdirectory per job.
     pub fn restores(&self) -> PathBuf {
         self.root.join("restore")
     }
@@ -133,7 +133,7 @@ impl DirLayout {
         self.restore_job(job).join(tablet.to_string())
     }
 
-    /// Copies of other backends' replicas that are not active yet.
+    /// The directory of replicas that were copied from other backends and are not active yet.
     pub fn clones(&self) -> PathBuf {
         self.root.join("clone")
     }
@@ -146,7 +146,7 @@ impl DirLayout {
         self.root.join("trash")
     }
 
-    /// The trash entry of a tablet dropped at `time_ms` on the trash clock.
+    /// The trash entry of a tablet that was dropped at `time_ms`, on the clock of `Disk::trash_now`.
     pub fn trashed(&self, time_ms: u64, tablet: u64) -> PathBuf {
         self.trash().join(format!("{time_ms}-{tablet}"))
     }

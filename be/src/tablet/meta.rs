@@ -37,13 +37,13 @@ pub struct TabletMeta {
     /// The DELETE predicates that apply to older rowsets, in version order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<Deletion>,
-    /// Versions that compaction does not merge with later ones. Advisory: losing them only makes a backup larger.
+    /// Versions that compaction avoids merging with later ones. Advisory: losing the list only makes a backup larger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boundaries: Vec<u64>,
-    /// Set if a restore made the tablet.
+    /// The snapshot that the tablet was restored from, if a restore created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Box<Provenance>>,
-    /// The recovery epochs that issued the tablet's versions, each with its first version, as of the last publish.
+    /// `(epoch, first version)` for each recovery epoch that issued versions of this tablet, as of the last publish.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<(u64, u64)>,
 }
@@ -96,8 +96,8 @@ impl TabletMeta {
         self.replacing(predicate, Vec::new())
     }
 
-    /// The meta of the next version, in which `files` replace the rows that match `predicate`. [`Predicate::ALL`]
-    /// replaces the rowsets themselves, as a compaction up to the new version would.
+    /// The meta of the next version, in which `files` replace the rows that match `predicate`. With [`Predicate::ALL`],
+    /// a single new rowset replaces all earlier rowsets, as after a compaction up to the new version.
     pub fn replacing(&self, predicate: Predicate, files: Vec<DataFile>) -> TabletMeta {
         if predicate == Predicate::ALL {
             let (version, rows) = (self.version + 1, files.iter().map(|file| file.rows).sum());
@@ -134,7 +134,7 @@ impl TabletMeta {
         };
         let mut usable: Vec<&Rowset> = self.rowsets.iter().chain(replaced).filter(fits).collect();
         usable.sort_by_key(|rowset| rowset.from);
-        // For each reachable version: the fewest rowsets that cover it, and the last of them.
+        // Maps each reachable version to the fewest rowsets that cover the versions up to it: (count, last rowset).
         let mut ways: BTreeMap<u64, (usize, Option<&Rowset>)> = BTreeMap::from([(FIRST_VERSION, (0, None))]);
         for rowset in usable {
             let Some((count, _)) = ways.get(&(rowset.from - 1)).copied() else { continue };
@@ -293,7 +293,7 @@ mod tests {
         merged.check().unwrap();
         assert_eq!(merged.at(4).unwrap_err().kind(), ErrorKind::Conflict);
         assert_eq!(merged.at(5).unwrap(), merged);
-        // While the merged rowsets are kept, earlier versions and other layouts of the same version can be read.
+        // While the replaced rowsets are kept, earlier versions stay readable, as do other rowset combinations.
         let spans = |found: Result<TabletMeta>| -> Vec<(u64, u64)> {
             found.unwrap().rowsets.iter().map(|rowset| (rowset.from, rowset.to)).collect()
         };
@@ -333,7 +333,7 @@ mod tests {
         }
     }
 
-    /// The stored form of the optional fields that format 1 gained after b35f628. Never change it.
+    /// The stored form of the optional fields that were added to format 1 after commit b35f628. Never change it.
     const GOLDEN_OPTIONAL_FIELDS: &str = r#","boundaries":[2],"provenance":{"source_key":9,"version":2,"pieces":[{"from":2,"to":2,"digest":18446744073709551616}],"downloaded":3,"peer_copied":4,"reused":5}}"#;
 
     #[test]

@@ -28,8 +28,8 @@ impl Origin for Pinned {
         self.pin.tablet().open_verified(file)
     }
 
-    /// Handle a read error. A missing or corrupt file marks its tablet bad, unless the tablet was dropped or the file
-    /// replaced in the meantime.
+    /// Handle a read error by verifying the file. If it is missing or corrupt, mark the tablet bad, unless the tablet
+    /// was dropped or the file replaced in the meantime.
     fn failed(&self, file: &DataFile, error: Error) -> Error {
         let Pinned { store, pin } = self;
         let tablet = pin.tablet();

@@ -3,14 +3,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The snapshot's tablet that a tablet was restored from. Advisory: losing it only makes a restore download more.
+/// Describes the snapshot that a tablet was restored from. Advisory: without it, a later restore only downloads more.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
     /// The key by which the leader identifies the source tablet.
     pub(crate) source_key: Option<u64>,
     /// The last version that `pieces` describe; 0 if there are no pieces.
     pub(crate) version: u64,
-    /// The snapshot's rowsets with files and its DELETEs, sorted.
+    /// A fingerprint of each of the snapshot's non-empty rowsets and DELETEs, sorted by version.
     pub(crate) pieces: Vec<Piece>,
     /// Bytes restored from each source, kept so that a retried task reports the same result.
     pub(crate) downloaded: u64,
@@ -18,7 +18,7 @@ pub struct Provenance {
     pub(crate) reused: u64,
 }
 
-/// A rowset or a DELETE.
+/// The version range and content digest of a rowset or a DELETE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) from: u64,
@@ -35,14 +35,14 @@ impl Piece {
 }
 
 impl Provenance {
-    /// Whether both provenances cover versions `from..=to` with the same pieces.
+    /// Whether `self` and `other` both reach version `to`, and have the same `pieces` in the range `from..=to`.
     pub(crate) fn agrees(&self, other: &Provenance, from: u64, to: u64) -> bool {
         let overlaps = |piece: &&Piece| piece.from <= to && from <= piece.to;
         to <= self.version.min(other.version)
             && self.pieces.iter().filter(overlaps).eq(other.pieces.iter().filter(overlaps))
     }
 
-    /// Clear the pieces, once the rowsets no longer correspond to them.
+    /// Clear `pieces`. Call this when the tablet's rowsets no longer correspond to those of the snapshot.
     pub(crate) fn forget_pieces(&mut self) {
         (self.version, self.pieces) = (0, Vec::new());
     }

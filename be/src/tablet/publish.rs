@@ -25,9 +25,9 @@ pub struct Publish {
     pub table_id: u64,
     /// The table's schema. New tablets start with it, and existing ones adopt it if it is newer.
     pub schema: Schema,
-    /// The predicate of a DELETE or overwrite: matching rows of earlier versions are removed.
+    /// Set for a DELETE or an overwrite: rows of earlier versions that match this predicate are removed.
     pub delete: Option<Predicate>,
-    /// All tablets of the touched partitions that this backend holds.
+    /// This backend's tablets in the partitions that the load changes.
     pub tablets: Vec<PublishTablet>,
 }
 
@@ -37,14 +37,14 @@ pub struct PublishTablet {
     pub partition_id: u64,
     /// The version that the load creates.
     pub version: u64,
-    /// The load wrote rows for this tablet, so a replica that lacks them must reject the version.
+    /// Whether the load wrote rows for this tablet. If so, a replica that lacks them must reject the version.
     pub rows_expected: bool,
 }
 
-/// The leader's version history of each partition, by partition id.
+/// The compaction boundaries and lineages that the leader sends with a publish, by partition id.
 #[derive(Debug, Default)]
 pub(crate) struct Histories {
-    /// Compaction boundaries.
+    /// See [`TabletMeta::boundaries`].
     pub(crate) boundaries: BTreeMap<u64, Vec<u64>>,
     /// See [`TabletMeta::lineage`].
     pub(crate) lineages: BTreeMap<u64, Vec<(u64, u64)>>,
@@ -71,7 +71,7 @@ impl TabletStore {
         self.publish_with(publish, &Histories::default())
     }
 
-    /// Like [`TabletStore::publish`], and replaces the tablets' compaction boundaries and lineages.
+    /// Like [`TabletStore::publish`], but sets the tablets' compaction boundaries and lineages from `histories`.
     pub(crate) fn publish_with(&self, publish: &Publish, histories: &Histories) -> Vec<(u64, Error)> {
         let Histories { boundaries, lineages } = histories;
         let _one_at_a_time = sync::lock(self.publishing());
@@ -148,7 +148,7 @@ impl TabletStore {
             tablet.forget_deletes(&mut meta, &replaced);
             tablet.begin_replacing(&replaced)?;
         }
-        // Rows written with a newer schema must also be merged with it.
+        // Adopt the load's schema if it is newer, because the new rows must be merged under that schema.
         if publish.schema.past.changes > meta.schema.past.changes {
             meta.schema = publish.schema.clone();
         }
@@ -175,9 +175,9 @@ impl TabletStore {
     }
 }
 
-/// Until its first backup, a restored tablet keeps a boundary at its restored version, so that restoring that snapshot
-/// again downloads nothing. The current version is listed twice to fill `FIRM_BOUNDARIES`, so that compaction of a
-/// UNIQUE or AGGREGATE table may still merge across the restored version.
+/// The compaction boundaries of a restored tablet until its first backup. One is at the restored version, so that
+/// restoring that snapshot again downloads nothing. Compaction never crosses the last two (`FIRM_BOUNDARIES`), so the
+/// current version is listed twice; UNIQUE and AGGREGATE tables may then still merge across the restored version.
 fn restore_boundaries(meta: &TabletMeta) -> Vec<u64> {
     let restored =
         meta.provenance.as_ref().map(|provenance| provenance.version).filter(|version| *version > FIRST_VERSION);
@@ -201,7 +201,7 @@ fn link_staged_files(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: St
     Ok(staged.files)
 }
 
-/// Copy a file of known length. A leftover from an earlier attempt is in no meta and is overwritten.
+/// Copy a file and check that it has `bytes` bytes. Overwriting an earlier attempt's file is safe: no meta lists it.
 fn copy(from: &Path, to: &Path, bytes: u64) -> Result<()> {
     let copied = std::fs::copy(from, to).context(|| format!("copy {} to {}", from.display(), to.display()))?;
     if copied == bytes {

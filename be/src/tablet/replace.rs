@@ -18,14 +18,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A copy in progress. Dropping it before [`Replacement::commit`] removes its files.
+/// A copy of another backend's replica, in progress. Dropping it before [`Replacement::commit`] removes its files.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     store: Arc<TabletStore>,
     disk: Arc<Disk>,
     meta: TabletMeta,
     dir: PathBuf,
-    /// The old replica's files by length; most of them can be reused.
+    /// The old replica's files by size, as candidates for [`Replacement::reuse`].
     old: HashMap<u64, Vec<PathBuf>>,
 }
 
@@ -49,7 +49,7 @@ impl Replacement {
         self.dir.join(name)
     }
 
-    /// Link an identical file of the old replica, whatever its name. Returns whether there was one. Blocking.
+    /// Hard-link the old replica's file with the same hash as `file`, if any. Returns whether one was found. Blocking.
     pub(crate) fn reuse(&self, file: &crate::tablet::DataFile) -> Result<bool> {
         for candidate in self.old.get(&file.bytes).into_iter().flatten() {
             if hash_file(candidate).is_ok_and(|hash| hash == file.blake3) {
@@ -103,8 +103,8 @@ impl Drop for Replacement {
 }
 
 impl TabletStore {
-    /// Move every copy of a tablet to the trash. A copy on a failed disk stays; when the disk recovers, it is older
-    /// than the served one.
+    /// Move every copy of tablet `id` to the trash; only a failure on the disk `needed` is an error. A copy on a failed
+    /// disk stays; when that disk recovers, the copy is older than the served one.
     fn copies_to_trash(&self, id: u64, needed: &Arc<Disk>) -> Result<()> {
         for disk in self.usable_disks() {
             if !disk.layout().tablet(id).exists() {
@@ -130,7 +130,7 @@ fn files_by_length(dir: &Path) -> HashMap<u64, Vec<PathBuf>> {
     files
 }
 
-/// Reject a meta that does not have the expected ids and version.
+/// Check that `meta` has the expected ids and is at `version` or later.
 pub(crate) fn check_description(
     meta: &TabletMeta,
     tablet: u64,

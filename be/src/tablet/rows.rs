@@ -7,7 +7,7 @@ pub(crate) fn within(ranges: &[Range], rowset: &Rowset) -> bool {
     ranges.iter().any(|(from, to)| *from <= rowset.from && rowset.to <= *to)
 }
 
-/// The ranges of the rowsets with files.
+/// The version ranges of the rowsets that have files.
 pub(crate) fn ranges(meta: &TabletMeta) -> Vec<Range> {
     let full = meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty());
     full.map(|rowset| (rowset.from, rowset.to)).collect()

@@ -46,8 +46,8 @@ impl SetAside {
         Ok(found)
     }
 
-    /// The tablet at a version, under the catalog's schema. `None` if compaction merged that version away, or if it needs a
-    /// file that is missing or has columns that the catalog does not know.
+    /// The tablet's meta at `version`, under the catalog's `schema`. `None` if compaction merged that version away, or
+    /// if the version needs a file that is missing or damaged, or a file or DELETE that does not fit `schema`.
     pub(crate) fn cut(&self, version: u64, schema: &Schema) -> Option<TabletMeta> {
         let same_schema = self.meta.schema == *schema;
         let bad = fs::read_to_string(self.dir.join(BAD)).unwrap_or_default();
@@ -63,16 +63,16 @@ impl SetAside {
         applies.then(|| TabletMeta { schema: schema.clone(), boundaries: Vec::new(), ..meta })
     }
 
-    /// Whether a file has exactly the values that `schema` reads from it.
+    /// Whether `schema` can read `file` without loss. `is_merged` means that the file's rowset spans several versions.
     fn fits(&self, file: &DataFile, is_merged: bool, schema: &Schema) -> bool {
         let origin = Directory(self.dir.clone());
         let Ok(stored) = columns_of(&origin, file) else { return false };
         let stored: BTreeSet<String> = stored.iter().map(|name| name.to_ascii_lowercase()).collect();
         let wanted: BTreeSet<String> =
             schema.columns.iter().map(|column| schema.stored_name(&column.name).to_ascii_lowercase()).collect();
-        // A later ALTER TABLE could give the stored name of an unknown column to a new one.
+        // Reject unknown columns: a later ALTER TABLE could add a new column under the same stored name.
         let has_unknown = stored.difference(&wanted).any(|name| !schema.past.retired.contains(name));
-        // A merge after DROP COLUMN omits the column, so the file would seem to predate that column.
+        // Reject a file whose merge omitted a dropped column that `schema` still has; it would seem to predate it.
         let has_lost = is_merged && wanted.difference(&stored).any(|name| self.meta.schema.past.retired.contains(name));
         !has_unknown && !has_lost && has_wider_column(&origin, file, schema).is_ok_and(|is_wider| !is_wider)
     }
@@ -83,7 +83,7 @@ impl SetAside {
         let rowsets = [&self.meta.rowsets[..], &self.replaced].concat();
         if let Err(error) = extra::write(&self.dir, &self.meta, &rowsets, version, catalog) {
             tracing::error!(path = %self.dir.display(), %error, "cannot prepare the later rows of a set-aside tablet");
-            // A partial folder would look complete.
+            // Remove the partial folder, because it would look complete.
             let _ = fsx::remove(&self.dir.join(extra::EXTRA));
         }
     }
@@ -99,12 +99,12 @@ pub(crate) struct Reinstatement {
 }
 
 impl TabletStore {
-    /// From now on, a recovered data directory with an older epoch stays out of service.
+    /// Raise the required epoch. A failed data directory that comes back with an older epoch stays out of service.
     pub(crate) fn require_epoch(&self, epoch: u64) {
         self.epoch.fetch_max(epoch, Ordering::Relaxed);
     }
 
-    /// Refuses a returning data directory whose tablets the leader has not compared with the recovered metadata.
+    /// Fails if `disk` has tablets and missed a metadata recovery, because the leader has not reconciled them.
     pub(super) fn check_epoch(&self, disk: &Disk) -> Result<()> {
         let required = self.epoch.load(Ordering::Relaxed);
         if disk.epoch()? >= required {
@@ -118,7 +118,7 @@ impl TabletStore {
         }
     }
 
-    /// The metadata of the tablets in a disk's `data/`. A bad one is included, because it may be served again after a restart.
+    /// The metas of the tablets in a disk's `data/`, including bad tablets, which may be served again after a restart.
     pub(crate) fn metas_on(&self, disk: &Arc<Disk>) -> Vec<Arc<TabletMeta>> {
         let healthy = self.tablets().into_iter().filter(|tablet| Arc::ptr_eq(tablet.disk(), disk));
         let bad = self.bad_tablets().into_iter().map(|(id, _)| meta_file(&disk.layout().tablet(id)));
@@ -126,7 +126,7 @@ impl TabletStore {
         healthy.map(|tablet| tablet.meta()).chain(bad).collect()
     }
 
-    /// Takes tablets out of service and moves them to the folder of `epoch`. Those that are not on the disk are skipped.
+    /// Takes `tablets` out of service and moves them to `set_aside/<epoch>/`. Tablets not on `disk` are skipped.
     pub(crate) fn set_aside(&self, disk: &Arc<Disk>, epoch: u64, tablets: &[u64]) -> Result<()> {
         let _no_publish = sync::lock(self.publishing());
         let layout = disk.layout();
@@ -141,7 +141,7 @@ impl TabletStore {
         fsx::sync_filesystem(disk.root())
     }
 
-    /// Moves tablets that were dropped after the metadata was saved from the trash to the folder of `epoch`.
+    /// Moves `tablets`, which were dropped after the recovered metadata was saved, from the trash to `set_aside/`.
     pub(crate) fn rescue_trashed(&self, disk: &Arc<Disk>, epoch: u64, tablets: &[u64]) -> Result<()> {
         if tablets.is_empty() {
             return Ok(());
@@ -179,7 +179,7 @@ impl TabletStore {
     }
 }
 
-/// Move `dir` to a set-aside folder. If `folder` already has that tablet, the next free number is used.
+/// Move `dir` to `set_aside/<folder>/<tablet>`. If that path exists, the next free folder number is used.
 fn move_aside(disk: &Disk, dir: &Path, mut folder: u64, tablet: u64) -> Result<()> {
     let layout = disk.layout();
     while layout.set_aside_tablet(folder, tablet).exists() {
@@ -205,7 +205,7 @@ mod tests {
     const EPOCH: u64 = 500;
     const TABLET: u64 = 7;
 
-    /// A store with a set-aside tablet that has one row per version up to 4.
+    /// A store with one tablet at version 4, which got one row in each of the versions 2 to 4.
     fn ahead(root: &Path) -> Arc<TabletStore> {
         let store = TabletStore::open(&[root.to_owned()]).unwrap();
         (2..=4).for_each(|version| load(&store, TABLET, version, &schema(), &[batch(&[version as i32])]));
@@ -227,7 +227,7 @@ mod tests {
     fn a_replica_returns_at_the_recovered_version_and_its_later_files_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         let copy = set_aside(&ahead(dir.path()));
-        // Restart between the two steps, and run each step twice.
+        // Restart between setting aside and reinstating, and run each of the two steps twice.
         let store = TabletStore::open(&[dir.path().to_owned()]).unwrap();
         assert!(store.tablet(TABLET).is_none());
         set_aside(&store);

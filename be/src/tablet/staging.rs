@@ -80,7 +80,7 @@ impl Staging {
         Ok(())
     }
 
-    /// Loads that wait for a publish or a discard.
+    /// The transaction ids of the loads that wait for a publish or a discard.
     pub(crate) fn transactions(&self) -> Vec<u64> {
         let state = sync::lock(&self.state);
         let mut ids: Vec<u64> = state.loads.keys().chain(state.broken.keys()).copied().collect();
@@ -126,8 +126,8 @@ impl Staging {
         remove_all(&broken.into_iter().map(|broken| broken.dir).collect::<Vec<_>>());
     }
 
-    /// Remove the staged tablets that were published or discarded, and the load once it has none left. A crash before
-    /// that leaves files that the manifest still lists; publishing them again has no effect.
+    /// Remove the staged files of `tablets` after a publish or discard, and the load once it has no tablets left. A
+    /// crash before then leaves the tablets in the manifest, which is harmless: publishing them again has no effect.
     pub(crate) fn forget(&self, transaction: u64, tablets: impl IntoIterator<Item = u64>) {
         let mut gone: Vec<PathBuf> = Vec::new();
         let mut state = sync::lock(&self.state);

@@ -39,13 +39,13 @@ pub struct TabletStore {
     growth: Notify,
     /// Jobs that own data on recovered data directories and have not been reported to the leader yet.
     pub(super) returned_jobs: Mutex<BTreeSet<u64>>,
-    /// The recovery epoch of the last leader.
+    /// The highest recovery epoch that a leader has announced.
     pub(super) epoch: AtomicU64,
-    /// When the last disk probe triggered by a failed task began. The lock is held during a probe.
+    /// Start time of the last disk probe that a failed task triggered. The lock is held during a probe.
     pub(crate) last_disk_probe: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
-/// A tablet that is not served.
+/// A tablet that is not served, because it is damaged, has diverged copies or is on a failed disk.
 #[derive(Debug, Clone)]
 pub struct BadTablet {
     pub path: PathBuf,
@@ -203,11 +203,11 @@ impl TabletStore {
         }
     }
 
-    /// Stop serving a tablet because of a corrupt file. Does nothing if that file has been replaced.
+    /// Stop serving a tablet because `file` is corrupt. Does nothing if `file` is no longer one of its current files.
     pub(crate) fn mark_file_bad(&self, tablet: &Tablet, file: &str, reason: &str) {
         if tablet.has_file(file) {
             self.mark_bad(tablet.id(), reason);
-            // Persist the marker, so that a restart need not rediscover the damage. Best effort.
+            // Write the `bad` marker file, so that a restart need not rediscover the damage. Best effort.
             if let Err(error) = std::fs::write(tablet.dir().join(BAD), file) {
                 tracing::warn!(tablet = tablet.id(), %error, "cannot record on disk that a tablet is corrupt");
             }
@@ -286,13 +286,13 @@ impl TabletStore {
         &self.staging
     }
 
-    /// Discard the rows of loads that will not be published; unknown ids are ignored. Fails with `Unavailable` if one
-    /// is still being written: its stream ends soon, and the leader retries.
+    /// Discard the rows of loads that will not be published; unknown ids are ignored. Fails with `Unavailable` if a
+    /// load is still being written. That load's stream ends soon, and the leader retries the discard.
     pub fn discard(&self, transactions: &[u64]) -> Result<()> {
         self.staging.discard(transactions)
     }
 
-    /// Loads that are written here and neither published nor discarded.
+    /// The transaction ids of the loads that are written here but neither published nor discarded.
     pub fn staged_transactions(&self) -> Vec<u64> {
         self.staging.transactions()
     }
@@ -352,7 +352,7 @@ impl TabletStore {
         }
     }
 
-    /// Backup and restore jobs that own directories here.
+    /// The ids of the backup and restore jobs that have a directory on a usable disk.
     pub fn jobs(&self) -> Result<Vec<u64>> {
         let mut jobs = BTreeSet::new();
         for disk in self.usable_disks() {
@@ -374,7 +374,7 @@ impl TabletStore {
             self.register(tablet);
         }
         self.changed();
-        // The leader does not rely on the tablets until this succeeds, and a retry syncs again.
+        // Returning a sync error is safe: the leader ignores the tablets until a retry, which syncs again, succeeds.
         synced.and(moved)
     }
 
@@ -410,7 +410,7 @@ impl TabletStore {
         self.growth.notify_one();
     }
 
-    /// The tablets with a new version since the last call; waits until there is one.
+    /// Take the ids of the tablets that got a new version since the last call, waiting until there is at least one.
     pub(crate) async fn wait_for_growth(&self) -> BTreeSet<u64> {
         loop {
             let grown = std::mem::take(&mut *sync::lock(&self.grown));
@@ -427,8 +427,8 @@ impl TabletStore {
     }
 }
 
-/// Clean up clones after a crash (see `replace`): remove unfinished ones, and activate complete ones if the tablet is
-/// absent.
+/// Clean up replica clones after a crash (see `replace`): activate a complete clone if its tablet is absent from
+/// `data/`, and remove all other clones.
 fn finish_clones(disk: &Disk) -> Result<()> {
     let folder = disk.layout().clones();
     for entry in std::fs::read_dir(&folder).context(|| format!("list {}", folder.display()))? {

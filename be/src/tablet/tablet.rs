@@ -160,8 +160,8 @@ impl Drop for Pin {
 }
 
 impl Tablet {
-    /// The meta at exactly `version`, from rowsets that `may` accepts, with its files pinned. Fails with `Conflict` if
-    /// the tablet is behind or compaction merged the version away.
+    /// The meta at exactly `version`, built from rowsets that the predicate `may` accepts, with its files pinned. Fails
+    /// with `Conflict` if the tablet has not reached `version` or compaction merged that version away.
     pub(crate) fn pinned(self: &Arc<Self>, version: u64, may: impl Fn(&Rowset) -> bool) -> Result<(TabletMeta, Pin)> {
         let mut history = sync::lock(&self.history);
         let meta = self.meta().at_with(version, &history.rowsets(), may)?;
@@ -224,7 +224,7 @@ impl Tablet {
         let now = self.disk().trash_now();
         let mut history = sync::lock(&self.history);
         let held = |replaced: &Replaced| {
-            // A timestamp in the future means that the trash clock was lost; treat the entry as expired.
+            // A timestamp in the future means that the disk's `trash_clock` file was lost; treat the entry as expired.
             let young = replaced.since_ms <= now && now - replaced.since_ms < keep.as_millis() as u64;
             young || history.is_pinned(&replaced.rowset)
         };

@@ -67,7 +67,7 @@ fn staged_rows_survive_a_restart_and_unfinished_ones_do_not() {
     let mut writer = LoadWriter::begin(&store, 101).unwrap();
     writer.dir(7).unwrap();
     std::mem::forget(writer);
-    // The leaked writer holds the store and thus the lock; after a real crash the lock would be free.
+    // Remove the lock file, because the leaked writer still holds the lock, which a real crash would release.
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     let again = open(dir.path());
     assert_eq!(again.staged_transactions(), [100]);
@@ -177,7 +177,7 @@ fn a_publish_on_a_full_disk_keeps_the_old_version_and_can_be_retried() {
     stage(&store, 101, 7, &[3]);
     std::os::unix::fs::symlink("/dev/full", dir.path().join("data/7/meta.tmp")).unwrap();
     let failures = store.publish(&publish(101, &[(7, 3), (8, 2)]));
-    // Metas on one disk are written together.
+    // Both tablets fail, because the metas on one disk are written in one batch.
     assert_eq!(
         failures.iter().map(|(id, error)| (*id, error.kind())).collect::<Vec<_>>(),
         [(7, ErrorKind::NoSpace), (8, ErrorKind::NoSpace)]
@@ -250,7 +250,7 @@ fn restored_tablets_are_activated_once() {
     assert!(store.adopt(&disk, &[disk.layout().restore_tablet(5, 71)]).is_err());
 }
 
-/// A store with two copies of a tablet: the first directory has its rows, and `second` fills the other.
+/// A store with two copies of tablet 7: one with two rows in `dirs[0]`, and one that `second` creates in `dirs[1]`.
 fn two_copies(dirs: &[std::path::PathBuf; 2], second: impl FnOnce(&Arc<TabletStore>)) -> Arc<TabletStore> {
     let store = open(&dirs[0]);
     stage(&store, 100, 7, &[1, 2]);

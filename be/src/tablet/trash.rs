@@ -1,8 +1,8 @@
 //! Dropped tablets move to the trash with one rename and are deleted after a retention period.
 //!
-//! Ages use the disk's trash clock, which runs only while a backend runs and is saved at every sweep, so a wall-clock
-//! jump deletes nothing. An entry dated in the future (by an older build that used wall-clock time, or after the clock
-//! was lost) is re-dated to now and kept for a full period.
+//! Ages are measured by the disk's `TrashClock`, which runs only while a backend runs and is saved at every sweep, so a
+//! wall-clock jump deletes nothing. An entry dated in the future (by an older build that used wall-clock time, or after
+//! the clock file was lost) is re-dated to now and kept for a full period.
 //!
 //! A crash during a drop leaves the tablet in place or in the trash; the leader's next DropTablets handles both.
 

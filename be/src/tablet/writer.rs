@@ -40,8 +40,8 @@ impl LoadWriter {
         Ok(disk.layout().staged_tablet(self.transaction, tablet))
     }
 
-    /// Limit a tablet's rowsets: loads that outpace compaction would slow down every read. Rowsets separated by
-    /// compaction boundaries do not count: a standby tablet cannot merge them until a load replaces its boundaries.
+    /// Fail if the tablet has too many rowsets, as loads that outpace compaction slow down every read. One rowset per
+    /// compaction boundary is exempt, because a tablet restored as a standby cannot compact before its first load.
     fn check_rowsets(&self, tablet: u64) -> Result<()> {
         let meta = self.store.tablet(tablet).map(|tablet| tablet.meta());
         let count = meta.map_or(0, |meta| meta.rowsets.len().saturating_sub(meta.boundaries.len()));
@@ -61,7 +61,7 @@ impl LoadWriter {
         }
     }
 
-    /// Make everything durable. Returns rows and bytes by tablet.
+    /// Make the load durable. Returns `(tablet id, rows, bytes)` for each tablet.
     pub fn finish(mut self) -> Result<Vec<(u64, u64, u64)>> {
         write_manifests(self.transaction, &self.load)?;
         let count = |staged: &StagedTablet| {

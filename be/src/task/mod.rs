@@ -38,7 +38,7 @@ pub fn stat(tablet: &Tablet) -> v1::TabletStat {
     }
 }
 
-/// The output of a task that reports only its failed tablets.
+/// The output of a task whose only result is the list of tablets that failed.
 pub fn tablets_done(failures: Vec<(u64, Error)>) -> Output {
     changed_tablets(failures, Vec::new())
 }

@@ -1,4 +1,4 @@
-//! PublishVersion: see `tablet::publish` for what happens to files.
+//! The PublishVersion task: makes a load's staged rows visible. `tablet::publish` describes the file operations.
 
 use super::{blocking, changed_tablets, stat};
 use crate::limits::REPORT_TABLETS;
@@ -43,8 +43,8 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
         if work.missed_transaction != 0
             && let Err(error) = store.discard(&[work.missed_transaction])
         {
-            // A stream that will never complete is still writing the load. Leftover rows are reported when this backend
-            // registers again.
+            // The discard fails if an abandoned stream is still writing the load. Its leftover rows are reported to the
+            // leader when this backend registers again.
             tracing::info!(transaction = work.missed_transaction, %error, "cannot discard the staged rows of a load \
                  that continued without this backend");
         }

@@ -1,7 +1,7 @@
-//! The base snapshots' manifest records for the tablets of one incremental upload task.
+//! Holds the base snapshots' manifest records for the tablets of one incremental upload task.
 //!
-//! A manifest part can be trusted only once it is read to its end, so the records are spooled to an unnamed temporary
-//! file.
+//! A manifest part can be trusted only after it has been read to its end, so the records are spooled to an unnamed
+//! temporary file.
 
 use crate::tablet::TabletStore;
 use crate::transfer::blocking;
@@ -17,7 +17,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Records stay in memory up to this size.
+/// Records are buffered in memory up to this many bytes, then spilled to the temporary file.
 const BUFFER_BYTES: usize = 4 << 20;
 
 struct Entry {
@@ -71,7 +71,7 @@ pub(super) struct Bases {
 }
 
 impl Bases {
-    /// Reads the parts that `reuse` names. `None` for a full backup.
+    /// Reads the base manifest parts that `reuse` lists. `None` for a full backup, which has no `reuse`.
     pub(super) async fn read(
         store: &TabletStore,
         repository: &Repository,
@@ -120,14 +120,14 @@ impl Bases {
         self.by_tablet.get(&tablet).map_or(0, |entry| entry.files)
     }
 
-    /// See [`reuse::plan`]. Blocking.
+    /// Point the files of `local` at the base's blobs where possible; see [`reuse::plan`]. Blocking.
     pub(super) fn apply(&self, local: TabletRecord) -> Result<TabletRecord> {
         let Some(entry) = self.by_tablet.get(&local.tablet_id) else { return Ok(local) };
         Ok(reuse::plan(local, self.spool.read(entry)?, entry.same_lineage, &self.rules))
     }
 }
 
-/// Ignore a missing or corrupt base: it only makes the upload larger, and must not fail the backup.
+/// Ignore a missing or corrupt base manifest: losing it only makes the upload larger, and must not fail the backup.
 fn skip_if_damaged(error: Error) -> Result<()> {
     if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) {
         return Err(error);

@@ -1,6 +1,6 @@
-//! Builds the tablets of a restore. Each file comes from the first source that has it: a local tablet, the tablet's
-//! peer, or the repository. Every file is checked against its hash, and a tablet whose peer fails is rebuilt from the
-//! repository.
+//! Builds the tablets of a restore. Each file comes from the first source that has it: a local tablet, a *peer* (a
+//! backend that has already restored the tablet), or the repository. Every file is checked against its hash, and a
+//! tablet whose peer fails is rebuilt from the repository.
 //!
 //! Batch by batch, tablets are built in `restore/<job>/<tablet>-<run>.tmp`, synced together and renamed to
 //! `restore/<job>/<tablet>`. A tablet under its final name is complete, so a retried task resumes where the last run
@@ -96,7 +96,7 @@ fn count(done: &mut v1::Downloaded, meta: &TabletMeta) {
             sources.peer_copied += provenance.peer_copied;
             sources.reused += provenance.reused;
         }
-        // Restored by an older build, which recorded no provenance.
+        // An older build restored the tablet without recording its sources, so count all bytes as downloaded.
         None => sources.downloaded += meta.bytes(),
     }
 }
@@ -121,13 +121,13 @@ fn completed_meta(store: &TabletStore, job: u64, tablet: &v1::RestoreTablet) -> 
     }
 }
 
-/// The source of the files that no local tablet has.
+/// Where to fetch the files that cannot be reused from a local tablet.
 enum Source {
     Repository(Arc<TabletRecord>),
     Peer(Arc<Peer>),
 }
 
-/// A tablet whose files are known.
+/// A tablet to restore, with its file list from a manifest record or from a peer backend.
 struct Found {
     target: v1::RestoreTablet,
     wanted: Wanted,
@@ -165,12 +165,12 @@ fn batches(found: Vec<Found>) -> Vec<Vec<Found>> {
     batches
 }
 
-/// The reads of one batch.
+/// The repository reads and peer requests that fetch the missing files of one batch of tablets.
 #[derive(Default)]
 struct Reads {
     targets: Targets,
     blobs: Vec<(PackId, Want)>,
-    /// Stream requests, by peer name.
+    /// The file requests to each peer backend, by peer name. Each request is one stream.
     streams: BTreeMap<String, (Arc<Peer>, Vec<Request>)>,
 }
 
@@ -208,7 +208,7 @@ struct Downloader<'a> {
     /// The task's request, without its tablet list.
     work: v1::DownloadTablets,
     staging: Staging,
-    /// Opened on first use, so that a task with other sources does not depend on it.
+    /// Opened on first use, so that a task that only copies from peers or local tablets works without the repository.
     repository: OnceCell<Repository>,
 }
 
@@ -217,7 +217,7 @@ impl Downloader<'_> {
         self.repository.get_or_try_init(|| open(self.ctx, self.work.storage.as_ref(), &self.work.repository)).await
     }
 
-    /// Copy tablets from their peers. Returns those whose peer failed.
+    /// Copy `tablets` from the peer backends that they name. Returns the tablets that could not be copied.
     async fn copy(&self, tablets: Vec<v1::RestoreTablet>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
         let mut by_peer: BTreeMap<String, Vec<v1::RestoreTablet>> = BTreeMap::new();
         tablets.into_iter().for_each(|tablet| by_peer.entry(tablet.peer.clone()).or_default().push(tablet));
@@ -228,7 +228,7 @@ impl Downloader<'_> {
         Ok(failed)
     }
 
-    /// Ask a peer for the metas of `tablets`. Returns the tablets that it has, and the rest.
+    /// Ask the backend at `address` for the metas of `tablets`. Returns the tablets that it can supply, and the rest.
     async fn ask(&self, address: String, tablets: Vec<v1::RestoreTablet>) -> (Vec<Found>, Vec<v1::RestoreTablet>) {
         let describe = async {
             let peer = Peer::connect(&address, self.work.job_id)?;
@@ -302,7 +302,7 @@ impl Downloader<'_> {
         }
     }
 
-    /// Build these tablets and make them durable. Returns those whose peer failed.
+    /// Fetch the files of the `found` tablets and make them durable. Returns the tablets whose peer backend failed.
     async fn make(&self, found: Vec<Found>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
         let mut left = Vec::new();
         for batch in batches(found) {
@@ -350,11 +350,11 @@ impl Downloader<'_> {
         futures::try_join!(all(others, &FETCH_SLOTS, FETCHES), all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES)).map(drop)
     }
 
-    /// Read one range. In an encrypted pack, damage between the wanted blobs also fails the read, so it is retried
-    /// without the gaps.
+    /// Read one range of a pack. In an encrypted pack, damage in a gap between the wanted blobs also fails the read, so
+    /// a corrupt range is read again without its gaps.
     async fn read_range(&self, fetch: Fetch, slots: &Semaphore, targets: &Arc<Targets>) -> Result<()> {
         let repository = self.repository().await?;
-        // The semaphore is never closed.
+        // `acquire` fails only on a closed semaphore, and this one is never closed.
         let _slot = slots.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
         let read = |fetch| receive(repository, fetch, Arc::clone(targets), self.ctx.progress.clone());
         let runs = if repository.is_encrypted() { fetch.without_gaps() } else { Vec::new() };

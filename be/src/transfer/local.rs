@@ -1,4 +1,4 @@
-//! Finds and verifies the files that other tablets of this backend, the *donors*, have for a restored tablet. Blocking.
+//! Finds and verifies the files that a restored tablet can reuse from other local tablets, its *donors*. Blocking.
 
 use crate::tablet::layout::meta_file;
 use crate::tablet::{DataFile, Disk, Pin, TabletMeta, TabletStore, checksum_mismatch, hash_file};
@@ -18,12 +18,12 @@ pub(super) struct Donor {
     meta: TabletMeta,
     /// The donor's files by hash, including those that compaction has replaced.
     by_hash: HashMap<String, DataFile>,
-    /// Pins the donor's files. A bad tablet has no pin, and offers only files with matching hashes.
+    /// Pins the donor's files. `None` for a bad tablet, whose files are reused only if the snapshot has the same hash.
     pin: Option<Pin>,
 }
 
 impl Donor {
-    /// Open those of `ids` that are on this backend.
+    /// Open the tablets among the first [`MAX_DONORS`] of `ids` that are on this backend, healthy or bad.
     pub(super) fn open(store: &TabletStore, ids: &[u64]) -> Vec<Donor> {
         ids.iter()
             .take(MAX_DONORS)
@@ -65,9 +65,9 @@ pub(super) struct LocalFile {
 pub(super) struct Search<'a> {
     pub(super) ctx: &'a TaskContext,
     pub(super) donors: &'a [Donor],
-    /// The id of the tablet that is proven to be the source of the backup, if any.
+    /// The id of the tablet that was backed up, if the snapshot is known to be an earlier state of this cluster.
     pub(super) original: Option<u64>,
-    /// Trust the hashes cached in [`verified`].
+    /// Whether this is a standby restore, which trusts the hashes cached in [`verified`] instead of rehashing files.
     pub(super) standby: bool,
 }
 
@@ -99,7 +99,7 @@ impl Search<'_> {
         Ok((meta, found))
     }
 
-    /// The donor's file, if its hash is correct. A mismatch marks the donor bad.
+    /// The location of the donor's `file`, if its hash is correct. A mismatch marks the donor tablet bad.
     fn verify(&self, donor: &Donor, file: &DataFile) -> Option<LocalFile> {
         self.ctx.check().ok()?;
         let path = donor.path(file);

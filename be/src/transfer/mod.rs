@@ -43,12 +43,12 @@ async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) 
     Repository::reopen_with(coffer_store::open_nonblocking(&storage, &access).await?, name, &credential).await
 }
 
-/// Run file work off the async threads. `what` names it in the error of a panic.
+/// Run file work on a blocking thread. A panic becomes a `Bug` error that starts with `what`.
 async fn blocking<T: Send + 'static>(what: &str, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Error::bug(format!("{what}: {error}")))?
 }
 
-/// The id that starts the name of a temporary directory, whichever run made it.
+/// The tablet id in a temporary directory's name, `<tablet>-<run>.tmp`; `None` for other names.
 fn parse_tmp(path: &Path) -> Option<u64> {
     let name = path.file_name()?.to_str()?.strip_suffix(TMP_SUFFIX)?.strip_suffix('.')?;
     name.split_once('-')?.0.parse().ok()

@@ -1,4 +1,4 @@
-//! Copies restored tablets from another replica, which has completed them already.
+//! Copies restored tablets from a *peer*: another backend that has already restored them.
 
 use crate::tablet::TabletMeta;
 use crate::task::ProgressSink;
@@ -24,8 +24,8 @@ pub(super) struct Peer {
     job: u64,
     client: ReplicasClient<Channel>,
     timeout: Duration,
-    /// The first connection-level error. The peer is then skipped, so that it costs one timeout instead of one per
-    /// stream.
+    /// The first connection-level error. Later fetches return it at once, so that a dead peer costs one timeout instead
+    /// of one per stream.
     lost: OnceLock<Error>,
 }
 
@@ -42,7 +42,7 @@ impl Request {
         self.bytes >= PEER_STREAM_BYTES || self.files.len() >= PEER_STREAM_FILES
     }
 
-    /// Adds a file, which is written to position `target` of the [`Targets`].
+    /// Adds a file to the request. `target` is the index of its destination in `Targets::files`.
     pub(super) fn push(&mut self, file: v1::ReadTabletFile, length: u64, checksum: Checksum, target: usize) {
         self.files.push(file);
         self.wants.push(Want { offset: self.bytes, length, checksum, file: target });
@@ -62,7 +62,7 @@ impl Peer {
         answer.map_err(|error| status::from_status(&error, &self.name))
     }
 
-    /// The metas of those of `tablet_ids` that the peer has.
+    /// Ask the peer for the metas of `tablet_ids`. Tablets that the peer lacks are omitted.
     pub(super) async fn describe(&self, tablet_ids: Vec<u64>) -> Result<HashMap<u64, TabletMeta>> {
         let (mut client, most) = (self.client.clone(), tablet_ids.len());
         let request = v1::DescribeRestoredTablets { job_id: self.job, tablet_ids };
@@ -76,9 +76,9 @@ impl Peer {
         Ok(metas)
     }
 
-    /// Writes the files of a request and checks their hashes.
+    /// Streams the files of `request` from the peer to disk, and checks their hashes.
     pub(super) async fn fetch(&self, request: &Request, targets: Arc<Targets>, progress: ProgressSink) -> Result<()> {
-        // The semaphore is never closed.
+        // `acquire` fails only on a closed semaphore, and this one is never closed.
         let _slot = PEER_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
         if let Some(error) = self.lost.get() {
             return Err(error.clone());

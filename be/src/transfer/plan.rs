@@ -8,7 +8,7 @@ use coffer_repo::{Checksum, PackId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Largest gap that is read and thrown away.
+/// The largest gap between two wanted blobs that is read and discarded to save a request.
 pub const MAX_GAP_BYTES: u64 = 1 << 20;
 /// Maximum length of a read, unless it is a single blob.
 pub const MAX_FETCH_BYTES: u64 = 16 << 20;
@@ -51,7 +51,7 @@ pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
     joined(wants, MAX_GAP_BYTES)
 }
 
-/// Like [`fetches`], but reads across only the smallest gaps, because they hold blobs for other backends.
+/// Like [`fetches`], but reads across only the smallest gaps, since gaps hold blobs that other backends download.
 pub(super) fn frugal_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
     let exact = joined(wants.iter().copied(), 0);
     let neighbours = exact.windows(2).filter(|pair| pair[0].pack == pair[1].pack);
@@ -99,7 +99,7 @@ fn joins(range: &Range<u64>, want: &Want, last: Option<&Want>, max_gap: u64) -> 
         return true;
     }
     let end = want.offset.saturating_add(want.length);
-    // A valid pack has no partially overlapping blobs. Such a blob gets its own read, and its hash check decides.
+    // A valid pack has no partially overlapping blobs. Read such a blob separately; its hash check detects any damage.
     want.offset >= range.end && want.offset - range.end <= max_gap && end - range.start <= MAX_FETCH_BYTES
 }
 

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 #[derive(Debug, Default)]
 pub(super) struct Targets {
     pub(super) dirs: Vec<PathBuf>,
-    /// Directory index and name of each file that a [`Want`] names.
+    /// Each destination file's index in `dirs` and its name. `Want::file` is an index into this list.
     pub(super) files: Vec<(u32, Box<str>)>,
 }
 
@@ -55,13 +55,13 @@ pub(super) struct Sink {
     source: String,
     targets: Arc<Targets>,
     progress: ProgressSink,
-    /// Offset of the next byte.
+    /// Offset of the next incoming byte, on the same scale as `Want::offset`.
     at: u64,
     wants: VecDeque<Want>,
     open: Option<Blob>,
 }
 
-/// A blob being written. It has several files if they share the same content.
+/// A blob being written. It is written to several files if they all have the same content.
 struct Blob {
     wants: Vec<Want>,
     files: Vec<(File, PathBuf)>,
@@ -101,7 +101,7 @@ impl Sink {
         .await;
         drop(sender);
         let written = writing.await.map_err(|error| Error::bug(format!("write blobs of {source}: {error}")))?;
-        // Prefer the network error: in that case the writer only saw a truncated stream.
+        // Prefer the network error, because after one the writer only reports a truncated stream.
         sent.and(written)
     }
 
@@ -209,8 +209,8 @@ impl Blob {
         Ok(())
     }
 
-    /// Start write-back once `at_least` new bytes are written. The hint covers the whole file, which also evicts pages
-    /// already on disk, so a restore recycles a few pages instead of filling the page cache.
+    /// Start write-back once `at_least` new bytes are written. The hint to the kernel covers the whole file, so it also
+    /// evicts pages that are already on disk, and a restore does not fill the page cache.
     fn start_write_back(&mut self, at_least: u64) {
         let written = self.wants[0].length - self.left;
         if written - self.written_back >= at_least {

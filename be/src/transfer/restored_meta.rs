@@ -17,16 +17,16 @@ pub(super) struct Wanted {
     pub(super) meta: TabletMeta,
     /// The schema to convert the files to, if they need conversion.
     pub(super) convert_to: Option<Schema>,
-    /// Whether a peer has converted the files, so that they differ from the snapshot's.
+    /// Whether the files come from a peer backend that already converted them, so they differ from the snapshot's.
     pub(super) converted: bool,
 }
 
-/// Names a tablet in errors.
+/// Describes the tablet `target` for error messages.
 pub(super) fn name_of(target: &v1::RestoreTablet) -> String {
     format!("tablet {} of the snapshot, restored as {}", target.source_tablet_id, target.tablet_id)
 }
 
-/// The schema in the snapshot, and the one to convert to.
+/// The tablet's schema in the snapshot, and the schema to convert its files to, if any.
 fn schemas(target: &v1::RestoreTablet) -> Result<(Schema, Option<Schema>)> {
     match serde_json::from_str(&target.schema).map_err(|error| Error::bug(format!("schema of the task: {error}")))? {
         RestoreSchema::Unchanged(schema) => Ok((schema, None)),
@@ -53,7 +53,7 @@ impl Wanted {
     }
 }
 
-/// The provenance of a tablet that has exactly the rowsets of its snapshot.
+/// Fingerprint the rowsets and DELETEs of `meta`, which must be exactly those of the snapshot.
 pub(super) fn provenance_of(meta: &TabletMeta) -> Result<Provenance> {
     let mut pieces = Vec::new();
     for rowset in meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty()) {
@@ -110,7 +110,7 @@ fn rowset(record: &RowsetRecord) -> Result<Rowset> {
         to: record.end_version,
         rows: record.rows,
         files: record.files.iter().map(file).collect::<Result<_>>()?,
-        // A restored tablet is never read at a version before the restored one.
+        // `emptied` matters only for reads of earlier versions, and a restored tablet is never read at those.
         emptied: false,
     })
 }
@@ -126,7 +126,7 @@ fn check_file_names(meta: &TabletMeta) -> Result<()> {
     Ok(())
 }
 
-/// A manifest is untrusted input: its file names must stay inside the tablet's directory and not collide with the meta.
+/// Check a file name from an untrusted manifest: it must stay inside the tablet's directory and must not be `meta`.
 fn check_file_name(name: &str) -> Result<()> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if name != META && !name.starts_with('.') && (1..=200).contains(&name.len()) && name.bytes().all(plain) {

@@ -15,12 +15,12 @@ pub(super) struct Source {
     snapshot: TabletSnapshot,
     /// The manifest record; blob locations are filled in during the upload.
     pub(super) record: TabletRecord,
-    /// The tablet's [`reuse::turn_of`], if it may shed overwritten rows. Tablets with different turns get different
-    /// packs, so that each pack is freed as a whole.
+    /// The tablet's [`reuse::turn_of`], if it may be re-uploaded to remove overwritten rows. Tablets that are
+    /// re-uploaded in different backups get different packs, so that each pack becomes unused as a whole.
     turn: Option<u64>,
 }
 
-/// The position of a file in a list of sources.
+/// The position of a file in a `&[Source]`: the indices of its tablet, its rowset and the file itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileAt {
     tablet: u32,
@@ -28,7 +28,7 @@ pub(super) struct FileAt {
     file: u32,
 }
 
-/// The snapshots of these tablets that a job has here, in the same order. Blocking.
+/// The job's local snapshots of `tablets`, in the same order. Fails with `NotFound` if one is missing. Blocking.
 pub(super) fn find(store: &TabletStore, job: u64, tablets: &[u64]) -> Result<Vec<TabletSnapshot>> {
     let mut found = HashMap::new();
     for bundle in bundles(store, job, tablets)? {
@@ -68,7 +68,7 @@ pub(super) fn plan(meta: &TabletMeta, bases: Option<&Bases>) -> Result<TabletRec
     }
 }
 
-/// The total size of the files in a planned record that must be uploaded.
+/// The total size of the files that must be uploaded, in a record returned by [`plan`].
 pub(super) fn new_size(record: &TabletRecord) -> Size {
     let mut size = Size::default();
     for file in record.files().filter(|file| reuse::is_new(file)) {

@@ -26,7 +26,7 @@ pub(super) struct Staging {
     pub(super) ctx: TaskContext,
     pub(super) job: u64,
     pub(super) run: RunId,
-    /// As in [`v1::DownloadTablets`].
+    /// This field and `standby` are copied from [`v1::DownloadTablets`].
     pub(super) same_lineage: bool,
     pub(super) standby: bool,
 }
@@ -45,7 +45,7 @@ pub(super) struct Staged {
 }
 
 impl Staging {
-    /// Create the temporary directory and link the files that donor tablets have.
+    /// Create the tablet's temporary directory, and link the files that can be reused from local tablets.
     pub(super) fn begin(&self, target: &v1::RestoreTablet, wanted: Wanted, room: &Mutex<Room>) -> Result<Staged> {
         let donors = Donor::open(&self.ctx.store, &target.donor_tablet_ids);
         let original = (self.same_lineage && !wanted.converted).then_some(target.source_tablet_id);
@@ -59,7 +59,7 @@ impl Staging {
             let linked = local.get(&file.name).map(|found| link_or_copy(&found.path, &tmp.join(&file.name)));
             match linked {
                 None => missing.push(file.clone()),
-                // Return a retryable error; the next attempt will not use this donor.
+                // Return a retryable error; the next attempt will not use the local tablet that lost the file.
                 Some(Err(error)) if error.kind() == ErrorKind::NotFound => {
                     return Err(Error::unavailable(format!("a local file was removed while it was reused: {error}")));
                 }
@@ -83,7 +83,7 @@ impl Staging {
                 verified::insert(&fs::metadata(&path).context(|| format!("look at {}", path.display()))?, file);
             }
         }
-        // On a standby, a boundary after every rowset prevents compaction until the first load replaces the boundaries.
+        // In a standby restore, put a compaction boundary after every rowset, so nothing merges before the first load.
         meta.boundaries = meta.rowsets.iter().filter(|_| self.standby).map(|rowset| rowset.to).collect();
         let path = meta_file(tmp);
         fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))?;
@@ -99,7 +99,7 @@ fn has_wider_file(dir: &Path, meta: &TabletMeta) -> Result<bool> {
     meta.files().try_fold(false, |found, file| Ok(has_wider_column(&origin, file, &meta.schema)? || found))
 }
 
-/// The disk on which the fewest bytes must be written, or else the one with the most space.
+/// Reserve space on the disk where most bytes can be hard-linked, or failing that on the disk with the most space.
 fn choose_disk(meta: &TabletMeta, local: &HashMap<String, LocalFile>, room: &mut Room) -> Result<(Arc<Disk>, Promise)> {
     let mut linkable: BTreeMap<&Path, (u64, &Arc<Disk>)> = BTreeMap::new();
     for (file, LocalFile { disk, .. }) in meta.files().filter_map(|file| Some((file, local.get(&file.name)?))) {
@@ -118,7 +118,7 @@ fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
         .context(|| format!("link or copy {} to {}", from.display(), to.display()))
 }
 
-/// For each disk: the free space minus this batch's planned writes, and the bytes reserved by other batches.
+/// Each disk, its free bytes minus this batch's planned writes, and the bytes that other batches have reserved.
 pub(super) struct Room {
     disks: Vec<(Arc<Disk>, u64, u64)>,
 }
@@ -128,7 +128,7 @@ impl Room {
         Room { disks: store.usable_disks().map(|disk| (disk.clone(), disk.room(), disk.promised_bytes())).collect() }
     }
 
-    /// Reserve `bytes` on this disk, if they fit.
+    /// Reserve `bytes` on the disk `wanted`, if they fit.
     fn take_on(&mut self, wanted: &Arc<Disk>, bytes: u64) -> Option<(Arc<Disk>, Promise)> {
         let (disk, left, _) =
             self.disks.iter_mut().find(|(disk, left, _)| Arc::ptr_eq(disk, wanted) && *left >= bytes)?;

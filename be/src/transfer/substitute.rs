@@ -11,14 +11,14 @@ use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{DataFile, Deletion, Rowset, TabletMeta};
 use std::collections::{BTreeMap, HashSet};
 
-/// A range of versions that can be taken from the donor.
+/// A version range in which the rowsets of a local tablet (the donor) can replace those of the snapshot.
 #[derive(Debug)]
 pub(super) struct Span<'a> {
-    /// The wanted tablet's rowsets in the span.
+    /// The snapshot's rowsets in this range.
     replaced: Vec<&'a Rowset>,
     /// The donor's rowsets in the span.
     taken: Vec<&'a Rowset>,
-    /// The donor's DELETEs that its rowsets need.
+    /// The donor's DELETEs that must be copied along with its rowsets.
     deletes: Vec<&'a Deletion>,
     by_provenance: bool,
 }
@@ -42,10 +42,10 @@ fn occupied(meta: &TabletMeta) -> impl Iterator<Item = &Rowset> {
     meta.rowsets.iter().filter(|rowset| !rowset.is_vacant())
 }
 
-/// The spans in which `donor` provably has the same rows as `wanted`, but in different files. `same_lineage` means that
-/// `wanted` is a backup of `donor`.
+/// The version ranges in which the local tablet `donor` provably has the same rows as `wanted`, but in different files.
+/// `same_lineage` means that `wanted` is a backup of `donor`.
 pub(super) fn spans<'a>(wanted: &'a TabletMeta, donor: &'a TabletMeta, same_lineage: bool) -> Vec<Span<'a>> {
-    // A merge under a later schema may have dropped or widened a column.
+    // A donor with a newer schema is unsafe: compaction may have dropped or widened a column in its files.
     let by_lineage = same_lineage && donor.schema.past.changes <= wanted.schema.past.changes;
     let provenances =
         wanted.provenance.as_ref().zip(donor.provenance.as_ref()).filter(|_| wanted.schema == donor.schema);
@@ -61,7 +61,7 @@ pub(super) fn spans<'a>(wanted: &'a TabletMeta, donor: &'a TabletMeta, same_line
         let (ours, theirs) = (hashes(&replaced), hashes(&taken));
         let clashes =
             |file: &DataFile| names.contains(&*file.name) && files(&replaced).all(|own| own.name != file.name);
-        // A tablet keeps every DELETE that is newer than one of its files, so both sides need a file.
+        // Require a file on both sides, because a tablet is only sure to keep the DELETEs newer than one of its files.
         if ours.is_empty() || theirs.is_empty() || ours == theirs || files(&taken).any(clashes) {
             return None;
         }
@@ -72,7 +72,7 @@ pub(super) fn spans<'a>(wanted: &'a TabletMeta, donor: &'a TabletMeta, same_line
     cut(wanted, donor).into_iter().filter_map(span).collect()
 }
 
-/// The first and last version of each span.
+/// Split the versions into the smallest ranges that no rowset of either tablet, or of the original snapshot, crosses.
 fn cut(wanted: &TabletMeta, donor: &TabletMeta) -> Vec<(u64, u64)> {
     let pieces = wanted.provenance.iter().flat_map(|provenance| &provenance.pieces).map(|piece| (piece.from, piece.to));
     let rowsets = occupied(wanted).chain(occupied(donor)).map(|rowset| (rowset.from, rowset.to));
@@ -114,7 +114,7 @@ pub(super) fn apply(wanted: &TabletMeta, spans: &[Span<'_>]) -> TabletMeta {
     }
     meta.rowsets.extend(gap(next, meta.version + 1));
     meta.deletes = deletes.into_values().cloned().collect();
-    // The two replicas may have applied different DELETEs, so their rows are equal only over the whole tablet.
+    // Donor and snapshot may have applied different DELETEs, so the per-rowset fingerprints no longer hold.
     if !meta.deletes.is_empty() && spans.iter().any(|span| !span.by_provenance) {
         meta.provenance.iter_mut().for_each(|provenance| provenance.forget_pieces());
     }

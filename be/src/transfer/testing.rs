@@ -11,7 +11,7 @@ pub(crate) fn record_of(meta: &TabletMeta) -> TabletRecord {
     source::plan(meta, None).unwrap()
 }
 
-/// The checked meta that a restore builds, under the same ids.
+/// The validated meta that a restore builds from `record`, keeping the record's ids.
 pub(crate) fn meta_of(record: &TabletRecord, schema: &Schema) -> TabletMeta {
     let TabletRecord { tablet_id, table_id, partition_id, version, .. } = *record;
     let target = v1::RestoreTablet { tablet_id, table_id, partition_id, version, ..Default::default() };

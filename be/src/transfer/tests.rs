@@ -126,7 +126,7 @@ impl Backend {
         }
     }
 
-    /// Restore tablets as `id + 100`.
+    /// A download task that restores each `(id, version)` in `tablets` as tablet `id + 100`.
     fn download_work(&self, manifest: &str, tablets: &[(u64, u64)]) -> v1::DownloadTablets {
         let tablet = |(id, version): &(u64, u64)| v1::RestoreTablet {
             source_tablet_id: *id,
@@ -224,7 +224,7 @@ async fn backup_and_restore_round_trip_and_every_step_is_idempotent() {
     let progress = backend.ctx.progress.get();
     assert_eq!((progress.bytes_done, progress.files_done), (made.bytes, 3));
     assert_eq!((progress.bytes_total, progress.files_total), (made.bytes, 3));
-    // A repeated upload reads its result from disk and sends nothing, so this also holds after a restart.
+    // A repeated upload sends nothing. It reads its result from disk, so the same is true after a restart.
     let packs = backend.packs();
     assert_eq!(backend.upload(&[10, 11, 12]).await.unwrap(), uploaded);
     assert_eq!(backend.packs(), packs);
@@ -493,7 +493,7 @@ async fn leftovers_of_other_runs_and_tablets_of_other_tables_are_not_reused() {
     }
     assert!(backend.make(&[(10, 3)]).await.failures.is_empty());
     assert_eq!(backend.made(10), backend.meta(10));
-    // An index without its metas.
+    // Corrupt the bundle's `metas` file, but keep its index.
     let made = backend.snapshot(10).file_path("x").with_file_name("metas");
     std::fs::write(&made, b"half").unwrap();
     assert_eq!(backend.upload(&[10]).await.unwrap_err().kind(), ErrorKind::Corrupt);
@@ -515,7 +515,7 @@ async fn an_upload_fails_if_a_stored_object_disappears() {
         let backend = Backend::new().await;
         backend.load_three();
         backend.make(&ALL).await;
-        // Delete the objects of this kind once the last object is stored.
+        // Once the manifest part (the last object) is stored, delete the objects whose path contains `kind`.
         let (stored, repo) = (AtomicBool::new(false), backend.repo());
         let faulty = Faulty::new(backend.store(), move |call| {
             let is_last = call.operation == "put" && call.path.contains("__manifest_");

@@ -202,7 +202,7 @@ impl Uploader<'_> {
 
     /// Upload a pack. After a transient failure, retry under a new name.
     async fn send_pack(&self, sources: &[Source], pack: &[FileAt], files: &[PackFile]) -> Result<PackId> {
-        // The semaphore is never closed.
+        // `acquire` fails only on a closed semaphore, and this one is never closed.
         let _slot = PACK_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
         let sent = Policy::STORE.run(|| self.try_pack(files)).await;
         if let Err(error) = &sent
@@ -213,8 +213,8 @@ impl Uploader<'_> {
         sent
     }
 
-    /// After a corrupt or missing file, verify the pack's files in their tablets, so that a damaged tablet is reported
-    /// and repaired.
+    /// After an upload hit a corrupt or missing file, verify the pack's files in the live tablets, so that a damaged
+    /// tablet is reported and repaired.
     async fn mark_damaged_tablet(&self, sources: &[Source], pack: &[FileAt]) -> Result<()> {
         let files: Vec<(u64, String)> = pack.iter().map(|at| source::name(sources, *at)).collect();
         let store = Arc::clone(&self.ctx.store);
@@ -253,8 +253,8 @@ impl Uploader<'_> {
                     // The existing object may not be ours, so leave it and retry under a new name.
                     return Err(Error::unavailable(error.message()));
                 }
-                // Only the reply may have been lost. Delete the pack, or it would waste space for the snapshot's
-                // lifetime.
+                // The pack may have been stored even though the request failed. Delete it, or it would waste space for
+                // the snapshot's lifetime.
                 if let Err(left) = self.repository.delete_pack(&id).await {
                     tracing::warn!(pack = %id, error = %left, "unused pack stays in the repository");
                 }
@@ -263,8 +263,8 @@ impl Uploader<'_> {
         }
     }
 
-    /// Confirm that everything is stored: files written while the repository was unmounted are hidden once it is
-    /// remounted. The next attempt sends what is missing.
+    /// Check that the manifest part and all packs still exist: files written while the repository was unmounted are
+    /// hidden once it is remounted. On failure, the next attempt uploads what is missing.
     async fn check(&self, manifest: &WrittenPart, packs: &[Stored]) -> Result<()> {
         let packs: Vec<(PackId, u64)> = packs.iter().map(|pack| (pack.id, pack.bytes)).collect();
         self.repository.check_there().await?;
@@ -350,7 +350,7 @@ struct LocalPart {
     path: PathBuf,
     /// The checkpoint file of stored packs.
     notes: PathBuf,
-    /// The temporary file for the manifest part, until its name is known.
+    /// The temporary file that holds the manifest part until it is uploaded; the part's name is known only at the end.
     spool: PathBuf,
 }
 

@@ -1,4 +1,4 @@
-//! Caches which files of standby tablets a restore has hashed, so that the next restore's time does not grow with the
+//! Caches the file hashes that standby restores have verified, so that the next restore need not rehash the whole
 //! database.
 //!
 //! Files are identified by inode, which hard links share. A file is hashed again after a modification, after a restart,
@@ -38,7 +38,7 @@ pub(super) fn insert(stat: &Metadata, file: &DataFile) {
         3_600 + u64::from(u32::from_le_bytes([key[28], key[29], key[30], key[31]])) % ((MAX_HOURS - 1) * 3_600);
     let mut expiry = sync::lock(&EXPIRY);
     if expiry.len() >= MAX_FILES {
-        // Keys are hashes, so this evicts at random.
+        // Evict the entry that follows `key`. Keys are hashes, so the choice is effectively random.
         let evicted = expiry.range(key..).chain(expiry.range(..key)).next().map(|(evicted, _)| *evicted);
         expiry.remove(&evicted.unwrap_or(key));
     }

@@ -75,7 +75,7 @@ async fn repair(
     Ok(remaining)
 }
 
-/// The files with these hashes, in any tablet: a restored copy of a table has other ids but the same files. Blocking.
+/// Paths of the files with the `wanted` hashes. Searches all tablets, as a restored table has new ids. Blocking.
 fn local_files(store: &TabletStore, wanted: &HashSet<Checksum>) -> HashMap<Checksum, Vec<PathBuf>> {
     let mut found: HashMap<Checksum, Vec<PathBuf>> = HashMap::new();
     for tablet in store.tablets() {

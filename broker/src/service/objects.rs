@@ -125,8 +125,8 @@ struct Incoming {
     permit: Permit,
 }
 
-/// The response stream of a put: ready, then done. Polling it drives the put, so the put is cancelled when the client
-/// disconnects.
+/// The response stream of a put: `Ready`, then `Done`. Polling the stream drives the put, so the put is cancelled when
+/// the client disconnects.
 fn progress(
     put: BoxFuture<'static, Result<ObjectInfo>>,
     asked: oneshot::Receiver<()>,

@@ -2,8 +2,8 @@
 //! the same storage in the same run. It covers many small tablets and hard links ([`small`]), large tablets ([`big`])
 //! and each process's memory.
 //!
-//! Source files are in the page cache for all tools. A backup ends with its objects durable, and a restore with its
-//! files synced and committed; other tools' downloads are not synced. Results are verified outside the timed section.
+//! Source files are in the page cache for all tools. A backup's time includes making its objects durable, and a
+//! restore's includes syncing and committing its files; other tools' downloads are not synced. Verification is untimed.
 //! The cluster, the run's storage folder and all files are removed however the run ends.
 
 mod big;

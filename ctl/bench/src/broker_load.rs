@@ -1,8 +1,8 @@
 //! Benchmarks Broker Load against stream loads of the same Parquet files.
 //!
-//! The files come from a one-tablet copy of TPC-H lineitem, and are in a local directory and in the page cache. Each
-//! method loads them into a new table, whose checksums must then match the copy's. A missed target is printed and does
-//! not fail the command; wrong rows do.
+//! The files come from a one-tablet source table with TPC-H lineitem, and are in a local directory and the page cache.
+//! Each method loads them into a new table, whose checksums must match the source table's. A missed performance target
+//! is only printed; wrong rows fail the command.
 
 use crate::cli::BrokerLoadArgs;
 use crate::common::{self, Wanted, median};
@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const TABLE: Table = Table::LineItem;
-/// Number of loads that fill the copy, so that even a small scale has several files.
+/// Number of loads that fill the source table, so that even a small scale factor yields several files.
 const PARTS: u32 = 8;
 /// Concurrent stream loads per backend; matches the number of readers in a Broker Load.
 const CLIENTS_PER_BACKEND: usize = 2;

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 const DATABASES: u64 = 10;
 const FILL_CLIENTS: usize = 4;
-/// Clients that commit small changes while snapshots are written.
+/// Number of clients that commit small changes while Raft snapshots are written.
 const COMMIT_CLIENTS: usize = 16;
-/// Interval between checks of whether a snapshot is being written.
+/// Interval between checks of whether a Raft snapshot is being written.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(600);
 const UP_TIMEOUT_S: u64 = 120;
@@ -105,8 +105,8 @@ fn memory(node: &Node, when: &str) {
     screen::line(&format!("memory, {when}: {:.0} MiB now, {:.0} MiB at most", mib("VmRSS"), mib("VmHWM")));
 }
 
-/// Commits small changes from many clients until enough snapshots are written. Latencies during a snapshot are reported
-/// separately.
+/// Commits small changes from many clients until `--snapshots` Raft snapshots are written. Reports the latencies during
+/// a snapshot separately.
 async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
     progress::chapter(&format!("small commits from {COMMIT_CLIENTS} clients until {} snapshots", args.snapshots));
     let client = http::probe()?;

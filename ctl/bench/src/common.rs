@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 
 pub(crate) const UP_TIMEOUT_S: u64 = 120;
-/// A job is polled every 2% of its age, within these bounds. Polls take CPU time from the job.
+/// A job's poll interval is 2% of its elapsed time, within these bounds, because polling takes CPU time from the job.
 const POLL_MIN: Duration = Duration::from_millis(4);
 const POLL_MAX: Duration = Duration::from_millis(200);
 const MAX_MEMORY_SAMPLES: u32 = 15;
@@ -43,12 +43,12 @@ impl Wanted {
     }
 }
 
-/// Bytes of memory that a process may use during a job.
+/// The memory target of one process, in bytes, during a job that has `blobs` blobs.
 pub(crate) fn memory_limit(blobs: u64) -> u64 {
     (256 << 20) + 64 * blobs
 }
 
-/// The directories that processes must be allowed to use for this location.
+/// The `local_roots` setting that `location` needs: its directory if it is a `file://` URL, otherwise empty.
 pub(crate) fn local_roots(location: &str) -> Vec<PathBuf> {
     location.strip_prefix("file://").map(PathBuf::from).into_iter().collect()
 }
@@ -68,7 +68,7 @@ pub(crate) fn data_dir(home: &Home, state: &State) -> Result<PathBuf> {
     Ok(home.data(&first(state, Role::Backend)?.name).join("data"))
 }
 
-/// Poll `show` until its last job is in one of the states `ends`; returns that row.
+/// Polls the statement `show` until its last row has one of the states in `ends`, and returns that row.
 pub(crate) async fn wait_for_job(session: &mut Session, show: &str, ends: &[&str], limit: Duration) -> Result<Row> {
     let begun = Instant::now();
     loop {
@@ -89,7 +89,7 @@ pub(crate) async fn wait_for_job(session: &mut Session, show: &str, ends: &[&str
     }
 }
 
-/// Wait until the processes stop releasing a load's memory, so that less of it counts against the next job.
+/// Waits until the cluster's memory use stops falling after a load, so that it inflates the next job's peak less.
 pub(crate) async fn wait_for_stable_memory(state: &State) {
     let mut before = u64::MAX;
     for _ in 0..MAX_MEMORY_SAMPLES {
@@ -103,7 +103,7 @@ pub(crate) async fn wait_for_stable_memory(state: &State) {
     }
 }
 
-/// Flush earlier writes, so that the next measurement does not pay for them.
+/// Runs `sync`, so that earlier writes do not slow the next measurement.
 pub(crate) async fn settle() -> Result<()> {
     run("sync", &[]).await
 }

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 /// `USER_HZ`, the unit of times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 const GIB: f64 = (1_u64 << 30) as f64;
-/// Field indexes after the process name in `/proc/<pid>/stat`: `utime`, and `cutime` for exited children.
+/// Indexes of `utime` and of `cutime` (exited children) in `/proc/<pid>/stat`, counted from after the process name.
 const OWN: usize = 11;
 const CHILDREN: usize = 13;
 
 /// CPU ticks used so far.
 #[derive(Debug)]
 pub(crate) struct Cpu {
-    /// Ticks by role, summed over the processes of that role.
+    /// Ticks by role (frontend, backend or broker), summed over the processes of that role.
     roles: BTreeMap<&'static str, u64>,
     tools: u64,
     machine: u64,
@@ -30,7 +30,7 @@ impl Cpu {
         Cpu { roles, tools: ticks(&read("/proc/self/stat"), CHILDREN), machine: busy(&read("/proc/stat")) }
     }
 
-    /// CPU seconds per GiB since `before`. "rest" includes a storage server on this machine.
+    /// Formats the CPU seconds per GiB since `before`. The "rest" figure includes any storage server on this machine.
     pub(crate) fn per_gib_since(&self, before: &Cpu, bytes: u64) -> String {
         let since = |(role, now): (&&'static str, &u64)| (*role, now.saturating_sub(before.roles[role]));
         let mut used: Vec<(&str, u64)> = self.roles.iter().map(since).collect();

@@ -1,7 +1,7 @@
 //! Measures the write pause of `migrate --cutover` under a steady writer, for a small and a large database.
 //!
 //! The writer loads into the partition that holds all the data; the pause is the time during which its loads were
-//! rejected. A missed target is printed and does not fail the command; a failed cutover or a wrong row count does.
+//! rejected. A missed performance target is only printed; a failed cutover or a wrong row count fails the command.
 
 mod writer;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
     };
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-cutover-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
-    // Compaction stays on, or the writer would hit the rowset limit.
+    // Keep compaction on; otherwise the writer's many loads would hit the limit of rowsets per tablet.
     let (source_home, source) = cluster::create(&up("source", args.port_base), false).await?;
     let measured = async {
         let (target_home, target) = cluster::create(&up("target", args.port_base + PORTS), false).await?;

@@ -24,7 +24,7 @@ impl Files {
         loop {
             match Files::find(roots) {
                 Ok(files) if files.bytes <= bytes + bytes / 50 => return Ok(files),
-                // Errors are retried until the deadline, because files may be deleted during the scan.
+                // Retry until the deadline, also after an error, because files may be deleted during the scan.
                 other if Instant::now() >= deadline => return other,
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }

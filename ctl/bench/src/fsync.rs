@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Bytes per write; about the size of one catalog change.
 const WRITE_BYTES: usize = 512;
-/// Bytes preallocated before the first write, so that only data is synced.
+/// Bytes preallocated before the first write, so that a sync never has to persist a new file size.
 const FILE_BYTES: u64 = 8 << 20;
 
 /// Repeats a write and an fsync in `dir` for the duration `lasts`; returns the rate per second.

@@ -2,7 +2,7 @@
 //! same Coffer table.
 //!
 //! The import's time includes planning, creating the table and comparing both sides. The dump's time covers only the
-//! rows. A missed target is printed and does not fail the command; a copy with wrong rows does.
+//! rows. A missed performance target is only printed; a copy with wrong rows fails the command.
 
 use crate::cli::ImportBenchArgs;
 use crate::common::{self, Wanted, mebibytes};
@@ -160,7 +160,7 @@ impl Stage<'_> {
         })
     }
 
-    /// Times the copy of the rows. The table is created as by the import, because Coffer rejects MariaDB's definition.
+    /// Times `mariadb-dump | mariadb`. Creates the table from the import's plan, because Coffer rejects MariaDB's DDL.
     async fn dump(&self) -> Result<Duration> {
         let plan = self.import(&["--dry-run"]).await?;
         let create = plan["tables"]["orders"]["definition"].as_str();
@@ -174,7 +174,7 @@ impl Stage<'_> {
         let mut dump = dump.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context(|| "run mariadb-dump")?;
         let pipe: Stdio = dump.stdout.take().ok_or_else(|| Error::bug("mariadb-dump has no pipe"))?.try_into()?;
         let loaded = client.arg("bench").stdin(pipe).status().await.context(|| "run mariadb")?;
-        // The `Command` keeps the pipe open, so the dump would block on it if the client failed.
+        // Close our copy of the pipe's read end; otherwise `mariadb-dump` would block forever if `mariadb` failed.
         drop(client);
         let dumped = dump.wait().await.context(|| "run mariadb-dump")?;
         if !(dumped.success() && loaded.success()) {

@@ -1,7 +1,7 @@
-//! Benchmarks of incremental backups. Each scenario gets a new cluster with one broker, and prints its figures as it goes.
+//! Benchmarks of incremental backups. Each scenario gets a new cluster with one broker, and prints its own results.
 //!
-//! Sizes come from listing the storage, and request counts from the broker. A missed target is printed and does not fail the
-//! command; a failed job or a restore with wrong rows does.
+//! Sizes come from listing the storage, and request counts from the broker. A missed performance target is only
+//! printed; a failed job or a restore with wrong rows fails the command.
 
 mod data;
 mod growth;

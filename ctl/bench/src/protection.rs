@@ -1,8 +1,8 @@
 //! Benchmarks of encryption and verification: BACKUP, RESTORE and a full VERIFY with a plain and an encrypted
 //! repository, compared with restic on the same files.
 //!
-//! Each round has new repositories, so that nothing is deduplicated and a check reads one snapshot. A missed target is
-//! printed and does not fail the command; a failed job, a restore with wrong rows or a report of damage does.
+//! Each round has new repositories, so that nothing is deduplicated and a verification reads one snapshot. A missed
+//! performance target is only printed; a failed job, wrong restored rows or reported damage fails the command.
 
 mod stage;
 
@@ -124,7 +124,7 @@ async fn round(
             let took = match (step, restic.as_ref().filter(|_| contender == Contender::Restic)) {
                 (Step::Backup, Some(restic)) => restic.backup().await?,
                 (Step::Verify, Some(restic)) => restic.check().await?,
-                // No target uses restic's restore time.
+                // Skip restic's restore, because no entry of `TARGETS` uses its time.
                 (Step::Restore, Some(_)) => continue,
                 (Step::Backup, None) => stage.backup(repository).await?,
                 (Step::Verify, None) => stage.verify(repository).await?,

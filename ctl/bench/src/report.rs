@@ -1,4 +1,4 @@
-//! Prints figures with their targets.
+//! Prints measurements, and whether they meet their performance targets.
 
 use crate::common::{Wanted, mebibytes, median, memory_limit};
 use coffer_ctl::cluster::state::State;
@@ -62,7 +62,7 @@ struct Peak {
 }
 
 impl Peaks {
-    /// Record the peaks since they were last reset.
+    /// Records each process's peak memory since the last `reset_peak_memory`.
     pub(crate) fn record(&mut self, state: &State, during: &str, blobs: u64) {
         self.blobs = self.blobs.max(blobs);
         for node in &state.processes {

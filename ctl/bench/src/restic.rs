@@ -15,7 +15,7 @@ pub(crate) struct Restic<'a> {
     peer: &'a Peer,
     repository: String,
     source: PathBuf,
-    /// Holds the cache and restored files; removed with the cluster.
+    /// The directory for restic's cache and restored files; removed with the cluster.
     scratch: PathBuf,
     limit: Duration,
 }
@@ -35,7 +35,7 @@ impl<'a> Restic<'a> {
     }
 
     pub(crate) async fn backup(&self) -> Result<Duration> {
-        // The hard links of a BACKUP change ctime, which would make restic read every file again.
+        // Ignore ctime: BACKUP changes it by creating hard links, which would make restic read every file again.
         self.call(&["backup", "--compression", "off", "--ignore-ctime", "."]).await
     }
 
@@ -50,7 +50,7 @@ impl<'a> Restic<'a> {
         }
     }
 
-    /// Restore the newest snapshot and remove the files again.
+    /// Times a restore of the newest snapshot, then deletes the restored files.
     pub(crate) async fn restore(&self) -> Result<Duration> {
         let target = self.scratch.join("restored");
         common::settle().await?;

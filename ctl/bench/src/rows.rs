@@ -1,4 +1,4 @@
-//! Generates rows so that a table has a given number of files of a given size. Pure.
+//! Generates rows so that a table has a given number of files of a given size. No I/O.
 //!
 //! Each load writes enough rows to every partition that no hash bucket stays empty, so a table has one file per tablet
 //! and load.
@@ -8,9 +8,9 @@ use std::fmt::Write;
 
 /// Average rows per tablet in one load. The chance that a tablet gets none is about 1 in 10^12.
 pub(crate) const ROWS_PER_TABLET: u64 = 28;
-/// Payload length of a wide row. Wide rows are cheap to load per byte.
+/// Payload length for benchmarks that need large tables. Wide rows load faster per byte than narrow ones.
 pub(crate) const WIDE_PAYLOAD_CHARS: usize = 500;
-/// Approximate size of a stored wide row.
+/// Approximate stored size of a row with a payload of [`WIDE_PAYLOAD_CHARS`].
 pub(crate) const WIDE_ROW_BYTES: u64 = 385;
 /// Row limit of one load of wide rows; about 1 GB of text.
 pub(crate) const MAX_WIDE_ROWS_PER_LOAD: u64 = 2_000_000;

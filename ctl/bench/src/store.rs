@@ -1,5 +1,5 @@
 //! Times uploads and downloads of the same files with Coffer's store (directly and through a broker) and with common
-//! external tools. All take turns against the same server in one run.
+//! external tools. The clients run one after another against the same server.
 //!
 //! Uploads read from the page cache, and downloads are not synced. Every download is compared with the original,
 //! outside the timed section.
@@ -140,7 +140,7 @@ async fn reachable(store: &Arc<dyn Store>) -> Result<()> {
 async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Contender], load: &Workload) -> Result<()> {
     let dir = load.files.dir.parent().unwrap_or(&load.files.dir);
     let mut times: Vec<Times> = legs.iter().map(|_| Times::default()).collect();
-    // Some tools do not create parent folders.
+    // Create the parent folder by writing a marker object, because some tools do not create it.
     root.put(&format!("{}/begun", load.run), from_bytes("x"), PutOptions::default()).await?;
     for round in 0..args.rounds as usize {
         // Rotate the order each round, so that the same contender does not always run first.

@@ -64,7 +64,7 @@ pub(crate) struct ImportArgs {
     /// Check every table and print the plan; change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// With JSON, standard output is one report that includes the definitions, and the text goes to standard error.
+    /// Output format. With JSON, stdout gets one report with the table definitions, and the text goes to stderr.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }

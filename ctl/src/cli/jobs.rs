@@ -61,7 +61,7 @@ pub(crate) struct BackupJobArgs {
 pub(crate) struct RestoreJobArgs {
     #[command(flatten)]
     pub(crate) job: JobArgs,
-    /// The database that was backed up. Its existing tables are overwritten unless --into names another.
+    /// The database that was backed up. Its existing tables are overwritten, unless --into names another database.
     #[arg(long)]
     pub(crate) database: String,
     /// Restore into this database, which is created if it is missing.
@@ -88,7 +88,7 @@ pub(crate) struct VerifyJobArgs {
     /// Only this snapshot. Default: the whole repository.
     #[arg(long)]
     pub(crate) label: Option<String>,
-    /// How much of each object is read.
+    /// Whether to check only metadata and pack sizes, or every byte.
     #[arg(long, value_enum, default_value_t = VerifyMode::Full)]
     pub(crate) mode: VerifyMode,
 }

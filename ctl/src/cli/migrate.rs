@@ -73,22 +73,22 @@ pub(crate) struct MigrateArgs {
     /// Directory for the state and reports. Default: `coffer-migrate-<database>` in the current directory.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// Keep the target up to date as a read-only standby, until stopped or until the standby is opened.
+    /// Keep the target up to date as a read-only standby, until stopped or until the standby is made writable.
     #[arg(long, group = "mode")]
     pub(crate) follow: bool,
-    /// Time between the starts of two passes of --follow, such as 30s or 5m.
+    /// Time between the starts of two backup-and-restore passes of --follow, such as 30s or 5m.
     #[arg(long, default_value = "30s", value_parser = duration, requires = "follow")]
     pub(crate) interval: Duration,
     /// Exit with this code instead of 1 when another --follow takes over, so that a service manager does not restart this one.
     #[arg(long, value_name = "CODE", value_parser = clap::value_parser!(u8).range(1..=125), requires = "follow")]
     pub(crate) superseded_exit_code: Option<u8>,
-    /// Catch up, make the source read-only, copy and verify the rest, and open the target for writes.
+    /// Update the target, make the source read-only, copy and verify the last changes, and make the target writable.
     #[arg(long, group = "mode")]
     pub(crate) cutover: bool,
     /// The longest time that --cutover may keep the source read-only before it rolls back.
     #[arg(long, default_value = "60s", value_parser = duration, requires = "cutover")]
     pub(crate) max_pause: Duration,
-    /// Open the standby for writes because its source is lost, and report the recovery point.
+    /// Make the standby writable after its source is lost, and report the recovery point.
     #[arg(long, group = "mode", conflicts_with = "accounts")]
     pub(crate) promote: bool,
     /// Also copy the source's users, roles and grants. The target's own accounts are kept.

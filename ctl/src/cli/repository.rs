@@ -39,7 +39,7 @@ pub(crate) struct LocationArgs {
     /// The repository's name at the location; needed only if there are several.
     #[arg(long, value_name = "NAME")]
     pub(crate) repository: Option<String>,
-    // Not parsed by clap, which would repeat a malformed secret in its error.
+    // Kept as strings, because a clap parser would print a malformed value, which may be a secret, in its error.
     /// A property, such as s3.endpoint or encryption.key_file. May be repeated.
     #[arg(long = "property", value_name = "KEY=VALUE")]
     pub(crate) properties: Vec<String>,
@@ -88,7 +88,7 @@ pub(crate) struct VerifyArgs {
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long, requires = "snapshot")]
     pub(crate) timestamp: Option<String>,
-    /// How much of each object is read.
+    /// Whether to check only metadata and pack sizes, or every byte.
     #[arg(long, value_enum, default_value_t = VerifyMode::Full)]
     pub(crate) mode: VerifyMode,
     /// In full mode, read only a random share of the packs, such as 5%.

@@ -105,7 +105,7 @@ async fn until_end(
     }
 }
 
-/// Update the bar with bytes if the row has them, otherwise with the sums of `[task: finished/total]`.
+/// Updates the bar with the row's byte counts or, if it has none, with the task totals in its `Progress` column.
 fn advance(bar: &ProgressBar, row: &Row) {
     let number = |column: &str| row.get(column).parse::<u64>().ok();
     match (number("BytesDone"), number("BytesTotal")) {

@@ -1,12 +1,12 @@
-//! Renders the configuration file of each process of a local cluster. Pure.
+//! Renders the configuration file of each process of a local cluster. No I/O.
 
 use crate::cluster::state::{Home, Node, Role};
 use coffer_stdx::{Error, Result};
 use std::path::PathBuf;
 use toml::{Table, Value};
 
-/// Render a node's TOML. `helper` is the gRPC address of the first frontend. With `measured`, brokers also serve a null
-/// sink and backends do not compact, so that the benchmarked files stay unchanged.
+/// Renders a node's TOML. `helper` is the gRPC address of the first frontend, through which others join. `measured` is
+/// for benchmarks: brokers also serve `null://`, and backends do not compact, so that files stay unchanged.
 pub(crate) fn render(
     home: &Home,
     node: &Node,

@@ -1,7 +1,7 @@
 //! Starts a background process that outlives cofferctl.
 //!
-//! cofferctl runs itself as `cofferctl __run -- program args`. That child starts a new session, so that neither Ctrl-C
-//! nor a closing terminal affects it, and then execs the program, keeping its process id.
+//! cofferctl runs itself as `cofferctl __run -- program args`. That child calls `setsid`, so that neither Ctrl-C nor a
+//! closing terminal affects it, and then execs the program, keeping its process id.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Start a new session and exec the program. Returns only on failure.
+/// Calls `setsid` and execs the program. Returns only on failure.
 pub(crate) fn exec_detached(program: &[String]) -> Result<()> {
     let (name, arguments) = program.split_first().ok_or_else(|| Error::invalid("no program named"))?;
     rustix::process::setsid().map_err(std::io::Error::from).context(|| "open a new session")?;

@@ -37,7 +37,7 @@ pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<
 const LEADER_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 const ADD_FRONTEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Login as root, with the password from the environment, and over TLS if the frontend's configuration requires it.
+/// The login for root, with the password from the environment, and TLS if the frontend's configuration requires it.
 fn login(home: &Home, address: &str) -> Login {
     let (password, ca) = (std::env::var(PASSWORD).unwrap_or_default(), http::mysql_authority(&home.config("fe-1")));
     Login { password, ca, ..Login::root(address) }
@@ -137,7 +137,7 @@ fn tail(log: &str) -> String {
     lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
 }
 
-/// The leader's `host:port`, if any frontend reports one.
+/// The leader's MySQL address as `host:port`, if any frontend reports a leader.
 pub async fn leader(home: &Home, state: &State) -> Option<String> {
     for node in state.of_role(Role::Frontend).filter(|node| node.is_running()) {
         let Some(address) = &node.addresses.mysql else { continue };

@@ -1,4 +1,4 @@
-//! Plans the processes and ports of a local cluster. Pure.
+//! Plans the processes and ports of a local cluster. No I/O.
 //!
 //! With a port base P, ports are consecutive: each frontend uses three (MySQL, HTTP, gRPC), then each backend two
 //! (gRPC, HTTP), then each broker two (gRPC, HTTP). One frontend, three backends and one broker use P to P+10.
@@ -7,7 +7,7 @@ use crate::cli::UpArgs;
 use crate::cluster::state::{Addresses, Node, Role};
 use coffer_stdx::{Error, Result};
 
-/// Maximum number of backends; their standard port ranges (from 8040 and 9050) must not overlap others.
+/// Maximum number of backends, so that their default ports (8040 + n and 9050 + n) overlap no other node's.
 const MAX_BACKENDS: u16 = 100;
 /// Maximum number of brokers; port 8000 + 2n must stay below the frontend's 8030.
 const MAX_BROKERS: u16 = 15;

@@ -37,7 +37,7 @@ async fn up(args: &UpArgs) -> Result<()> {
     print_connection_help(&home, &state)
 }
 
-/// Create a cluster and return when it is alive. `measured`: for measurements, see `config::render`.
+/// Creates a cluster and waits until it is ready. `measured` is for benchmarks: no compaction, and a `null://` store.
 pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
     let home = Home::new(&args.dir)?;
     if home.has_cluster() {
@@ -221,13 +221,13 @@ async fn launch(home: &Home, state: &mut State, limit: Duration) -> Result<()> {
     if ready.is_ok() || found.iter().all(|process| process.is_running()) {
         return ready;
     }
-    // A process that was killed just before this call still looked alive; start it now.
+    // A process that was killed just before this call still looked alive and was skipped, so start it now.
     start_missing(home, state).await?;
     join::until_ready(home, state, limit).await
 }
 
-/// Start the stopped processes. Each frontend except the first is registered before its first start, because it fetches
-/// its identity from the cluster.
+/// Starts the stopped processes. Each frontend except the first is added to the cluster before its first start, because
+/// a new frontend fetches its identity from the cluster.
 pub async fn start_missing(home: &Home, state: &mut State) -> Result<()> {
     for index in 0..state.processes.len() {
         let node = &state.processes[index];

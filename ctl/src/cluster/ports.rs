@@ -72,7 +72,7 @@ mod tests {
         let error = require_free(&wanted, "choose others").unwrap_err();
         assert!(error.message().contains(&format!("port {} (MySQL of fe-1) is used by", address.port())), "{error}");
         assert!(error.message().contains(&format!("process {}", std::process::id())), "{error}");
-        // Port 0 is always free. A closed listener may still be open in a process that another test has forked.
+        // Use port 0, which is always free. The port above may stay open in a process that another test has forked.
         require_free(&[("127.0.0.1:0".to_owned(), "MySQL of fe-1".to_owned())], "").unwrap();
     }
 

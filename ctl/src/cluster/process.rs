@@ -73,7 +73,7 @@ struct Stat {
 
 fn stat_of(pid: u32) -> Option<Stat> {
     let mut stat = parse_stat(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
-    // A killed process is a zombie once its main thread exits, but other threads may hold its ports a little longer.
+    // A zombie's main thread has exited, but other threads may still hold its ports, so wait for those threads too.
     let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     stat.ended = stat.ended && threads() <= 1;
     Some(stat)

@@ -56,7 +56,7 @@ pub struct Addresses {
     /// MySQL protocol; frontends only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mysql: Option<String>,
-    /// Health, metrics, stream load.
+    /// HTTP, for health checks, metrics and stream loads.
     pub http: String,
     pub grpc: String,
 }
@@ -123,7 +123,7 @@ pub struct Home {
 }
 
 impl Home {
-    /// The directory as an absolute path; it need not exist.
+    /// Stores `dir` as an absolute path. The directory need not exist.
     pub fn new(dir: &Path) -> Result<Home> {
         let dir = std::path::absolute(dir).context(|| format!("directory {}", dir.display()))?;
         Ok(Home { dir })
@@ -188,7 +188,7 @@ impl Home {
     /// Reject a directory that was moved or copied. Its configuration files refer to the old path, where the processes
     /// would find no data, or another cluster's.
     fn check_not_moved(&self, state: &State) -> Result<()> {
-        // The first root is `repos` in the directory where the cluster was created.
+        // The first of `local_roots` is `repos` inside the directory where the cluster was created.
         let Some(made) = state.local_roots.first().and_then(|repos| repos.parent()) else { return Ok(()) };
         let same = |old: PathBuf| std::fs::canonicalize(&self.dir).is_ok_and(|new| new == old);
         if made == self.dir || std::fs::canonicalize(made).is_ok_and(same) {

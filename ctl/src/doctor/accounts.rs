@@ -1,4 +1,4 @@
-//! Checks whether the built-in accounts are open to other machines without a password. Pure.
+//! Checks whether the built-in accounts are open to other machines without a password. No I/O.
 
 use super::finding::Finding;
 use crate::sql::Row;

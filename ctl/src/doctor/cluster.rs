@@ -1,4 +1,4 @@
-//! Assesses cluster health from the rows of SHOW FRONTENDS, BACKENDS, BROKER, REPOSITORIES and PARTITIONS. Pure.
+//! Assesses cluster health from the rows of SHOW FRONTENDS, BACKENDS, BROKER, REPOSITORIES and PARTITIONS. No I/O.
 
 use super::finding::Finding;
 use super::reach::judge_clock;
@@ -19,7 +19,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) tables: Vec<TableStatus>,
     /// The totals row of SHOW PROC "/cluster_health/tablet_health"; empty if the frontend does not support it.
     pub(crate) health: Vec<Row>,
-    /// Number of tables that were not inspected.
+    /// Number of tables that were not inspected, because of the `MAX_TABLES` limit.
     pub(crate) tables_left_out: usize,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct TableStatus {
     pub(crate) replicas: (usize, usize),
     /// Number of corrupt replicas.
     pub(crate) bad: usize,
-    /// Number of replicas that lack a version.
+    /// Number of replicas that are missing a committed version.
     pub(crate) behind: usize,
 }
 
@@ -67,7 +67,7 @@ fn frontends(rows: &[Row]) -> Vec<Finding> {
         findings.push(Finding::problem("nodes", "frontends", "there is no leader, so no change is possible", advice));
     }
     for row in rows {
-        // An unreachable frontend has not reported its other ports.
+        // Name a dead frontend by its Raft port (`EditLogPort`), because it has not reported its other ports.
         let port = if is_true(row.get("Alive")) { "QueryPort" } else { "EditLogPort" };
         let about = format!("frontend {}", at(row, port));
         let role = if is_true(row.get("IsMaster")) { "leader" } else { "alive" };

@@ -1,4 +1,4 @@
-//! The result of a check: severity, subject and advice. Pure.
+//! The result of a check: severity, subject and advice. No I/O.
 
 use crate::screen;
 use serde::Serialize;
@@ -10,9 +10,9 @@ const GUIDE: &str = "The guide is /usr/share/doc/coffer-ctl/README.md, or deploy
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
     Ok,
-    /// Works, but needs attention soon.
+    /// The subject works, but needs attention soon.
     Warning,
-    /// Does not work, or will cause a loss.
+    /// The subject does not work, or will cause a loss.
     Problem,
 }
 

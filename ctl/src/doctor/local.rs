@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const FREE_PROBLEM: u64 = 8;
 /// Free space in percent below which a warning is reported.
 const FREE_WARNING: u64 = 20;
-/// With a lower open-file limit, a process fails when it has many tablets or connections.
+/// Open-file limit below which a warning is reported, because a process with many tablets or connections would fail.
 const MIN_OPEN_FILES: u64 = 65_536;
 /// Each role, with its configuration options that name directories.
 const ROLES: [(&str, &[&str]); 3] = [
@@ -100,7 +100,7 @@ fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     })
 }
 
-/// Check the key that decrypts repository secrets. A frontend runs without it until a repository is used.
+/// Checks the metadata key file, which decrypts repository secrets. A frontend needs it only once a repository is used.
 fn metadata_key(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     let file = &secret_file(text, "metadata_key_file")?;
     let advice = "copy it from another frontend, with mode 600 and owner coffer; see section 2 of the guide";

@@ -7,14 +7,14 @@ use std::path::Path;
 /// The `st` column of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
-/// The ports of those addresses that belong to this machine. Blocking.
+/// The ports of the `addresses` whose host is this machine. Blocks on DNS lookups.
 pub(super) fn local_ports<'a>(addresses: impl Iterator<Item = &'a str>) -> BTreeSet<u16> {
     let resolved = addresses.flat_map(|address| address.to_socket_addrs().into_iter().flatten());
     resolved.filter(|address| UdpSocket::bind((address.ip(), 0)).is_ok()).map(|address| address.port()).collect()
 }
 
-/// Whether the process listens on one of `ports`. Another user's process hides its sockets, so it counts as a member if
-/// the cluster has a local port and the process's configuration is in `config_dir`.
+/// Whether the process listens on one of `ports`. If its sockets are hidden because another user owns it, returns
+/// whether `ports` is non-empty and the process's command line names a file in `config_dir`.
 pub(super) fn is_member(pid: u32, ports: &BTreeSet<u16>, config_dir: &Path) -> bool {
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let Ok(descriptors) = std::fs::read_dir(format!("/proc/{pid}/fd")) else {

@@ -84,7 +84,7 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
         }
     };
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
-    // If the account may not run these statements, the other checks still run.
+    // Ignore errors, so that the other checks still run if the account may not run these statements.
     let grants = session.query("SHOW ALL GRANTS").await.unwrap_or_default();
     let config = session.query("ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"").await.unwrap_or_default();
     findings.extend(accounts::judge(&grants, &config));
@@ -103,7 +103,7 @@ async fn gather(session: &mut Session) -> Result<ClusterStatus> {
         repositories: session.query("SHOW REPOSITORIES").await?,
         ..ClusterStatus::default()
     };
-    // Older frontends do not support this path.
+    // Ignore an error, because older frontends do not support this SHOW PROC path.
     let health = session.query("SHOW PROC \"/cluster_health/tablet_health\"").await.unwrap_or_default();
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();
     let system = ["information_schema", "mysql"];

@@ -1,6 +1,6 @@
 //! Checks whether local processes can write to their configured directories. That depends on ownership, and on systemd,
-//! which makes most of the file system read-only for a unit. A running process's view is read from `/proc`; otherwise
-//! it is derived from the unit's settings.
+//! which makes most of the file system read-only for a unit. A running process's user and mounts are read from `/proc`;
+//! if the process is not running, they are derived from its unit's settings.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::process::Command;
 /// The write and execute permission bits, which are needed to modify a directory.
 const WRITE_AND_EXECUTE: u32 = 0o3;
 
-/// The user, groups and file system view with which a role's process runs.
+/// The user, groups and writable paths of a frontend, backend or broker process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Writer {
     /// Display name, such as `coffer-be`.
@@ -119,7 +119,7 @@ fn unit(name: &str) -> Option<Writer> {
     of_unit(name, &String::from_utf8_lossy(&shown.stdout), &users)
 }
 
-/// Build a `Writer` from the output of `systemctl show` and the text of `/etc/passwd`.
+/// Builds a [`ProcessAccess`] from the output of `systemctl show` and the text of `/etc/passwd`.
 fn of_unit(name: &str, shown: &str, users: &str) -> Option<Writer> {
     let value = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     value("LoadState").filter(|state| *state == "loaded")?;

@@ -62,7 +62,7 @@ async fn probe_port(port: Port, certificates: Option<&Certificates>) -> Vec<Find
     };
     let mut findings = vec![Finding::ok("ports", &about, "is reachable")];
     match (port.purpose, certificates) {
-        // The frontend's certificate was already checked at login, and the MySQL protocol starts in plain text.
+        // Skip the TLS probe: the login already checked the frontend's certificate, and MySQL starts in plaintext.
         ("MySQL", _) => {}
         (_, Some(certificates)) => findings.extend(probe_tls(&port, &about, open, certificates).await),
         ("HTTP", None) => findings.extend(probe_plain_http(&port, &about).await),
@@ -106,7 +106,7 @@ async fn probe_tls(port: &Port, about: &str, open: TcpStream, certificates: &Cer
     findings
 }
 
-/// Warns about an expiring certificate. Those issued together expire together, disconnecting all processes at once.
+/// Warns about an expiring certificate. Certificates issued together expire together, which disconnects all processes.
 pub(super) fn expiry_warning(about: &str) -> Finding {
     let found = format!("the certificate expires within {} days", EXPIRY_WARNING.as_secs() / 86_400);
     Finding::warning(
@@ -162,8 +162,8 @@ fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The smallest possible skew, given that the peer's clock read the second starting at `shown` at some local time
-/// between `before` and `after`.
+/// The smallest possible clock skew in milliseconds. `shown` is the peer's time rounded down to a whole second, and was
+/// read between the local times `before` and `after`.
 fn minimum_skew(before: i64, after: i64, shown: i64) -> i64 {
     if shown > after {
         shown - after
@@ -174,7 +174,7 @@ fn minimum_skew(before: i64, after: i64, shown: i64) -> i64 {
     }
 }
 
-/// The finding for a node whose clock is `off_ms` ahead of that of `other`.
+/// The finding for a node whose clock is `off_ms` milliseconds ahead of the clock of `other`.
 pub(super) fn judge_clock(node: &str, off_ms: i64, other: &str) -> Finding {
     let way = if off_ms > 0 { "ahead of" } else { "behind" };
     let found = format!("{:.1} s {way} {other}", off_ms.unsigned_abs() as f64 / 1e3);
@@ -195,7 +195,7 @@ fn http_date(text: &str) -> Option<i64> {
     let year: i64 = words.next()?.parse().ok()?;
     let mut clock = words.next()?.split(':').map(|part| part.parse::<i64>().ok());
     let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
-    // Days from 1970-01-01, years beginning in March so that leap days are last.
+    // Count the days since 1970-01-01. Start each year in March, so that the leap day comes last.
     let (shifted, march) = if month < 2 { (year - 1, month + 10) } else { (year, month - 2) };
     let days = 365 * shifted + shifted / 4 - shifted / 100 + shifted / 400 + (153 * march + 2) / 5 + day - 1 - 719_468;
     Some(days * 86_400 + hour * 3_600 + minute * 60 + second)

@@ -1,11 +1,11 @@
-//! Hashes of values that do not depend on how a server prints them: `1.50` is `1.5`, and `{"a": 1}` is `{"a":1}`. Pure.
+//! Hashes of values that do not depend on how a server prints them: `1.50` is `1.5`, and `{"a": 1}` is `{"a":1}`.
 //!
-//! Text that does not parse as its kind is hashed byte by byte, so it equals only itself.
+//! Text that does not parse as its column's [`Kind`] is hashed byte by byte, so it equals only itself. No I/O.
 
 use super::table::Kind;
 use twox_hash::XxHash64;
 
-/// Deeper JSON is compared as text.
+/// Maximum JSON nesting depth. A deeper document is compared as text.
 const MAX_DEPTH: usize = 128;
 
 /// Mixed into a hash, so that values of different types hash differently.
@@ -64,7 +64,7 @@ fn without_trailing_zeros(mut text: &[u8]) -> &[u8] {
     text.strip_suffix(b".").unwrap_or(text)
 }
 
-/// A decimal number of any length: its sign, significant digits and exponent.
+/// Hashes a decimal number of any length by its sign, significant digits and exponent.
 fn number(text: &[u8]) -> Option<u64> {
     const MULTIPLIER: u64 = 0x0000_0100_0000_01b3;
     let unsigned = text.strip_prefix(b"-").unwrap_or(text);
@@ -96,7 +96,7 @@ fn number(text: &[u8]) -> Option<u64> {
     has_digit.then(|| mix(Tag::Number as u64, digits.map_or(0, |digits| mix(digits, sign_and_scale))))
 }
 
-/// JSON, or the JSON-like text of nested values, in which keys and dates may lack quotes.
+/// A hashing parser for JSON, and for the JSON-like text of nested values, in which keys and dates may lack quotes.
 struct Document<'a> {
     rest: &'a [u8],
     kind: Kind,
@@ -166,7 +166,7 @@ impl<'a> Document<'a> {
         Some(bytes(decoded.as_ref().map_or(&text[1..at], String::as_bytes)))
     }
 
-    /// Unquoted text up to one of `ends`.
+    /// Consumes and returns the unquoted text before the first byte that is in `ends`.
     fn word(&mut self, ends: &[u8]) -> Option<&'a [u8]> {
         let length = self.rest.iter().position(|byte| ends.contains(byte)).unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(length);

@@ -1,4 +1,4 @@
-//! Row counts and checksums that do not depend on row order, so that the results for chunks can be summed. Pure.
+//! Row counts and checksums that do not depend on row order, so that the results for parts of a table can be summed.
 
 use super::canonical::{hash, mix};
 use super::table::{Column, Kind};

@@ -1,4 +1,4 @@
-//! Reads one chunk, for its checksum alone or into a stream load. Memory holds one batch of rows at a time.
+//! Reads one chunk (a partition or key range) of a table, batch by batch, to checksum it or send it as a stream load.
 
 use super::checksum::Checksum;
 use super::csv;
@@ -98,7 +98,7 @@ impl Transfer<'_> {
             }
         };
         let rows = rows.ok_or_else(|| Error::unavailable(format!("load {label} was aborted")))?;
-        // A backend may refuse a label before it has read the body.
+        // A backend may reject a duplicate label before it reads the body; then read the chunk again for its checksum.
         let checksum = match sent.try_recv() {
             Ok(checksum) => checksum,
             Err(_) => checksum(source, table, &select, chunk).await.context(|| "source")?,

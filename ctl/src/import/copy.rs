@@ -44,14 +44,14 @@ impl Copier {
         let count = async { server::count(&mut self.source.session(), &self.source.qualified(&table.name)).await };
         let (target, rows_now) = tokio::join!(self.read_back(&table), count);
         let (target, rows_now) = (target.context(|| "target")?, rows_now.context(|| "source")?);
-        // Rows of a partition that was added after the split are in no chunk.
+        // Recount the source, because rows of a partition that was added after chunking belong to no chunk.
         let changed = (rows_now != source.rows)
             .then(|| format!("the source changed: {} rows were read, and it has {rows_now} now", source.rows));
         let difference = source.difference(&target, &table.columns).or(changed);
         Ok(Comparison { source, target, difference })
     }
 
-    /// Create the table and record its chunks, unless an earlier run has.
+    /// Creates the target table if needed and records its chunks in the journal, unless an earlier run did so.
     async fn begin(&self, table: &Table, start: Start) -> Result<Progress> {
         match start {
             Start::Resume(progress) => return Ok(progress),
@@ -69,7 +69,7 @@ impl Copier {
         Ok(progress)
     }
 
-    /// Load a chunk unless an earlier run has, and return its checksum at the source.
+    /// Loads a chunk, unless an earlier run loaded it, and returns the chunk's checksum at the source.
     async fn copy_chunk(&self, table: &Table, progress: &Progress, number: usize) -> Result<Checksum> {
         let (chunk, label) = (&progress.chunks[number], &progress.label(number));
         let (rows, checksum) = if let Some(rows) = progress.loaded.get(&number) {
@@ -81,14 +81,14 @@ impl Copier {
             let copied = RETRIES.run(|| transfer.run()).await?;
             (copied.rows, copied.checksum)
         };
-        // Also record a load known only from its label at the target, because labels expire after some days.
+        // Also record a load that was found only by its label at the target, because labels expire after some days.
         self.journal.append(&Record::Loaded { table: table.name.clone(), chunk: number, rows })?;
         self.meter.copied(checksum.rows);
         Ok(checksum)
     }
 
-    /// Checksum the target table. It is split separately, because its partition names and collation may differ from the
-    /// source's.
+    /// Checksums the target table. It is split into chunks anew, because its partition names and collation may differ
+    /// from the source's.
     async fn read_back(self: &Arc<Self>, table: &Arc<Table>) -> Result<Checksum> {
         let chunk_rows = self.chunk_rows.max(table.rows.div_ceil(self.parallel));
         let chunks = RETRIES.run(|| split(&self.target, table, chunk_rows)).await?;
@@ -104,7 +104,7 @@ impl Copier {
         self.sum(table, reads).await
     }
 
-    /// Run each job in a task once a slot is free, and add up the results. The first failure stops the others.
+    /// Runs each job in a task that holds one of `slots`, and sums the checksums. The first failure cancels the rest.
     async fn sum<F>(&self, table: &Table, jobs: impl Iterator<Item = F>) -> Result<Checksum>
     where
         F: Future<Output = Result<Checksum>> + Send + 'static,

@@ -1,11 +1,11 @@
-//! Encodes rows as lossless CSV for a stream load. Pure.
+//! Encodes rows as lossless CSV for a stream load. No I/O.
 
 /// The load headers that describe the body. `strict_mode` keeps an empty value from becoming NULL.
 pub(super) const HEADERS: [(&str, &str); 4] =
     [("format", "csv"), ("column_separator", ","), ("enclose", "\""), ("strict_mode", "true")];
 
-/// Blank lines to start a body with. The backend skips them, but it rejects a file whose first 4 KiB look like UTF-16
-/// or an archive, as binary values can.
+/// 4 KiB of blank lines to start a body with. The backend skips them. Without them, binary values could make the first
+/// 4 KiB look like UTF-16 or an archive, which the backend rejects.
 pub(super) fn preamble() -> Vec<u8> {
     vec![b'\n'; 4 << 10]
 }

@@ -1,7 +1,7 @@
 //! The import's progress, in an append-only file of JSON lines.
 //!
-//! A table's chunks are recorded before its first load, so a chunk keeps its rows and its label in every run. A chunk is
-//! recorded after its load commits; if the process dies in between, the next run finds the label at the target.
+//! A table's chunks are recorded before its first load, so a chunk has the same rows and load label in every run. Each
+//! load is recorded after it commits; if the process dies first, the next run finds the load's label at the target.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
@@ -59,7 +59,7 @@ pub(super) enum Record {
 /// Progress by table name.
 pub(super) type Saved = BTreeMap<String, Progress>;
 
-/// The open journal. Its lock keeps a second import out of the directory.
+/// The open journal file. It is locked, so that a second import cannot use the same directory.
 #[derive(Debug)]
 pub(super) struct Journal {
     file: Mutex<File>,
@@ -110,7 +110,7 @@ impl Journal {
         let length = file.metadata().context(writing)?.len();
         let written = file.write_all(&line).and_then(|()| file.sync_data());
         if written.is_err() {
-            // Truncate the partial line, because other tables continue to append records.
+            // Remove the partial line, because the imports of other tables continue to append records.
             let _ = file.set_len(length);
         }
         written.context(writing)

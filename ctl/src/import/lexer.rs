@@ -1,4 +1,4 @@
-//! Splits the SQL that servers print into words, quoted text and symbols. Pure.
+//! Splits the SQL that servers print into words, quoted text and symbols. No I/O.
 
 use coffer_mysql::lex::{self, Comments, Kind};
 use std::ops::Range;

@@ -1,7 +1,7 @@
 //! `cofferctl import`: copies definitions and rows from a server that speaks the MySQL protocol into Coffer.
 //!
-//! `plan` checks every table first. `copy` then loads each in chunks under labels that `journal` keeps across runs, reads it
-//! back, and compares checksums that are computed here, so that no SQL function of the source is involved.
+//! `plan` checks every table first. `copy` then loads each table in chunks, under labels that `journal` keeps across
+//! runs, and reads it back. cofferctl computes both sides' checksums itself, so the source needs no SQL function.
 
 mod canonical;
 mod checksum;
@@ -140,7 +140,7 @@ fn select(listed: Option<Vec<Listed>>, args: &ImportArgs) -> Result<Vec<Listed>>
     Ok(listed)
 }
 
-/// Print the plan of every table, and return those that can be imported.
+/// Prints the plan of every table, and returns the plans of the tables that can be imported.
 async fn plan_all(
     planner: &Planner<'_>,
     tables: &[Listed],

@@ -1,5 +1,5 @@
 //! Table definitions from Doris, StarRocks and Coffer. SHOW CREATE TABLE is passed through, with replica counts capped
-//! at what the target can place. Pure.
+//! at the target's number of live backends. No I/O.
 
 use super::lexer::{Token, tokens};
 use super::table::{Column, Kind, Literal, SplitKey, Table};
@@ -40,7 +40,7 @@ fn classify(column_type: &str) -> (Kind, Option<Literal>) {
     }
 }
 
-/// The statement after the table name, and what was changed in it.
+/// The part of CREATE TABLE after the table name, with replica counts capped, and a note for each change.
 fn definition(create: &str, backends: Option<u32>) -> Result<(String, Vec<String>)> {
     let all = tokens(create);
     let is_table = matches!(&all[..], [create, table, ..] if create.is("CREATE") && table.is("TABLE"));

@@ -1,4 +1,4 @@
-//! Decides for each table whether the target can hold it, and whether its copy starts or resumes. It changes nothing.
+//! Decides for each table whether the target can hold it, and whether to start or resume its copy. Changes nothing.
 
 use super::journal::{Progress, Saved};
 use super::server::{self, Listed, Server};
@@ -90,7 +90,7 @@ impl Planner<'_> {
     }
 }
 
-/// Rows are added to a table only if it holds exactly those that this import has loaded.
+/// Decides how to start on an existing target table. Fails if copying would add to rows that this import did not load.
 fn decide(target_rows: u64, progress: Option<Progress>) -> Result<Start> {
     let Some(progress) = progress else {
         if target_rows == 0 {
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_copy_resumes_unless_its_table_was_emptied() {
-        // A fully loaded table is only compared, even if it has changed since.
+        // A fully loaded table resumes (and is only compared) even if its row count has changed, here from 10 to 9.
         for (target_rows, loaded) in [(0, &[][..]), (0, &[0][..]), (5, &[5][..]), (9, &[5, 5][..])] {
             assert_eq!(decide(target_rows, Some(progress(loaded))).unwrap(), Start::Resume(progress(loaded)));
         }

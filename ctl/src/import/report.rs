@@ -40,7 +40,7 @@ struct Entry {
     status: Status,
     reason: Option<String>,
     notes: Vec<String>,
-    /// Set if the import creates the table.
+    /// The CREATE TABLE statement, if the import creates the table.
     definition: Option<String>,
     source_rows: Option<u64>,
     target_rows: Option<u64>,

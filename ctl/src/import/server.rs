@@ -6,7 +6,7 @@ use coffer_mysql::quote_identifier;
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
 
-/// Timeout for reading a chunk: three days, the same as for its load.
+/// Timeout for reading a chunk from the source, and for loading it into the target: three days.
 pub(super) const CHUNK_TIMEOUT_S: u32 = 259_200;
 
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ impl Server {
         let mut session = Session::new(login.clone());
         let version = session.query("SELECT version() AS version, @@version_comment AS product").await?.pop();
         let version = version.ok_or_else(|| Error::not_supported("the server does not report its version"))?;
-        // Doris, StarRocks and Coffer all report a MySQL version, but only they have this variable.
+        // Doris, StarRocks and Coffer report a MySQL version, so recognize them by their `query_timeout` variable.
         let dialect = if !session.query("SHOW VARIABLES LIKE 'query_timeout'").await?.is_empty() {
             Dialect::Olap
         } else if version.get("version").contains("MariaDB") {
@@ -75,7 +75,7 @@ impl Server {
         qualified(&self.database, table)
     }
 
-    /// The database's tables and views by name; `None` if it does not exist.
+    /// The database's tables and views, sorted by name; `None` if the database does not exist.
     pub(super) async fn list(&self) -> Result<Option<Vec<Listed>>> {
         let (mut session, database) = (self.session(), quote_identifier(&self.database));
         if !session.query("SHOW DATABASES").await?.iter().any(|row| cell(row, 0) == self.database) {

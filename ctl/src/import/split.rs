@@ -1,7 +1,7 @@
-//! Splits a table into chunks: its partitions, and key ranges of those that are large.
+//! Splits a table into chunks: its partitions, and key ranges of large partitions.
 //!
-//! A chunk is the text that follows the table name in a SELECT. The ranges are open at both ends, so every row is in
-//! exactly one chunk however stale the statistics are.
+//! A chunk is represented by the text that follows the table name in a SELECT. The first and last range are unbounded,
+//! so every row is in exactly one chunk however stale the statistics are.
 
 use super::server::{self, Server, cell};
 use super::table::{Dialect, Literal, SplitKey, Table};
@@ -9,15 +9,15 @@ use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::Result;
 
-/// Size limit of a chunk in stored bytes. Its text can be ten times as large and must fit into one load.
+/// Target maximum size of a chunk in stored bytes. As CSV it can be ten times as large, and must fit into one load.
 const CHUNK_BYTES: u64 = 256 << 20;
 /// Size limit of a chunk when each chunk needs a full table scan.
 const UNINDEXED_CHUNK_BYTES: u64 = 2 << 30;
-/// The row limit splits a partition into at most this many ranges, and the size limit into at most `MAX_RANGES`.
+/// Maximum key ranges per partition that `--chunk-rows` can cause. The byte limits can cause up to `MAX_RANGES`.
 const MAX_RANGES_BY_ROWS: u64 = 256;
 const MAX_RANGES: u64 = 4_096;
 const SAMPLES_PER_RANGE: u64 = 16;
-/// Longer values are not used as bounds.
+/// Maximum length of a text or binary value that is used as a range bound.
 const MAX_BOUND_BYTES: u32 = 255;
 const MAX_KEYS_TRIED: usize = 3;
 
@@ -26,7 +26,7 @@ pub(super) async fn split(server: &Server, table: &Table, chunk_rows: u64) -> Re
     let mut partitions = Vec::new();
     if server.dialect == Dialect::Olap {
         let listed = session.query(&format!("SHOW PARTITIONS FROM {name}")).await?;
-        // StarRocks keeps an empty `$shadow_automatic_partition`, which cannot be read.
+        // Skip names that start with `$`: StarRocks has an empty `$shadow_automatic_partition` that cannot be read.
         let names = listed.iter().map(|row| row.get("PartitionName")).filter(|name| !name.starts_with('$'));
         partitions.extend(names.map(|name| format!("PARTITION ({})", quote_identifier(name))));
     }
@@ -70,8 +70,8 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    /// Range conditions on the first key with enough distinct values, or else on the key with the most. Empty for a
-    /// single chunk.
+    /// WHERE conditions that split the partition by the first of `keys` with enough distinct values, or else by the key
+    /// that gives the most ranges. Empty if the partition stays one chunk.
     async fn best_conditions(&self, session: &mut Session, keys: &[SplitKey]) -> Result<Vec<String>> {
         let mut best = Vec::new();
         let usable = |key: &&SplitKey| key.literal != Literal::Hex || self.dialect != Dialect::Olap;

@@ -1,6 +1,6 @@
 //! A stream load client over HTTP or HTTPS, for bodies that are produced while they are sent.
 //!
-//! Such a body cannot be resent after a redirect, so an empty request first asks the frontend for a backend.
+//! Such a body cannot be resent after a redirect, so an empty request first gets the frontend's redirect to a backend.
 
 use super::csv;
 use super::server::CHUNK_TIMEOUT_S;
@@ -125,7 +125,7 @@ impl Client {
         let connecting = async { TcpStream::connect(&address).await.map_err(|error| failed(error.to_string())) };
         let stream = with_timeout(url, connecting).await?;
         stream.set_nodelay(true)?;
-        // Keepalive probes end the wait for a host that has disappeared.
+        // Enable TCP keepalive, so that the request fails instead of hanging if the host disappears.
         rustix::net::sockopt::set_socket_keepalive(&stream, true).map_err(std::io::Error::from)?;
         rustix::net::sockopt::set_tcp_keepidle(&stream, RESPONSE_TIMEOUT).map_err(std::io::Error::from)?;
         if url.scheme() == "http" {
@@ -150,7 +150,7 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         let (head, body) = sender.send_request(request).await?.into_parts();
         Ok(Response::from_parts(head, Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
     };
-    // Connection errors surface through the request future.
+    // Ignore the connection's result, because its errors also surface through the request future.
     let driver = async {
         let _ = connection.await;
         std::future::pending().await
@@ -193,7 +193,7 @@ fn invalid_request(error: hyper::http::Error) -> Error {
     Error::not_supported(format!("a table or column name cannot be sent over HTTP: {error}"))
 }
 
-/// An error with its sources, which is where hyper keeps the reason.
+/// An error's message followed by those of its sources, because hyper reports the actual cause only in a source.
 fn causes(error: &(dyn std::error::Error + 'static)) -> String {
     std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -34,7 +34,7 @@ pub(super) struct Column {
     pub(super) select: String,
 }
 
-/// How a value of a split key is written in a condition.
+/// How a value of a [`SplitKey`] is written as an SQL literal in a WHERE condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Literal {
     Integer,
@@ -49,7 +49,7 @@ pub(super) struct SplitKey {
     pub(super) name: String,
     pub(super) literal: Literal,
     pub(super) nullable: bool,
-    /// No two rows have the same value.
+    /// Whether no two rows have the same value.
     pub(super) unique: bool,
 }
 
@@ -59,9 +59,9 @@ pub(super) struct Table {
     /// The target's CREATE TABLE statement after the table name.
     pub(super) definition: String,
     pub(super) columns: Vec<Column>,
-    /// Candidate split keys, best first.
+    /// The columns that can split the table into chunks, best first.
     pub(super) split_keys: Vec<SplitKey>,
-    /// Reading a range of a split key does not read the whole table.
+    /// Whether the source can read a range of one of `split_keys` without scanning the whole table.
     pub(super) ranges_are_cheap: bool,
     pub(super) rows: u64,
     /// Stored size at the source, as the source estimates it.

@@ -6,7 +6,7 @@ use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 
-/// Timeout for an open load to end. The leader aborts a load within 75 s of its backend's death.
+/// Timeout for a running load to commit or abort. The leader aborts a load within 75 s of its backend's death.
 const LOAD_END_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -23,7 +23,7 @@ pub(super) async fn live_backends(target: &Server) -> Result<Option<u32>> {
     }
 }
 
-/// The URL of the frontend that the login reaches. It is HTTPS if the login uses TLS.
+/// The HTTP URL of the frontend that `target` connects to. It uses HTTPS if the MySQL login uses TLS.
 pub(super) async fn http_address(target: &Server) -> Result<String> {
     let unknown = |why: &str| Error::invalid(format!("cannot find the HTTP port ({why}); give it with --to-http"));
     let frontends = target.session().query("SHOW FRONTENDS").await.map_err(|error| unknown(error.message()))?;
@@ -33,7 +33,7 @@ pub(super) async fn http_address(target: &Server) -> Result<String> {
     Ok(format!("{}://{host}:{port}", if target.login.ca.is_some() { "https" } else { "http" }))
 }
 
-/// Wait until no load with this label is open. Returns the row count if one became visible.
+/// Waits until the load with this label is visible or aborted. Returns its row count, or `None` if nothing was loaded.
 pub(super) async fn loaded_rows(session: &mut Session, database: &str, label: &str) -> Result<Option<u64>> {
     let show = format!("SHOW TRANSACTION FROM {} WHERE label = {}", quote_identifier(database), quote(label));
     let begun = Instant::now();

@@ -55,7 +55,7 @@ impl TableComparison<'_> {
         if target.is_empty() {
             return Ok(by_versions(self.table, self.snapshot, &self.of_source().await?, &Partitions::new()));
         }
-        // Ignore an error only if the table was dropped. Otherwise just the row counts would be compared.
+        // Ignore an error only if the source table was dropped; an empty column list would skip all checksums.
         let source = match self.of_source().await?.is_empty() {
             true => default_if_dropped(self.source.columns(self.database, self.table).await)?,
             false => self.source.columns(self.database, self.table).await?,
@@ -73,7 +73,7 @@ impl TableComparison<'_> {
                 break;
             }
             let (outcome, rows) = self.contents(None, columns).await?;
-            // A concurrent load changes the versions and invalidates the comparison.
+            // Accept the result only if the versions are unchanged; a concurrent load invalidates the comparison.
             if self.versions().await?.iter().all(|now| now.outcome == Outcome::Equal) {
                 self.apply_table_outcome(&mut found, &outcome, rows).await?;
                 return Ok(found);
@@ -82,7 +82,7 @@ impl TableComparison<'_> {
         self.by_partition(columns).await
     }
 
-    /// Compare partition by partition. Partitions that have changed keep the outcome derived from their versions.
+    /// Compares partition by partition. Checksums are compared only for partitions whose id and version are unchanged.
     async fn by_partition(&mut self, columns: &[String]) -> Result<Vec<Compared>> {
         let mut found = self.versions().await?;
         for one in &mut found {
@@ -139,7 +139,7 @@ impl TableComparison<'_> {
         counted.first().and_then(|(_, rows)| rows.parse().ok()).ok_or_else(|| Error::bug("a count that is no number"))
     }
 
-    /// Apply a table's outcome to each of its partitions, and count their rows if there are several.
+    /// Copies a whole table's outcome to each of its partitions. Counts each partition's rows if there are several.
     async fn apply_table_outcome(&mut self, found: &mut [Compared], outcome: &Outcome, rows: u64) -> Result<()> {
         let single = found.len() == 1;
         for one in found {

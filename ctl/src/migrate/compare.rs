@@ -1,8 +1,8 @@
-//! Determines for each partition whether the target matches the snapshot, and how the source has changed since. Pure.
+//! Determines for each partition whether the target matches the snapshot, and how the source has changed since.
 //!
 //! A partition's id and version identify its content. If both sides are still at the snapshot's version, their rows and
 //! checksums are compared. If the source has changed, the change is listed and only the target's row count is checked
-//! against the snapshot's.
+//! against the snapshot's. No I/O.
 
 use super::plan::{Partition, Partitions};
 use super::snapshot::{Mark, Marks};
@@ -26,12 +26,12 @@ pub(super) enum Outcome {
     Equal,
     /// Rows or checksums differ, although nothing was loaded.
     Different {
-        /// `rows`, or the names of the columns that differ.
+        /// What differs: `rows` for the row count, or the names of columns.
         what: Vec<String>,
     },
     /// The source accepted loads after the snapshot.
     LoadedAfter,
-    /// The source has committed a load that is not visible yet, and so in no snapshot.
+    /// The source has committed a load that is not visible yet, so the snapshot does not include it.
     Unpublished,
     /// The source partition was truncated or replaced after the snapshot.
     ReplacedAfter,
@@ -119,7 +119,7 @@ impl Compared {
             )
     }
 
-    /// Flag a target with more rows than the snapshot's files. Fewer is valid, because of DELETE and merged keys.
+    /// Flags a target with more rows than the snapshot's files. Fewer is valid, as DELETE and key merging hide rows.
     pub(super) fn check_snapshot_row_count(&mut self) {
         if self.is_only_counted() && self.snapshot_rows.is_some() && self.rows > self.snapshot_rows {
             self.outcome = Outcome::Different { what: vec!["more rows than the snapshot".to_owned()] };

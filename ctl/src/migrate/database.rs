@@ -1,4 +1,4 @@
-//! Parses and formats database properties, and decides which of them a migration copies. Pure.
+//! Parses and formats database properties, and decides which of them a migration copies. No I/O.
 
 use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
@@ -33,7 +33,7 @@ pub(super) fn of(pairs: &[(&str, &str)]) -> Properties {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// The properties to set on the target so that its portable ones equal the source's. An empty value removes one.
+/// The properties to set on the target so that its [`is_portable`] ones equal the source's. An empty value removes one.
 pub(super) fn changes(source: &Properties, target: &Properties) -> Properties {
     let keys =
         source.keys().chain(target.keys()).filter(|key| is_portable(key) && source.get(*key) != target.get(*key));

@@ -17,7 +17,7 @@ pub(super) struct Carried {
     pub(super) labels: bool,
 }
 
-/// One sentence per kind of object. A failed query becomes an entry, so that it cannot fail a finished migration.
+/// Lists what was not copied, one line per kind of object. A failed query becomes a line, not a failed migration.
 pub(super) async fn list(
     source: &mut Cluster,
     target: &mut Cluster,
@@ -66,7 +66,7 @@ async fn accounts(source: &mut Cluster, target: &mut Cluster) -> Result<Vec<Stri
     let mut entries = Vec::new();
     for (kind, show, column) in [("users", "SHOW ALL GRANTS", "UserIdentity"), ("roles", "SHOW ROLES", "Name")] {
         let (here, there) = (source.query(show).await?, target.query(show).await?);
-        // A newer release may have more trailing columns.
+        // Compare only the columns that both sides have, because a newer release may append more.
         let width = here.iter().chain(&there).map(|row| row.cells().len()).min().unwrap_or(0);
         let there: HashSet<_> = there.iter().map(|row| grants(row, width)).collect();
         let missing = here.iter().filter(|row| !there.contains(&grants(row, width)));
@@ -76,7 +76,7 @@ async fn accounts(source: &mut Cluster, target: &mut Cluster) -> Result<Vec<Stri
     Ok(entries)
 }
 
-/// The first `width` cells of a row, without the members of a role, which show in the users' rows.
+/// The first `width` cells of a row, without a role's `Users` column; the users' own rows already show membership.
 fn grants(row: &Row, width: usize) -> Vec<&Option<String>> {
     row.cells().iter().take(width).filter(|(column, _)| column != "Users").map(|(_, value)| value).collect()
 }

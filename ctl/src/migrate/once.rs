@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 /// Exit code of a migration that finished although its source changed after the snapshot.
 const EXIT_SOURCE_CHANGED: u8 = 3;
-/// Maximum label prefix. Leaves room for a suffix within the label limit of 195 bytes.
+/// Maximum length of the snapshot label prefix. Leaves room for `_accounts` within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 185;
 
 pub(super) async fn run(
@@ -222,7 +222,7 @@ impl Run {
         self.target.query(&format!("ALTER DATABASE `{name}` SET{}", database::clause(&missing))).await.map(drop)
     }
 
-    /// Copies the accounts if asked to, and lists what stays on the source.
+    /// Copies the accounts if `with_accounts`, and returns a list of what the migration did not copy.
     async fn finish(&mut self, state: &State, with_accounts: bool) -> Result<Vec<String>> {
         let (source, target, request) = (&mut self.source, &mut self.target, &state.request);
         let mut carried = Carried { accounts: None, labels: false };
@@ -233,8 +233,8 @@ impl Run {
         Ok(left_behind::list(source, target, request, carried).await)
     }
 
-    /// Record the snapshot's partitions. The target's tables may have changed since the restore, so they cannot be
-    /// relied on.
+    /// Records the snapshot's partitions in `state`. Prefers the repository's listing, because the target's tables may
+    /// have changed since the restore.
     async fn record_snapshot_contents(&mut self, state: &mut State) -> Result<()> {
         let (database, timestamp) = (&state.request.database, state.timestamp.as_deref().unwrap_or_default());
         let details = self.target.details(&state.request.to_repository, &state.label, timestamp).await?;

@@ -1,4 +1,4 @@
-//! Plans a migration from the state of both clusters, and checks that it is possible. Pure.
+//! Plans a migration from the state of both clusters, and checks that it is possible. Does no I/O.
 
 use super::properties;
 use serde::{Deserialize, Serialize};
@@ -31,9 +31,9 @@ pub(super) struct Partition {
     /// Whether the partition has a committed load that is not visible yet.
     #[serde(default)]
     pub(super) unpublished: bool,
-    /// Rows of one replica, as last reported.
+    /// The row count of one replica, as last reported by the backends.
     pub(super) rows: u64,
-    /// Bytes of one replica, as last reported.
+    /// The size of one replica, as last reported by the backends.
     pub(super) bytes: u64,
     pub(super) replicas: u64,
 }
@@ -44,7 +44,7 @@ pub(super) type Partitions = BTreeMap<String, Partition>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RepositoryStatus {
     pub(super) location: String,
-    /// The repository's name at that location.
+    /// The repository's name in the storage at `location`, which may differ from its name in the cluster.
     pub(super) remote_name: String,
     pub(super) read_only: bool,
     pub(super) error: String,
@@ -67,9 +67,9 @@ pub(super) struct Side {
     pub(super) backends: u64,
     /// Free bytes on the live backends.
     pub(super) free_bytes: u64,
-    /// Tables that the account may not read, with the error.
+    /// One error message for each table that the account may not read.
     pub(super) unreadable: Vec<String>,
-    /// Whether the label already exists in the repository; checked only at the source.
+    /// Whether the repository already has a snapshot with the migration's label. Checked only at the source.
     pub(super) label_taken: bool,
 }
 
@@ -80,9 +80,9 @@ pub(super) struct Plan {
     /// Definitions of the migrated views, by name.
     pub(super) views: BTreeMap<String, String>,
     pub(super) partitions: u64,
-    /// Rows, as last reported.
+    /// The total row count, as last reported by the source's backends.
     pub(super) rows: u64,
-    /// Bytes of one replica.
+    /// The total size, counting one replica of each partition.
     pub(super) bytes: u64,
     /// Bytes of all replicas at the target.
     pub(super) target_bytes: u64,
@@ -91,7 +91,7 @@ pub(super) struct Plan {
     pub(super) notes: Vec<String>,
 }
 
-/// Plan a single copy.
+/// Plan a one-time copy of the database.
 pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
     let mut plan = assess(request, from, to);
     if from.tables.as_ref().is_some_and(BTreeMap::is_empty) {
@@ -100,8 +100,8 @@ pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
     plan
 }
 
-/// Plan a standby, which waits for running jobs and may start empty. If it already `exists`, its tables are replaced
-/// and their files reused.
+/// Plan a migration to a standby. Unlike in `plan`, running jobs and an empty source are allowed. If the standby
+/// already `exists`, its tables will be replaced and their files reused, so their space counts as free.
 pub(super) fn for_standby(request: &Request, from: &Side, to: &Side, exists: bool) -> Plan {
     let (from, mut to) = (Side { busy: None, ..from.clone() }, Side { busy: None, ..to.clone() });
     let tables = to.tables.as_mut().map(std::mem::take).unwrap_or_default();

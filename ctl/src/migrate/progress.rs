@@ -110,7 +110,7 @@ impl State {
         if state.format > FORMAT {
             return Err(Error::not_supported(format!("{} was written by a newer cofferctl", path.display())));
         }
-        // Format 1 lacks `snapshot`, which is then fetched from the cluster.
+        // Format 1 needs no conversion: it only lacks `snapshot`, which the migration fetches when it is empty.
         Ok(Some(State { format: FORMAT, ..state }))
     }
 
@@ -177,7 +177,7 @@ pub(super) enum Next {
     Refuse,
 }
 
-/// The next action for BACKUP. A snapshot with the label counts as success even if the job's record is gone.
+/// The next action for BACKUP. An existing `snapshot` counts as success even if the job's record is gone.
 pub(super) fn next_of_backup(seen: JobStatus, snapshot: bool) -> Next {
     match seen {
         JobStatus::Running => Next::Follow,

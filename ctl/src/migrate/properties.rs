@@ -1,6 +1,6 @@
-//! Validates `--restore-property` before the backup starts. Pure.
+//! Validates `--restore-property` before the backup starts. Does no I/O.
 //!
-//! It mirrors `fe/backup/src/submit/restore/properties.rs`, which is authoritative.
+//! The rules mirror `fe/backup/src/submit/restore/properties.rs`, which is authoritative.
 
 type Properties = [(String, String)];
 
@@ -35,8 +35,8 @@ fn allocation(value: &str) -> Option<u64> {
     value.split_once(':').filter(|(tag, _)| tag.trim() == "tag.location.default").and_then(|(_, count)| number(count))
 }
 
-/// The replica count that RESTORE requires for a partition backed up with `backed_up` replicas; `None` if it adapts to
-/// the available backends.
+/// The replica count that RESTORE requires for a partition backed up with `backed_up` replicas; `None` if RESTORE
+/// adapts the count to the available backends.
 pub(super) fn replicas(properties: &Properties, backed_up: u64) -> Option<u64> {
     if is_on(properties, "reserve_replica") {
         return Some(backed_up);

@@ -71,7 +71,7 @@ pub(super) struct Report<'a> {
     pub(super) later: Vec<&'a Compared>,
     /// Total rows counted at the target.
     pub(super) rows: u64,
-    /// Objects that the migration does not copy.
+    /// Descriptions of the source's objects that the migration does not copy.
     pub(super) left_behind: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ impl<'a> Report<'a> {
             lines.push("At the source after the snapshot, and not moved:".to_owned());
             lines.extend(self.later.iter().map(|one| {
                 let (from, to) = (version(one.snapshot_version), version(one.source_version));
-                // TRUNCATE restarts a partition's versions, so they are not comparable.
+                // Omit the versions of a replaced partition: TRUNCATE restarts them, so they are not comparable.
                 let versions = if from == to || one.outcome == Outcome::ReplacedAfter {
                     String::new()
                 } else {
@@ -149,7 +149,7 @@ impl<'a> Report<'a> {
         lines.join("\n")
     }
 
-    /// Summarize the partitions that could only be counted, because they changed at the source.
+    /// Summarize the partitions whose rows were counted but not checksummed, because they changed at the source.
     fn only_counted(&self) -> Option<String> {
         let counted = || self.partitions.iter().filter(|one| one.is_only_counted());
         let (all, same) = (counted().count(), counted().filter(|one| one.rows == one.snapshot_rows).count());
@@ -192,7 +192,7 @@ fn json(report: &impl Serialize) -> Result<String> {
     serde_json::to_string_pretty(report).map_err(|error| Error::bug(format!("report: {error}")))
 }
 
-/// The plan of a single copy, as text.
+/// The plan of a one-time copy, as text.
 pub(super) fn plan(plan: &Plan, request: &Request, label: &str) -> String {
     let steps = [
         format!("at {}: BACKUP SNAPSHOT {}.{label} TO {}", request.from, request.database, request.repository),
@@ -202,7 +202,7 @@ pub(super) fn plan(plan: &Plan, request: &Request, label: &str) -> String {
     plan_with(plan, request, &steps)
 }
 
-/// The size of the database, the steps, and the notes and objections.
+/// Formats a plan: the size of the database, the numbered `steps`, and the notes and objections.
 pub(super) fn plan_with(plan: &Plan, request: &Request, steps: &[String]) -> String {
     let mut lines = vec![format!(
         "{} tables, {} partitions, {} views, about {} rows and {} (with replicas at the target {}) of {}",
@@ -220,7 +220,7 @@ pub(super) fn plan_with(plan: &Plan, request: &Request, steps: &[String]) -> Str
     lines.join("\n")
 }
 
-/// The plan of a single copy, as JSON.
+/// The plan and whether the migration is possible, as JSON.
 pub(super) fn plan_json(plan: &Plan, request: &Request, label: &str) -> serde_json::Value {
     let result = if plan.objections.is_empty() { "possible" } else { "refused" };
     serde_json::json!({ "result": result, "request": request, "label": label, "plan": plan })

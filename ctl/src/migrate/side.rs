@@ -35,7 +35,7 @@ impl Cluster {
         })
     }
 
-    /// The properties of a database; none if it does not exist.
+    /// The properties of a database; empty if the database does not exist.
     pub(super) async fn properties(&mut self, name: &str) -> Result<Properties> {
         match self.query(&format!("SHOW CREATE DATABASE `{name}`")).await {
             Ok(rows) => database::parse(rows.first().map_or("", |row| row.get("Create Database"))),
@@ -44,7 +44,7 @@ impl Cluster {
         }
     }
 
-    /// The ids of the cluster and of its database of this name. They change when either is created again.
+    /// `<cluster id>/<database id>`, which changes when the cluster or the database is recreated.
     pub(super) async fn identity(&mut self, database: &str) -> Result<String> {
         let (frontends, databases) = (self.query("SHOW FRONTENDS").await?, self.query("SHOW PROC \"/jobs\"").await?);
         let cluster = frontends.first().map_or("", |row| row.get("ClusterId"));
@@ -181,7 +181,7 @@ impl Cluster {
         Ok(rows.iter().map(|row| (row.get("Field").to_owned(), row.get("Type").to_owned())).collect())
     }
 
-    /// Rows and checksums of a table, or of one partition.
+    /// The row count and column checksums of `of`, a FROM clause that names a table or one partition.
     pub(super) async fn fingerprint(&mut self, of: &str, columns: &[String]) -> Result<Fingerprint> {
         let sums: String = columns.iter().map(|column| format!(", checksum(`{column}`)")).collect();
         let rows = self.query(&format!("SELECT count(*){sums} FROM {of}")).await?;
@@ -200,7 +200,7 @@ pub(super) fn default_if_dropped<T: Default>(answer: Result<T>) -> Result<T> {
     }
 }
 
-/// Report missing privileges as an invalid request, like the plan's other objections.
+/// Turns a `Denied` error into `Invalid`, so that missing privileges are reported like other failed plan checks.
 pub(super) fn refusal(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Denied => Error::invalid(error.message()),

@@ -1,11 +1,11 @@
-//! The snapshot's partitions: the reference for comparing both clusters, which may have changed since. Pure.
+//! The partition versions in the snapshot. Both clusters may have changed since, so each is compared against these.
 
 use super::plan::{Partition, Partitions};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A partition in the snapshot. TRUNCATE assigns a new id and restarts the versions, so a version needs its id.
+/// A partition in the snapshot. TRUNCATE assigns a new id and restarts versions, so compare versions only if ids match.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mark {
     pub(super) version: u64,
@@ -18,8 +18,8 @@ pub(super) struct Mark {
 
 pub(super) type Marks = BTreeMap<String, Mark>;
 
-/// Parse the marks of each table from the Details of SHOW SNAPSHOT. `None` if the list is absent, as it is for large
-/// snapshots on older frontends.
+/// Parses each table's partition versions from the `Details` column of SHOW SNAPSHOT. `None` if the column has no table
+/// list, as for large snapshots on older frontends.
 pub(super) fn listed(details: &str) -> Option<BTreeMap<String, Marks>> {
     let name = |of: &Value| of["name"].as_str().map(str::to_owned);
     let partition = |of: &Value| {
@@ -35,7 +35,7 @@ pub(super) fn listed(details: &str) -> Option<BTreeMap<String, Marks>> {
     details["directory"]["tables"].as_array()?.iter().map(table).collect()
 }
 
-/// Fallback without Details: use the target's versions, clamped between the source's before the backup and now.
+/// Fallback for `from_details`: takes each version from `target`, clamped to the range from `before` to `source`.
 pub(super) fn inferred(before: &Partitions, source: &Partitions, target: &Partitions) -> Marks {
     let kept = |name: &String| before.get(name).zip(source.get(name)).filter(|(then, now)| then.id == now.id);
     let mark = |(name, seen): (&String, &Partition)| {

@@ -1,4 +1,4 @@
-//! `repository list`: one row per snapshot, from the info objects and the recorded results of VERIFY jobs.
+//! `repository list`: one row per snapshot, from the `__info_` objects and the recorded results of VERIFY jobs.
 
 use super::outcome::{Outcome, Verdict, size};
 use crate::client::progress;
@@ -12,7 +12,7 @@ use serde_json::json;
 
 const HEADER: [&str; 9] = ["snapshot", "timestamp", "status", "database", "type", "size", "new", "held", "verified"];
 
-/// A snapshot as `list` and `show` describe it. Fields from the info object are `None` if it is unreadable.
+/// A snapshot as `list` and `show` describe it. Fields from its `__info_` object are `None` if that is unreadable.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Row {
     snapshot: String,
@@ -90,7 +90,7 @@ fn kind(summary: &SnapshotSummary) -> &'static str {
     }
 }
 
-/// The rows as a table, followed by their damage.
+/// Formats the rows as a table, followed by one line for each damaged snapshot.
 pub(super) fn text(rows: &[Row]) -> String {
     let mut lines = vec![screen::table(&HEADER, &rows.iter().map(Row::cells).collect::<Vec<_>>())];
     lines.extend(rows.iter().filter_map(|row| Some(format!("{}: {}", row.snapshot, row.damage.as_ref()?))));

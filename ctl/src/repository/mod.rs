@@ -1,4 +1,4 @@
-//! `cofferctl repository`: reads a repository directly from its storage, without a cluster. Nothing here writes to it.
+//! `cofferctl repository`: read-only commands that access a repository's storage directly, without a cluster.
 
 mod export;
 mod list;

@@ -20,7 +20,7 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     let credential = credential(&mut properties, std::env::var(PASSPHRASE_VARIABLE).ok())?;
     let properties = properties.into_iter().collect();
     let spec = StorageSpec { location: args.location.clone(), properties, ..StorageSpec::default() };
-    // The servers' `local_roots` confine SQL users. Here the file permissions of the caller apply.
+    // Allow every local path: `local_roots` only confines SQL users, and here the caller's file permissions apply.
     let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
     let store = coffer_store::open_nonblocking(&spec, &access).await?;
     let names = repositories_at(&*store).await?;
@@ -38,7 +38,7 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     Ok(repository.listing_by_folder(args.location.starts_with("hdfs:")))
 }
 
-/// Remove the encryption credential from the properties, leaving only the storage's.
+/// Remove the encryption credential from `properties` and return it. `fallback` is the default passphrase.
 fn credential(properties: &mut BTreeMap<String, String>, fallback: Option<String>) -> Result<Credential> {
     match (properties.remove(PASSPHRASE), properties.remove(KEY_FILE)) {
         (Some(_), Some(_)) => Err(Error::invalid(format!("give either {PASSPHRASE} or {KEY_FILE}, not both"))),

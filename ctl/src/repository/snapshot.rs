@@ -4,7 +4,7 @@ use crate::cli::ShowArgs;
 use coffer_repo::{Listed, Repository, SnapshotInfo, SnapshotMeta, SnapshotStatus};
 use coffer_stdx::{Error, ErrorKind, Result};
 
-/// The committed snapshots with this label and timestamp; at least one. Their info objects may be damaged.
+/// The committed snapshots with this label and timestamp; fails if there are none. The snapshots may be damaged.
 pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Option<&str>) -> Result<Vec<Listed>> {
     let (mut found, strays) = repository.overview(Some(label)).await?;
     found.retain(|Listed { entry, .. }| {

@@ -28,7 +28,7 @@ pub struct Part<'a> {
     pub table: Table,
     /// The TPC-H scale factor.
     pub scale: f64,
-    /// Which part, counted from 1.
+    /// The number of the part to generate, counted from 1.
     pub part: u32,
     /// The number of parts that the table is generated in.
     pub parts: u32,

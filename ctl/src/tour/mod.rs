@@ -1,4 +1,4 @@
-//! The tour: loads two TPC-H tables, takes a full and an incremental backup, then drops, restores and compares them.
+//! `cofferctl tour`: loads two TPC-H tables, backs them up fully and incrementally, drops, restores and compares them.
 //!
 //! Every step is a statement or an HTTP request that a user could send, and is printed. The tour can be repeated; each
 //! run uses a new label and new tables.
@@ -25,7 +25,7 @@ pub struct TourConfig {
     pub login: Login,
     /// The frontend's HTTP address.
     pub http: String,
-    /// Broker group.
+    /// The name of the broker group through which the repository is accessed.
     pub broker: String,
     /// The database; created if it is missing.
     pub database: String,
@@ -150,7 +150,7 @@ pub async fn load_tables(place: &TourConfig, scale: f64, label: &str) -> Result<
     Ok(all)
 }
 
-/// Load the last of 101 parts of a data set that is 1% larger; returns the number of rows.
+/// Load about 1% more rows, as the last of 101 parts of a data set that is 1% larger. Returns the number of rows.
 async fn load_more(place: &TourConfig, scale: f64, label: &str) -> Result<u64> {
     let loader = place.loader()?;
     let mut all = 0;
@@ -165,7 +165,7 @@ async fn load_more(place: &TourConfig, scale: f64, label: &str) -> Result<u64> {
     Ok(all)
 }
 
-/// Describe the upload that an incremental backup saved, from its row of SHOW SNAPSHOT.
+/// Describe how much uploading an incremental backup avoided, from its row of SHOW SNAPSHOT.
 fn savings(snapshot: &Row) -> Result<String> {
     let (new, reused) = (snapshot.number("NewBytes")? as f64, snapshot.number("ReusedBytes")? as f64);
     Ok(format!(
@@ -223,7 +223,7 @@ fn show_job(ended: &Ended, columns: &[&str]) {
     screen::line(&format!("  {} ({:.2} s)", ended.row.summary(columns), ended.took.as_secs_f64()));
 }
 
-/// Per table: count and checksums, with the names of the columns.
+/// One table's row count and column checksums, as (name, value) pairs.
 type Fingerprint = Vec<(String, String)>;
 
 async fn fingerprints(session: &mut Session, database: &str) -> Result<Vec<Fingerprint>> {

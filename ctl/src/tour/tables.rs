@@ -1,4 +1,4 @@
-//! The tour's two TPC-H tables: their SQL statements and their rows as text. Pure.
+//! The tour's two TPC-H tables: their SQL statements and their rows as text. Does no I/O.
 
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
@@ -138,8 +138,8 @@ impl Table {
         (wanted as u32).clamp(1, MAX_PARTS)
     }
 
-    /// Pass the text of part `part` of `parts` (from 1) to `give` in chunks, until it returns false. Returns the row
-    /// count.
+    /// Generate part number `part` (from 1) of `parts` and pass its text to `give` in chunks, until `give` returns
+    /// false. Returns the row count.
     pub(crate) fn write_part(self, scale: f64, part: u32, parts: u32, give: impl FnMut(Bytes) -> bool) -> Result<u64> {
         let number = |n: u32| i32::try_from(n).map_err(|_| Error::invalid("too many parts"));
         let (part, parts) = (number(part)?, number(parts)?);

@@ -9,7 +9,7 @@ use coffer_fe_raft::Meta;
 use coffer_stdx::Result;
 use std::sync::Arc;
 
-/// What statements, schedules and jobs work with; see [`Jobs::context`](crate::Jobs::context). Cheap to clone.
+/// Frontend handles for statements, schedules and jobs; see [`Jobs::context`](crate::Jobs::context). Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
     pub(crate) meta: Meta,

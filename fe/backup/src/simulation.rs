@@ -53,7 +53,7 @@ pub(super) struct World {
     pub(super) broken: BTreeSet<(TabletId, BackendId)>,
     /// Snapshots that backends created. They survive later changes to the replica.
     pub(super) linked: BTreeSet<(TabletId, BackendId)>,
-    /// Tablets that backends downloaded and keep until the job is released.
+    /// Tablets that backends downloaded and keep until the job's `Key::Release` task.
     downloaded: BTreeSet<(TabletId, BackendId)>,
     /// Backends that cannot reach the repository.
     pub(super) cut_off: BTreeSet<BackendId>,
@@ -147,7 +147,7 @@ impl World {
         World::new(state, job)
     }
 
-    /// Restores the table as `u`, or over itself.
+    /// A restore of table `t` under the name `u`, or, with `over`, over `t` itself.
     pub(super) fn restore(over: bool) -> World {
         let (mut state, db, repository) = state();
         let old: Table = state.databases[&db].tables.values().next().unwrap().clone();

@@ -38,9 +38,9 @@ pub struct Config {
     /// The file with the secret that all cluster processes share; only its owner may read it. Default empty: no secret,
     /// and gRPC listens on loopback only, unless there are certificates or `trust_network` is set.
     pub cluster_secret_file: PathBuf,
-    /// The file with the key that encrypts secrets in the metadata. It must be the same on every frontend, and is best
-    /// kept outside `meta_dir`. If the file is missing or this is empty (the default), `metadata.key` in `meta_dir` is
-    /// used, which a new cluster creates.
+    /// The file with the key that encrypts secrets in the metadata. The key must be the same on every frontend, and is
+    /// best kept outside `meta_dir`. If the file is missing or this is empty (the default), `metadata.key` in
+    /// `meta_dir` is used, which a new cluster creates.
     pub metadata_key_file: PathBuf,
     /// Whether to serve calls without the cluster secret, on a trusted network or while a secret is being rolled out.
     /// Default false.
@@ -70,9 +70,9 @@ pub struct Config {
     /// The default bucket count of a new partition. Default 10.
     pub default_buckets: Live,
 
-    /// The heartbeat interval for backends and brokers, in milliseconds. Default 1000.
+    /// The heartbeat interval of backends, in milliseconds. Default 1000.
     pub heartbeat_ms: u64,
-    /// Milliseconds without a heartbeat after which a backend or broker counts as dead. Default 5000.
+    /// Milliseconds without a heartbeat after which a backend counts as dead. Default 5000.
     pub heartbeat_timeout_ms: u64,
     /// Seconds after which an uncommitted load is aborted, unless it sets its own timeout. Default 600.
     pub load_timeout_s: Live,
@@ -303,7 +303,7 @@ impl Config {
         format!("{}:{}", self.host, self.grpc_listen.port())
     }
 
-    /// How long a silent backend or broker counts as alive.
+    /// How long a silent backend counts as alive.
     pub fn heartbeat_timeout(&self) -> Duration {
         Duration::from_millis(self.heartbeat_timeout_ms)
     }

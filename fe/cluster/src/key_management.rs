@@ -15,8 +15,8 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Loads the key. If there is none and no secret is encrypted yet, the founding frontend or a lone frontend creates it.
-/// Others wait for a copy, so that a cluster has only one key.
+/// Loads the key. If there is none and no secret is encrypted yet, a leader that is the cluster's first or only
+/// frontend creates it. Any other frontend waits for the operator to copy it, so that a cluster has only one key.
 pub fn begin(meta: &Meta, keyring: &Keyring) -> Result<()> {
     if keyring.load()? || !meta.leadership().borrow().leading || lacks_a_key(meta, keyring) {
         return Ok(());

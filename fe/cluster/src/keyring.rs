@@ -240,7 +240,7 @@ fn read(path: &Path) -> Result<Vec<Key>> {
     }
     let text = std::fs::read_to_string(path).context(|| format!("metadata key {shown}")).map_err(|error| {
         match error.kind() {
-            // Retrying would not help.
+            // Report a permission error as `Invalid`, with advice, because retrying would not help.
             ErrorKind::Denied => {
                 let advice = "it must belong to the user that this process runs as";
                 Error::invalid(format!("{}; {advice}: chown coffer: {shown}", error.message()))
@@ -352,7 +352,7 @@ mod tests {
         assert!(both.load().unwrap() && !both.lacks_key_of(&sealed));
         let new = both.seal(&properties(&[("token", "hunter3")])).unwrap();
         assert!(first.lacks_key_of(&new));
-        // Alternatively, the operator moves the old key there.
+        // Alternatively, the operator moves the old key to the configured path.
         std::fs::rename(&inner, &outside).unwrap();
         let moved = keyring();
         assert!(moved.load().unwrap() && !moved.lacks_key_of(&sealed) && moved.lacks_key_of(&new));

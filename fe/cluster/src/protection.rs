@@ -1,7 +1,7 @@
 //! The encryption and Object Lock properties of a repository in the catalog. They are never sent to a store or broker.
 //!
 //! The catalog holds the master key, encrypted like every secret, and not the passphrase. So Argon2 runs only in CREATE
-//! and ALTER REPOSITORY, and a passphrase change needs no second commit point.
+//! and ALTER REPOSITORY, and a passphrase change rewrites the key only in the repository, not in the catalog.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::{Credential, MasterKey, ObjectLock};
@@ -19,7 +19,7 @@ pub const CIPHER: &str = "encryption.cipher";
 pub const PASSPHRASE: &str = "encryption.passphrase";
 /// The key file property, given in statements. The path is kept only for SHOW CREATE REPOSITORY.
 pub const KEY_FILE: &str = "encryption.key_file";
-/// How long each new snapshot is locked.
+/// The property for how long S3 Object Lock protects each new snapshot.
 pub const LOCK_RETENTION: &str = "object_lock.retention";
 /// The Object Lock mode: `governance` or `compliance`.
 pub const LOCK_MODE: &str = "object_lock.mode";
@@ -34,12 +34,12 @@ pub fn is_protection_property(name: &str) -> bool {
     name.starts_with("encryption") || name.starts_with("object_lock")
 }
 
-/// What the catalog stores about a repository with this master key.
+/// The catalog properties that record a repository's master key and cipher.
 pub fn key_properties(master: &MasterKey) -> Properties {
     [(MASTER_KEY.to_owned(), master.reveal_hex()), (CIPHER.to_owned(), "aes-256-gcm".to_owned())].into()
 }
 
-/// Completes `spec` with a repository's unsealed properties.
+/// Adds a repository's decrypted `properties` to `spec`: the storage properties, and the master key if there is one.
 pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Result<StorageSpec> {
     let master = properties.get(MASTER_KEY).map(|hex| MasterKey::from_hex(hex)).transpose()?;
     if master.is_none() && properties.contains_key(CIPHER) {

@@ -32,10 +32,10 @@ pub enum Purpose<'a> {
     Statement,
     /// A job reads. A missing repository is a transient error, so the job waits until its timeout.
     Read(JobTask<'a>),
-    /// A job writes its lease or `__meta`. Every write checks that the repository exists, so the job's handle is reused
-    /// without a check.
+    /// A job writes its lease or `__meta`. Each write checks that the repository exists, so `JobTask::first_handle` is
+    /// reused without a check.
     Write(JobTask<'a>),
-    /// A job commits its snapshot. The job's handle is reused after a check that the repository exists.
+    /// A job commits its snapshot. `JobTask::first_handle` is reused after a check that the repository exists.
     Commit(JobTask<'a>),
     /// A job deletes what it wrote. A missing repository is a permanent error, because a cleanup has no timeout.
     Cleanup(JobTask<'a>),
@@ -49,7 +49,7 @@ pub struct JobTask<'a> {
     pub name: &'a str,
     /// Selects one of several equally good brokers.
     pub turn: u32,
-    /// Caches the first handle that the job opened.
+    /// Caches the repository as the job first opened it, for later tasks to reuse.
     pub first_handle: &'a OnceLock<coffer_repo::Repository>,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Repositories<'a> {
             if let Err(error) = open.store_info().await {
                 tracing::warn!(repository = %record.name, %error, "cannot rewrite the missing __repo_info");
             }
-            // A repository on which an earlier release used Object Lock has no record of that yet.
+            // Record the use of Object Lock in the repository, because earlier releases did not.
             if let Err(error) = open.record_object_lock().await {
                 tracing::warn!(repository = %record.name, %error, "cannot record the use of Object Lock");
             }
@@ -109,8 +109,8 @@ impl<'a> Repositories<'a> {
         let mut spec = match purpose.task() {
             None => StorageSpec { patience_ms: Timeouts::current().broker_call_ms, ..spec },
             Some(task) => {
-                // Confirm leadership, so that a stale leader does not write. Brokers fence one that becomes stale
-                // later.
+                // Confirm leadership, so that a stale leader does not write. If leadership is lost later, brokers
+                // reject the writes.
                 self.meta.barrier().await?;
                 StorageSpec { job_id: task.job.0, task_id: task.name.to_owned(), ..spec }
             }

@@ -3,7 +3,7 @@
 use coffer_stdx::{Error, Result};
 use std::sync::LazyLock;
 
-/// The maximum of any timeout. A job gives up on a backend after this long, so it must have moved the work by then.
+/// The upper limit of each timeout. A job gives up on a backend after this long, so work must move off it earlier.
 const MAX_MS: u32 = 120_000;
 
 static FROM_ENVIRONMENT: LazyLock<Result<Timeouts>> =

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-/// Marks the script's refreshes, which must not consume a notice.
+/// Header that marks an automatic refresh by `live.js`. Such a request must not consume the pending `Notice`.
 const REFRESH_HEADER: &str = "x-coffer-refresh";
 /// Candidate landing pages after login, each with a cheap statement that needs the same privilege.
 const FIRST_PAGES: [(&str, &str); 2] = [("/", "SHOW BACKUP SCHEDULES"), ("/nodes", "SHOW FRONTENDS")];
@@ -67,7 +67,7 @@ fn cookie_name(console: &Console) -> String {
     format!("coffer_session_{}", console.options.port)
 }
 
-/// Redirects and sets the cookie. An empty token deletes it.
+/// Redirects to `to` and sets the session cookie. An empty `token` deletes the cookie.
 fn with_cookie(console: &Console, token: &str, to: &str) -> Response {
     let secure = if console.options.https { "; Secure" } else { "" };
     let expired = if token.is_empty() { "; Max-Age=0" } else { "" };
@@ -99,7 +99,7 @@ impl FromRequest<Arc<Console>> for Visit {
             true => Fields::parse(&Bytes::from_request(request, console).await.map_err(IntoResponse::into_response)?),
             false => Fields::parse(request.uri().query().unwrap_or_default().as_bytes()),
         };
-        // Hashes compare in constant time.
+        // Compare hashes of the CSRF tokens, because `blake3::Hash` compares in constant time.
         if is_post && blake3::hash(fields.get("csrf").as_bytes()) != blake3::hash(csrf.as_bytes()) {
             return Err(refuse_form());
         }

@@ -8,7 +8,7 @@ use coffer_stdx::Result;
 
 const MAX_SHOWN_CHARS: usize = 300;
 
-/// Runs the statement and redirects with a notice. Errors are left to the caller to display.
+/// Runs the statement and redirects to `to`, which shows a confirmation. The caller must display any error.
 pub(crate) async fn submit(visit: &Visit, statement: Result<String>, to: &str) -> Result<Response> {
     let statement = statement?;
     let warnings = visit.execute(&statement).await?.warnings;

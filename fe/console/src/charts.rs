@@ -4,13 +4,13 @@ use crate::format;
 use crate::snapshots::Snapshot;
 use maud::{Markup, html};
 
-/// Number of columns in the timeline.
+/// Number of time intervals, one bar each, that the timeline is divided into.
 const BINS: usize = 100;
 /// Minimum number of bar slots in a chart, so that a few bars stay narrow.
 const MIN_BARS: usize = 20;
 const HEIGHT: f64 = 100.0;
 
-/// When the snapshots were taken, from the oldest until now. Gaps are periods that cannot be restored.
+/// A chart of when the snapshots were taken, from the oldest until now. Gaps are periods without a snapshot.
 pub(crate) fn timeline(snapshots: &[&Snapshot], now: i64) -> Markup {
     let first = snapshots.iter().map(|snapshot| snapshot.time).min().unwrap_or(now);
     let last = snapshots.iter().map(|snapshot| snapshot.time).fold(now, i64::max);
@@ -39,11 +39,11 @@ pub(crate) fn timeline(snapshots: &[&Snapshot], now: i64) -> Markup {
     }
 }
 
-/// For each snapshot, oldest first, the bytes that it restores and those that it added to the repository.
+/// A bar chart of each snapshot's logical size and the bytes that it added to the repository, oldest first.
 pub(crate) fn sizes(newest_first: &[&Snapshot]) -> Markup {
     let largest = newest_first.iter().map(|snapshot| snapshot.logical_bytes).max().unwrap_or(0);
     let bar = |class: &str, at: usize, bytes: u64| {
-        // Even a few bytes stay visible.
+        // Use a minimum height of 1, so that a small nonzero size stays visible.
         let height = if bytes == 0 { 0.0 } else { (HEIGHT * bytes as f64 / largest as f64).max(1.0) };
         html! { rect.(class) x=(at) y=(format!("{:.1}", HEIGHT - height)) width="0.8" height=(format!("{height:.1}")) {} }
     };

@@ -24,10 +24,10 @@ pub struct Outcome {
 pub trait Cluster: Send + Sync + 'static {
     async fn log_in(&self, user: &str, password: &str, host: &str) -> Result<Identity>;
 
-    /// Runs a SHOW statement for a page. Pages refresh every few seconds, so it is not audited.
+    /// Runs a SHOW statement for a page. The statement is not audited, because pages refresh every few seconds.
     async fn read(&self, who: &Identity, sql: &str) -> Result<Table>;
 
-    /// Runs and audits a statement that the operator asked for.
+    /// Runs a statement that the operator asked for, and records it in the audit log.
     async fn execute(&self, who: &Identity, sql: &str) -> Result<Outcome>;
 }
 

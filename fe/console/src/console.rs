@@ -79,8 +79,8 @@ impl Visit {
         }
     }
 
-    /// A repository's snapshots. Listing takes two requests per snapshot, so paging reuses the last listing. `id` comes from
-    /// SHOW REPOSITORIES, which needs the same privilege as SHOW SNAPSHOT.
+    /// A repository's snapshots, cached if `reuse` is set, because listing takes two requests per snapshot. The cache
+    /// bypasses no privilege check: `id` comes from SHOW REPOSITORIES, which needs the same privilege as SHOW SNAPSHOT.
     pub(crate) async fn snapshots(&self, id: &str, name: &str, reuse: bool) -> Result<Arc<Vec<Snapshot>>> {
         let usable =
             |listing: &&Listing| reuse && listing.repository_id == id && listing.read.elapsed() < LISTING_LIFETIME;

@@ -41,7 +41,7 @@ impl Page<'_> {
         self.render_form(visit, content, None)
     }
 
-    /// Like [`Page::render`], with the reason why a form was rejected shown above the content.
+    /// Like [`Page::render`], but also shows `refusal`, the error that rejected a form, above the content.
     pub(crate) fn render_form(self, visit: &Visit, content: Result<Markup>, refusal: Option<&Error>) -> Response {
         let error = refusal.or(content.as_ref().err());
         if error.is_some_and(|error| error.number() == ACCOUNT_IS_GONE) {
@@ -121,7 +121,7 @@ pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content
     }
 }
 
-/// A form with one button. `subject` completes the accessible name, which also restores focus after a refresh.
+/// A form with one button. `subject` goes into its `aria-label`, by which `live.js` restores focus after a refresh.
 pub(crate) fn button(visit: &Visit, action: &str, hidden: &[(&str, &str)], text: &str, subject: &str) -> Markup {
     form(visit, action, hidden, html! { button aria-label={ (text) ": " (subject) } { (text) } })
 }

@@ -3,7 +3,7 @@
 use crate::cluster::Table;
 use crate::format::parse_timestamp;
 
-/// The status of a folder without a complete snapshot.
+/// The status that SHOW SNAPSHOT reports for a repository folder without a complete snapshot.
 const INCOMPLETE: &str = "ERROR: No info file found";
 
 #[derive(Debug, Clone, Default)]

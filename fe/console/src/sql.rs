@@ -47,7 +47,7 @@ pub(crate) fn verify(fields: &Fields) -> Result<String> {
     Ok(format!("VERIFY {subject} PROPERTIES ('mode' = {mode})"))
 }
 
-/// The CANCEL statement. It names the job, so that a stale page cannot cancel a newer one.
+/// The CANCEL statement. It names the job by label or id, so that a stale page cannot cancel a newer job.
 pub(crate) fn cancel(fields: &Fields) -> Result<String> {
     match fields.get("kind") {
         kind @ ("BACKUP" | "RESTORE") => {

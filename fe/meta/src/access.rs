@@ -12,13 +12,13 @@ impl State {
         (who.account == Some(user.ticket(key))).then_some((key, user))
     }
 
-    /// The current privileges of `who`. Fails if the account has been dropped.
+    /// The current privileges of `who`. Fails if the client's account has been dropped.
     pub fn rights(&self, who: &Who) -> Result<Rights<'_>> {
         let (key, user) = self.account(who).ok_or_else(|| login_denied(&who.user, &who.host, true))?;
         Ok(Rights::of(user, key == ROOT, &self.roles))
     }
 
-    /// All privileges of an account or role; fails with error 1396 if it does not exist.
+    /// All privileges of an account or role; fails with MySQL error 1396 if it does not exist.
     pub fn rights_of(&self, grantee: &Grantee, operation: &str) -> Result<Rights<'_>> {
         match grantee {
             Grantee::User(name) => Ok(Rights::of(self.known_user(name, operation)?, name.is_root(), &self.roles)),
@@ -28,7 +28,7 @@ impl State {
         }
     }
 
-    /// The account of this name, or error 1396.
+    /// The account with this name; fails with MySQL error 1396 if it does not exist.
     pub fn known_user(&self, name: &AccountName, operation: &str) -> Result<&User> {
         self.users.get(&name.key()).ok_or_else(|| unknown(operation, &name.to_string()))
     }

@@ -38,17 +38,17 @@ pub enum Command {
     UseRules {
         rules: u32,
     },
-    /// Backends have reported their replicas after a metadata recovery.
+    /// Records the result of reconciling backends' replicas after a metadata recovery.
     Settle(Settlement),
     CreateDatabase {
         name: String,
     },
-    /// Refused (Conflict) while a job runs in it.
+    /// Refused (Conflict) while a job runs in the database.
     DropDatabase {
         db: DbId,
     },
     CreateTable(NewTable),
-    /// Drops a table. Running backups can still read their pinned versions, because backends keep claimed tablets.
+    /// Drops a table. A running backup can still read it, because backends keep the tablets that a job needs.
     DropTable {
         db: DbId,
         table: TableId,
@@ -101,7 +101,7 @@ pub enum Command {
         id: u64,
         token: String,
     },
-    /// Refused (Conflict) for the last follower.
+    /// Refused (Conflict) if no follower would remain.
     DropFrontends {
         ids: Vec<u64>,
     },
@@ -119,8 +119,8 @@ pub enum Command {
         addresses: Vec<String>,
         limits: RateChange,
     },
-    /// Refused (Conflict) while a job uses the repository and, unless `leave` is set, while a cancelled job is cleaned
-    /// up.
+    /// Refused (Conflict) while a job uses the repository. Unless `leave` is set, also refused while a cancelled job's
+    /// files are being deleted from it.
     DropRepository {
         repository: RepositoryId,
         #[serde(default)]
@@ -138,7 +138,7 @@ pub enum Command {
         now_ms: u64,
         deadline_ms: u64,
     },
-    /// Commits a load. Each of `partitions` gets its next version; with none (an empty load) it is VISIBLE at once. The
+    /// Commits a load. Each of `partitions` gets its next version; a load without partitions is VISIBLE at once. The
     /// transaction stores `tablets`, which received rows, and a new id as its `sequence`.
     CommitTransaction {
         transaction: TransactionId,
@@ -167,7 +167,7 @@ pub enum Command {
         transaction: TransactionId,
         partitions: Vec<PartitionId>,
         predicate: coffer_table::Predicate,
-        /// `changes` and `changed_ms` of the schema that the predicate was written for.
+        /// Fingerprint ([`coffer_table::Past::seen`]) of the schema that the predicate was written for.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seen: Option<(u32, u64)>,
         now_ms: u64,
@@ -182,7 +182,7 @@ pub enum Command {
         reason: String,
         now_ms: u64,
     },
-    /// Attach a Broker Load job to its transaction, or replace it with newer progress.
+    /// Attaches a Broker Load job to its transaction, or updates the job's progress.
     DescribeBrokerLoad {
         transaction: TransactionId,
         job: Box<BrokerLoadJob>,
@@ -193,8 +193,8 @@ pub enum Command {
     },
     /// Creates a backup job and atomically pins the visible version of every selected partition.
     CreateBackup(NewBackup),
-    /// Moves a backup to its next state. Refused (Conflict) unless `from` is the current state, which fences stale
-    /// drivers.
+    /// Moves a backup to its next state. Refused (Conflict) unless `from` is the current state, so that a late or
+    /// repeated proposal has no effect.
     AdvanceBackup {
         job: JobId,
         from: String,
@@ -217,7 +217,7 @@ pub enum Command {
         to: RestoreStep,
         now_ms: u64,
     },
-    /// A backend was lost: other backends take over its replicas of a restore. Sorted by tablet.
+    /// Reassigns a restore's replicas from the lost backend `from` to other backends. `to` is sorted by tablet.
     MoveReplicas {
         job: JobId,
         from: BackendId,
@@ -226,7 +226,7 @@ pub enum Command {
     DownloadDone {
         job: JobId,
         parts: Vec<u32>,
-        /// Where the bytes of each part came from, in a job with a transfer plan.
+        /// Where the bytes of each task in `parts` came from. Only set if the job has a transfer plan.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         bytes: Vec<crate::catalog::job::RestoredBytes>,
     },
@@ -255,7 +255,7 @@ pub enum Command {
         job: JobId,
         sweep: Sweep,
     },
-    /// Repeats a cancelled backup's cleanup: its sweep is due, or a backend that still held the job has returned.
+    /// Repeats a cancelled backup's cleanup, because its sweep is due or a backend with its files is back online.
     Sweep {
         job: JobId,
     },
@@ -312,7 +312,7 @@ impl Command {
     }
 }
 
-/// A change to a backup schedule. `revision` and `ticket` must match the record, so a late or repeated proposal is refused.
+/// A change to a backup schedule. A `revision` or `ticket` must match the schedule's, so stale proposals are refused.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ScheduleChange {
     Create(Box<ScheduleSpec>),
@@ -321,7 +321,7 @@ pub enum ScheduleChange {
         timing: Option<Timing>,
         properties: BTreeMap<String, String>,
     },
-    /// Also discards queued runs.
+    /// Pauses the schedule and discards its queued runs.
     Pause,
     Resume,
     /// Queue a run of each database.
@@ -343,14 +343,14 @@ pub enum ScheduleChange {
         label: String,
         sequence: u64,
     },
-    /// A queued run was not submitted. It stays queued if `retry` is set. No `error` means nothing to back up.
+    /// A queued run created no job. It stays queued if `retry` is set. Without `error`, there was nothing to back up.
     NotStarted {
         database: String,
         ticket: u64,
         error: Option<String>,
         retry: bool,
     },
-    /// Retention ran for the successful runs with these ascending sequence numbers. It stays pending if `retry` is set.
+    /// Retention ran after the backups with these ascending sequence numbers. It stays pending if `retry` is set.
     Retained {
         sequences: Vec<u64>,
         error: Option<String>,
@@ -375,7 +375,7 @@ pub enum DrainChange {
         /// Whether to apply all swaps or none.
         together: bool,
     },
-    /// Drop a marked backend that nothing refers to; refused (Conflict) otherwise.
+    /// Drops a decommissioning backend. Refused (Conflict) while anything still refers to it.
     Remove { backend: BackendId },
 }
 
@@ -385,13 +385,13 @@ pub struct ReplicaSwap {
     pub table: TableId,
     pub partition: PartitionId,
     pub tablet: TabletId,
-    /// The version that was copied: the visible one, or that of the last commit when the replica is lost.
+    /// The version that was copied: the visible one, or the last committed one if the replica is lost.
     pub version: u64,
     /// The backend that holds the replica. Equals `to` when the copy adds a replica to an under-replicated tablet.
     pub from: BackendId,
     /// The backend that holds the copy.
     pub to: BackendId,
-    /// Whether the replica is lost: its backend was dropped, or the leader's wait for it timed out.
+    /// Whether the replica is lost: its backend was dropped, or has been unreachable for too long.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
 }
@@ -477,7 +477,7 @@ pub struct NewBackup {
     pub db: DbId,
     pub label: String,
     pub repository: RepositoryId,
-    /// Table names with partition names (empty: all); empty list: every table.
+    /// The tables to back up, each with its partitions. An empty list, at either level, selects all.
     pub objects: Vec<(String, Vec<String>)>,
     pub timestamp: String,
     pub timeout_s: u64,
@@ -485,7 +485,7 @@ pub struct NewBackup {
     pub now_ms: u64,
     #[serde(default)]
     pub metadata_only: bool,
-    /// `type = incremental`.
+    /// `type = incremental`: the job reuses blobs of earlier snapshots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incremental: bool,
     #[serde(default)]
@@ -493,8 +493,8 @@ pub struct NewBackup {
 }
 
 /// The parameters of a new RESTORE job. The targets carry placeholder ids: `apply` assigns new ids to tables,
-/// partitions and tablets in order, and rewrites `sources`, where the first element of each pair indexes the target's
-/// tablets.
+/// partitions and tablets in order. In a target's `sources`, the first element of each pair is an index into its
+/// tablets, which `apply` replaces with the new tablet id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewRestore {
     pub db: DbId,
@@ -520,7 +520,7 @@ pub struct NewRestore {
     pub warnings: Vec<String>,
 }
 
-/// The next state of a restore. `Committing` is the entry that switches the catalog.
+/// The next state of a restore. The step to `Committing` puts the restored objects into the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
     Snapshoting,
@@ -536,11 +536,11 @@ pub enum Outcome {
     Done,
     /// The command created an object with this id.
     Created(u64),
-    /// Committed with these versions.
+    /// The load was committed with these partition versions.
     Versions(Vec<(PartitionId, u64)>),
     /// One outcome for each command of a group.
     Group(Vec<Outcome>),
-    /// Refused; nothing changed.
+    /// The command was refused and changed nothing.
     Refused {
         kind: String,
         message: String,

@@ -8,21 +8,21 @@ use crate::jobs::{JobRef, RunningJob};
 use crate::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId};
 
-/// A partition with its context, whether live or in the recycle bin.
+/// A partition, live or in the recycle bin, with the ids of its table and database.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionRef<'a> {
-    /// The database of a table that is not in the recycle bin.
+    /// The table's database; `None` if the partition is in the recycle bin.
     pub db: Option<DbId>,
     pub table: TableId,
-    /// The colocation group of a table that is not in the recycle bin.
+    /// The table's colocation group, if any; `None` if the partition is in the recycle bin.
     pub group: Option<&'a str>,
     pub partition: &'a Partition,
 }
 
 impl PartitionRef<'_> {
-    /// The version that a copy needs in order to replace a replica, normally the visible one. It is the committed one
-    /// if the replica is `lost`, since a load may be waiting for that replica, and in the recycle bin, where no load
-    /// becomes visible.
+    /// The version that a copy needs in order to replace a replica, normally the visible version. It is the committed
+    /// version if the replica is `lost`, since a load may be waiting for that replica, or if the partition is in the
+    /// recycle bin, where no load becomes visible.
     pub fn version_to_copy(&self, lost: bool) -> u64 {
         if lost || self.db.is_none() { self.partition.committed_version } else { self.partition.visible_version }
     }

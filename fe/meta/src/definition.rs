@@ -45,7 +45,7 @@ pub enum Definition {
         name: String,
     },
     /// Raises the replica count of partitions; the leader then creates the replicas. Refused if a tablet already has
-    /// more.
+    /// more than `replication_num` replicas.
     SetReplicas {
         db: DbId,
         table: TableId,
@@ -55,8 +55,8 @@ pub enum Definition {
     RenameDatabase {
         db: DbId,
         name: String,
-        /// Rewritten queries of the views that refer to the database. `None` in entries of earlier versions, which left
-        /// views unchanged.
+        /// Rewritten queries of the views that refer to the database. `None` in log entries of earlier releases, which
+        /// left views unchanged.
         #[serde(default)]
         views: Option<NewTexts>,
     },
@@ -69,15 +69,15 @@ pub enum Definition {
         db: DbId,
         properties: BTreeMap<String, String>,
     },
-    /// Refused unless the database's properties have the expected values. An empty value expects the property to be unset.
+    /// Applies `change` only if the database's properties match `expected`, where an empty value means unset.
     AlterDatabaseIf {
         db: DbId,
         expected: BTreeMap<String, String>,
         change: DatabaseChange,
     },
     ChangeTable(Box<TableChange>),
-    /// Gives `with` the name of `table`. With `swap`, `table` gets the name of `with`; otherwise it goes to the recycle
-    /// bin.
+    /// Renames table `with` to the name of `table`. If `swap` is set, `table` gets the old name of `with`; otherwise
+    /// `table` goes to the recycle bin.
     ReplaceTable {
         db: DbId,
         table: TableId,
@@ -101,8 +101,8 @@ pub enum Definition {
         entry: u64,
         #[serde(default)]
         name: Option<String>,
-        /// The drop time for objects that the recovered one displaces into the recycle bin. 0 in entries of earlier
-        /// versions, which displace nothing.
+        /// The drop time for objects that the recovered one displaces into the recycle bin. 0 in log entries of earlier
+        /// releases, which displace nothing.
         #[serde(default)]
         now_ms: u64,
         /// Rewritten view queries, as in `RenameDatabase`, when a database is recovered under a new name.
@@ -129,17 +129,17 @@ pub enum Definition {
 /// What a conditional ALTER DATABASE changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DatabaseChange {
-    /// An empty value removes a property.
+    /// Sets properties. An empty value removes one.
     SetProperties(BTreeMap<String, String>),
-    /// Load labels that a standby treats as used once its next restore has switched the catalog.
+    /// Load labels that a standby database treats as used once its next restore has committed.
     AddLabels(Vec<String>),
 }
 
 /// View queries rewritten for a renamed database. The leader computes them, because `apply` parses no SQL. The whole
-/// command fails if a view has changed in between.
+/// command fails if a view has changed since the leader read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTexts {
-    /// The largest view id that the leader saw. Later views may still use the old name.
+    /// The largest view id that the leader saw. Views with higher ids may still use the old database name.
     pub newest: u64,
     pub texts: Vec<NewText>,
 }
@@ -156,7 +156,7 @@ pub struct NewText {
 pub struct TableChange {
     pub db: DbId,
     pub table: TableId,
-    /// `changes` and `changed_ms` of the schema that this change is based on.
+    /// Fingerprint ([`coffer_table::Past::seen`]) of the schema that this change is based on.
     pub seen: (u32, u64),
     pub schema: Schema,
     /// Properties to set. An empty value removes one.

@@ -1,7 +1,7 @@
 //! Constructors for the errors that clients recognise by number and text.
 //!
-//! Every error in this process is a [`coffer_stdx::Error`]. These also carry the number that MySQL clients and drivers
-//! act on (`Error::number`). `mysql::errors` maps numbers and kinds to packets.
+//! Every error in this process is a [`coffer_stdx::Error`]. The ones built here also carry the number that MySQL
+//! clients and drivers act on (`Error::number`). `mysql::errors` maps numbers and kinds to packets.
 
 use crate::limits;
 pub use coffer_stdx::error::{Context, Error, ErrorKind, Reason, Result};

@@ -18,14 +18,14 @@ use std::collections::BTreeMap;
 /// The newest feature version that this binary supports.
 pub const KNOWN: u32 = RECOVERY;
 /// The recycle bin keeps all objects of the same name, and objects with loads in flight. Jobs record their running
-/// time. Restores download again any files lost before the switch, and reserve dynamic partition periods. A DELETE is
+/// time. Restores download again any files lost before the commit, and reserve dynamic partition periods. A DELETE is
 /// refused if the columns changed concurrently.
 pub const WHOLE_BIN: u32 = 1;
 /// New accounts get an id, so that sessions of a dropped account are not attributed to a new one of the same name.
 pub const ACCOUNT_IDS: u32 = 2;
 /// A table's properties cannot be changed while it is being restored.
 pub const GUARDED_PROPERTIES: u32 = 3;
-/// A table that `clean_tables` will drop cannot be altered, because a rename would falsely appear to save it.
+/// A table that a restore with `clean_tables` will drop cannot be altered, since even a renamed table is dropped.
 pub const GUARDED_CLEANING: u32 = 4;
 /// A backup or restore may have more tablets than the default of `max_backup_tablets_per_job`.
 pub const LARGER_JOBS: u32 = 5;
@@ -171,8 +171,8 @@ fn is_adopted(schema: &Schema, properties: &BTreeMap<String, String>) -> bool {
     schema.is_extended() || INTERNAL.iter().chain(&partition_retention::KEYS).any(|key| properties.contains_key(*key))
 }
 
-/// Whether a property needs `PROTECTION`. An older frontend would leak it, even a master key, to the storage or a
-/// broker.
+/// Whether a repository property needs feature version `PROTECTION`. An older frontend would pass it on to the storage
+/// or a broker, even if it is a master key.
 fn is_protection_property(property: &str) -> bool {
     property.starts_with("encryption.") || property.starts_with("object_lock.")
 }

@@ -8,8 +8,8 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TabletId};
 use coffer_table::{Bound, Column, ColumnType, KeyRange, Scalar, Schema};
 use std::collections::BTreeMap;
 
-/// A table partitioned by ranges of ten, or unpartitioned if its only partition is named after it. Each partition has
-/// two buckets and one replica, and is at version 2.
+/// A table with the given partitions, each covering ten keys, or unpartitioned if `partitions` is `[name]`. Each
+/// partition has two buckets and one replica, and is at version 2.
 pub fn table(name: &str, partitions: &[&str]) -> Table {
     let unpartitioned = partitions == [name];
     let column = |name: &str, key: bool| Column {
@@ -57,7 +57,7 @@ pub fn table(name: &str, partitions: &[&str]) -> Table {
     }
 }
 
-/// A database `d`.
+/// A database named `d` with these tables.
 pub fn database(tables: Vec<Table>) -> Database {
     let tables = tables.into_iter().map(|table| (table.id, table)).collect();
     Database { tables, ..Database::new(DbId(1), "d") }

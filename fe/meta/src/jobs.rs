@@ -134,7 +134,7 @@ impl<'a> JobRef<'a> {
         }
     }
 
-    /// Whether cleanup is complete. Until then every leader runs a driver for the job.
+    /// Whether cleanup is complete. Until then, each new leader resumes the job.
     pub fn is_cleaned(self) -> bool {
         match self {
             JobRef::Backup(job) => job.cleaned,
@@ -143,7 +143,7 @@ impl<'a> JobRef<'a> {
         }
     }
 
-    /// Whether no work remains or is scheduled, so the record may leave the history.
+    /// Whether no work remains or is scheduled, so that the job's record may be deleted.
     pub fn is_done(self) -> bool {
         match self {
             JobRef::Backup(job) => job.is_done(),
@@ -255,7 +255,7 @@ impl State {
         self.active_jobs().find(|job| job.repository() == repository).map(RunningJob::from)
     }
 
-    /// A copy without job records, for formats that write them one at a time.
+    /// A copy of the state without job records, for formats that write each job separately.
     pub fn without_jobs(&self) -> State {
         let mut state = self.clone();
         for kind in JobKind::ALL {

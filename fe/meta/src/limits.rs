@@ -20,10 +20,10 @@ pub const MAX_TABLETS_PER_STATEMENT: usize = 200_000;
 pub const MAX_REPLICAS: u32 = 16;
 pub const MAX_BACKENDS: usize = 1_000;
 pub const MAX_FRONTENDS: usize = 64;
-/// The largest frontend id. The id forms the low bits of the term that backends and brokers see.
+/// The largest frontend id. The id must fit in the low bits of the fencing term sent to backends and brokers.
 pub const MAX_FRONTEND_ID: u64 = (1 << FRONTEND_ID_BITS) - 1;
 pub const FRONTEND_ID_BITS: u32 = 12;
-/// Maximum outcomes kept to deduplicate retried statements. Enough for all that arrive while one waits for a leader.
+/// Maximum outcomes kept to deduplicate retries. Covers all statements that arrive while a retry awaits a leader.
 pub const MAX_KEPT_REQUESTS: usize = 16_384;
 pub const KEEP_REQUESTS_MS: u64 = 10 * 60 * 1_000;
 /// Maximum brokers per cluster, across all groups.
@@ -31,7 +31,7 @@ pub const MAX_BROKERS: usize = 1_000;
 pub const MAX_REPOSITORIES: usize = 1_000;
 pub const MAX_SCHEDULES: usize = 256;
 pub const MAX_LEDGER_SNAPSHOTS: usize = 100_000;
-/// Maximum labels that one log entry adds to or removes from a ledger.
+/// Maximum labels that one log entry adds to or removes from the list of snapshots that a schedule owns.
 pub const MAX_LEDGER_CHANGE: usize = 5_000;
 /// Maximum characters of an error message that a schedule records.
 pub const MAX_SCHEDULE_ERROR_CHARS: usize = 1_000;
@@ -43,7 +43,7 @@ pub const MAX_GRANTS: usize = 10_000;
 pub const MAX_OPEN_TRANSACTIONS: usize = 1_000;
 /// Maximum labels per ALTER DATABASE ... ADD LOAD LABELS.
 pub const MAX_LABELS_PER_STATEMENT: usize = 10_000;
-/// Maximum labels waiting for a standby's next restore.
+/// Maximum load labels that a standby database holds until its next restore commits.
 pub const MAX_PENDING_LABELS: usize = 5_000_000;
 /// Tablets of one backup or restore: the default of `max_backup_tablets_per_job`, and the fixed limit of earlier releases.
 pub const MAX_TABLETS_PER_JOB: usize = 300_000;
@@ -54,7 +54,7 @@ pub const MAX_ENDED_JOBS_PER_DATABASE: usize = 10;
 pub const MAX_RUNNING_VERIFICATIONS: usize = 16;
 /// Ended VERIFY and REPAIR jobs kept for SHOW: this many manual ones, and this many scheduled ones.
 pub const MAX_ENDED_VERIFICATIONS: usize = 50;
-/// Maximum additional cancelled backups kept per database because their repository sweep is pending.
+/// Maximum extra records of cancelled backups kept per database while their repository cleanup must be repeated.
 pub const MAX_SWEPT_JOBS_PER_DATABASE: usize = 100;
 /// Maximum INDEX definitions per table. They are stored but have no effect.
 pub const MAX_INDEXES: usize = 64;
@@ -79,7 +79,7 @@ pub const ELECTION_PAUSE: (Duration, Duration) = (Duration::from_millis(800), Du
 pub const VOTE_TIMEOUT: Duration = Duration::from_millis(750);
 /// A leader steps down when it has not heard from a majority for this long.
 pub const STEP_DOWN_AFTER: Duration = Duration::from_millis(1_500);
-/// A frontend treats the leader as unreachable when calls to it have failed for this long, even if heartbeats arrive.
+/// The leader counts as unreachable once calls to it have failed for this long, even if its heartbeats arrive.
 pub const LEADER_SILENT: Duration = Duration::from_secs(3);
 /// Total time a statement may wait for a leader, excluding its execution time.
 pub const LEADER_WAIT: Duration = Duration::from_secs(15);
@@ -94,7 +94,7 @@ pub const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub const MAX_FORWARDED_BYTES: usize = 80 << 20;
 /// Maximum rows that the leader returns for a forwarded query.
 pub const MAX_FORWARDED_ROWS: usize = 1_000_000;
-/// How long a new frontend tries to reach its helper in order to join.
+/// How long a new frontend tries to join through its `helper`, an existing frontend of the cluster.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum bytes of a Raft message. Large enough for the largest log entry.
 pub const MAX_RAFT_MESSAGE_BYTES: u64 = 512 << 20;
@@ -130,7 +130,7 @@ pub const MAX_WAITING_PROPOSALS: usize = 4_096;
 pub const GROUP_COMMANDS: usize = 256;
 /// Maximum bytes of proposals batched into one log entry.
 pub const GROUP_BYTES: usize = 1 << 20;
-/// Maximum log entries that this frontend has in flight.
+/// Maximum log entries that this frontend has proposed and is still waiting for.
 pub const GROUPS_IN_FLIGHT: usize = 3;
 /// Maximum appends that the log writer batches into one fsync.
 pub const LOG_GROUP_APPENDS: usize = 512;

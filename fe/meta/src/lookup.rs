@@ -36,17 +36,17 @@ impl State {
         self.databases.values().find(|database| database.name == name)
     }
 
-    /// The database with this name, or error 1049.
+    /// The database with this name, or MySQL error 1049 (unknown database).
     pub fn database(&self, name: &str) -> Result<&Database> {
         self.find_database(name).ok_or_else(|| error::unknown_database(name))
     }
 
-    /// The database given in a statement, else the session's; errors 1049 and 1046.
+    /// The database `given` in a statement, else the session's `current` one. Fails if unknown or if both are `None`.
     pub fn database_or_current(&self, given: Option<&str>, current: Option<&str>) -> Result<&Database> {
         self.database(given.or(current).ok_or_else(error::no_database)?)
     }
 
-    /// Error 1290 if the database is read-only or a standby.
+    /// Fails with MySQL error 1290 if the database is read-only or a standby.
     pub fn check_writable(&self, db: DbId) -> Result<()> {
         match self.databases.get(&db).filter(|_| self.rules >= feature_version::STANDBY) {
             Some(database) if database.is_read_only() => Err(error::read_only_database(&database.name)),
@@ -55,7 +55,7 @@ impl State {
         }
     }
 
-    /// A table by name; errors 1049, 1046 and 1051, and that of [`State::check_created`].
+    /// Looks up a table by name. Fails if the database or table is unknown, or [`State::check_created`] fails.
     pub fn table(&self, name: &ObjectName, current: Option<&str>) -> Result<(&Database, &Table)> {
         let database = self.database_or_current(name.database.as_deref(), current)?;
         let table = database.table(&name.name).ok_or_else(|| error::unknown_table(&name.name))?;
@@ -67,7 +67,7 @@ impl State {
         self.transactions.values().filter(|load| load.creates_table && !load.state.is_over()).map(|load| load.table)
     }
 
-    /// A database without its unfinished tables.
+    /// A copy of `database` without the tables that CREATE TABLE AS SELECT is still filling.
     pub fn finished_part(&self, database: &Database) -> Database {
         let mut finished = database.clone();
         self.unfinished_tables().for_each(|table| drop(finished.tables.remove(&table)));
@@ -131,7 +131,7 @@ impl State {
         self.restores.values().find(|job| job.keeps_loads_out(table, partition))
     }
 
-    /// The number of partitions that a restore's switch removes and that have committed but unpublished loads.
+    /// The number of partitions that `job` will overwrite or drop and that have committed but unpublished loads.
     pub fn unsettled(&self, job: &crate::catalog::job::RestoreJob) -> usize {
         let Some(database) = self.databases.get(&job.db) else { return 0 };
         let partitions =
@@ -152,7 +152,7 @@ impl State {
         live.chain(dropped)
     }
 
-    /// The restore that will create a table of this name, if one runs.
+    /// The running restore, if any, that will create a table or view of this name.
     pub fn restore_creating(&self, db: DbId, name: &str) -> Option<&crate::catalog::job::RestoreJob> {
         self.restores.values().find(|job| {
             job.db == db
@@ -185,7 +185,7 @@ impl State {
         None
     }
 
-    /// Every tablet that the catalog or a job that is not cleaned up needs; any other may be dropped by backends.
+    /// The tablets that the catalog, the recycle bin or a job still needs. Backends may drop all other tablets.
     pub fn claimed_tablets(&self) -> BTreeSet<TabletId> {
         let catalog = self.databases.values().flat_map(|database| database.tables.values());
         let jobs = self.jobs().flat_map(JobRef::claimed_tables);

@@ -1,5 +1,5 @@
-//! Outcomes of recent statements, which deduplicate retries after the executing frontend crashed or was partitioned
-//! before replying. The newest are kept for much longer than any retry takes.
+//! Outcomes of recent statements. They deduplicate retries after the executing frontend crashed or was partitioned
+//! before replying. Outcomes are evicted by age and count, but kept for much longer than any retry takes.
 
 use crate::command::Outcome;
 use crate::limits::{KEEP_REQUESTS_MS, MAX_KEPT_REQUESTS};

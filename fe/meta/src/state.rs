@@ -45,7 +45,7 @@ pub struct State {
     /// Backup schedules by id; names are unique.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub schedules: Map<String, Schedule>,
-    /// The snapshots of each schedule, by schedule id. Empty before feature version 10.
+    /// The snapshots that each schedule owns, by schedule id. Empty before feature version 10.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub ledgers: Map<String, Ledger>,
     /// The latest metadata recovery.
@@ -65,7 +65,7 @@ pub struct State {
     pub backup_history: Map<DbId, BackupHistory>,
     /// Restore jobs by id. The last few ended jobs of each database are kept.
     pub restores: Map<JobId, RestoreJob>,
-    /// VERIFY and REPAIR jobs by id; the last few are kept when ended.
+    /// VERIFY and REPAIR jobs by id. The last few ended jobs are kept.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub verifications: Map<JobId, VerifyJob>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -108,7 +108,7 @@ impl Default for State {
 }
 
 impl State {
-    /// The snapshots of a schedule; `None` before feature version 10.
+    /// The snapshots that `schedule` owns; `None` before feature version 10.
     pub fn ledger(&self, schedule: &Schedule) -> Option<&Ledger> {
         self.ledgers.get(&schedule.id)
     }

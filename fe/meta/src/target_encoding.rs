@@ -1,8 +1,8 @@
 //! The compact log encoding of restore targets: a few bytes per tablet instead of a JSON object.
 //!
-//! A restore of 300,000 tablets is one entry. Before ids are assigned, tablets differ only in their replica placement
-//! and their source tablet. Placements repeat, so they are dictionary-encoded; sources are consecutive, so they are
-//! run-length encoded. Other targets, and entries of older logs, use the plain form. Both forms can be read.
+//! A restore of 300,000 tablets is one log entry. Before ids are assigned, tablets differ only in their replica
+//! placement and their source tablet. Placements repeat, so they are dictionary-encoded; sources are consecutive, so
+//! they are run-length encoded. Targets with real ids and older log entries use plain JSON, which is also read.
 
 use crate::catalog::job::RestoreTarget;
 use crate::catalog::table::{Partition, Table, Tablet};
@@ -34,12 +34,12 @@ struct Packed {
     runs: Vec<(u64, u64)>,
 }
 
-/// For `#[serde(with)]`.
+/// Writes the targets, in compact form where possible. For `#[serde(with)]`.
 pub(super) fn serialize<S: Serializer>(targets: &[RestoreTarget], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(targets.iter().map(write))
 }
 
-/// For `#[serde(with)]`.
+/// Reads targets in compact or plain form. For `#[serde(with)]`.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<RestoreTarget>, D::Error> {
     let written = Vec::<EncodedTarget>::deserialize(deserializer)?;
     written
@@ -48,7 +48,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
         .collect()
 }
 
-/// Whether tablets and sources are numbered from 0 in order.
+/// Whether the target has placeholder ids (0, 1, ... in order), as the compact encoding requires.
 fn is_plan(target: &RestoreTarget) -> bool {
     let tablets = target.table.tablets().map(|(_, tablet)| tablet.id.0);
     tablets.eq(0..target.sources.len() as u64)

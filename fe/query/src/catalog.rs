@@ -1,4 +1,4 @@
-//! Exposes the pinned tables to DataFusion: one catalog, a schema per database, and `information_schema`.
+//! Exposes a statement's `Pinned` tables to DataFusion: one catalog, a schema per database, and `information_schema`.
 
 use crate::scan::pin::{Pinned, PinnedTable};
 use crate::scan::source::Source;

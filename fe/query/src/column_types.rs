@@ -9,9 +9,9 @@ use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, exec_err};
 use std::sync::Arc;
 
-/// Characters of a value shown in an error.
+/// Maximum characters of a value shown in an error message.
 const SHOWN_CHARS: usize = 64;
-/// Nested types do not declare a DATETIME's fractional digits, so all six are kept.
+/// Fractional digits of a DATETIME inside a nested type. Arrow's nested types do not record them, so all six are kept.
 const NESTED_FRACTION: u8 = 6;
 
 /// The column type for this Arrow type; STRING if no other fits. A DATETIME gets `fraction` digits.

@@ -1,5 +1,5 @@
-//! Conversions of values where MySQL and Arrow differ: a date is the number 20240305 and not a count of days, and the text
-//! of any value is what a client sees. Pure.
+//! Value conversions where MySQL and Arrow differ. As a number, a date is 20240305 rather than a count of days; as
+//! text, any value is formatted as a client sees it. No I/O.
 
 use crate::encode;
 use crate::errors::to_engine;
@@ -18,9 +18,9 @@ use datafusion::common::{Result, exec_err};
 use std::sync::Arc;
 
 pub(super) const DATETIME: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
-/// The most fractional digits of a DATETIME.
+/// Maximum fractional digits of a DATETIME.
 pub const MAX_FRACTION: u8 = 6;
-/// Decimal scale used to compare text with a wide integer.
+/// Decimal scale used to compare text with an integer that DOUBLE cannot hold exactly.
 pub(super) const EXACT_SCALE: i8 = 18;
 /// Digits of `YYYYMMDDhhmmss`.
 const DATETIME_DIGITS: u8 = 14;
@@ -64,7 +64,7 @@ pub(super) fn number_type(kind: &DataType, fraction: u8) -> DataType {
     }
 }
 
-/// Values as operands of arithmetic. A DATETIME keeps `fraction` digits.
+/// Converts values to numbers for use in arithmetic. A DATETIME keeps `fraction` fractional digits.
 pub fn to_number(values: &ArrayRef, fraction: u8) -> Result<ArrayRef> {
     let target = number_type(values.data_type(), fraction);
     Ok(match values.data_type() {
@@ -100,7 +100,7 @@ pub(super) fn to_exact(values: &ArrayRef, precision: u8) -> Result<Decimal256Arr
     Ok(numbers.with_precision_and_scale(precision, EXACT_SCALE)?)
 }
 
-/// Converts values to booleans: true unless zero.
+/// Converts values to booleans: true for the text `true` and for any value that is non-zero as a number.
 pub(super) fn to_condition(values: &ArrayRef) -> Result<ArrayRef> {
     if values.data_type().is_string() {
         let truth = |text: &str| text.eq_ignore_ascii_case("true") || leading_number(text) != 0.0;
@@ -146,7 +146,7 @@ fn datetime_number(micros: i64) -> i64 {
     date_number(micros.div_euclid(DAY_US) as i32) * 1_000_000 + time
 }
 
-/// Parses what loads accept, plus two-digit years, any date punctuation, an hour alone and a UTC offset.
+/// Parses a datetime in any load format, or with a two-digit year, any date punctuation, an hour alone or a UTC offset.
 pub(super) fn datetime_of_text(text: &str) -> Option<i64> {
     let text = text.trim();
     let parse = |text: &str| parse_datetime(text.as_bytes(), MAX_FRACTION);

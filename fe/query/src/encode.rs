@@ -168,7 +168,7 @@ fn bytes_of(value: &[u8]) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(value)
 }
 
-/// An unscaled decimal as text, all digits after the point shown.
+/// Formats the unscaled decimal `value` as text, with all `scale` fractional digits.
 fn decimal(value: i128, scale: i8) -> String {
     let digits = value.unsigned_abs().to_string();
     let sign = if value < 0 { "-" } else { "" };
@@ -184,7 +184,7 @@ fn decimal(value: i128, scale: i8) -> String {
     }
 }
 
-/// Converts a date. One outside MySQL's year range becomes NULL, as in MySQL.
+/// Converts days since 1970-01-01 to a MySQL date. A date outside MySQL's year range becomes NULL, as in MySQL.
 fn date(days: i32) -> Value {
     if !(FIRST_DAY..=LAST_DAY).contains(&days) {
         return Value::Null;

@@ -41,13 +41,13 @@ impl Engine {
         Ok(Engine { meta, runner: Runner::InProcess(Executor::new(source, config.query_memory_mb << 20)?) })
     }
 
-    /// Plan a statement and start it. The rows come from the stream.
+    /// Plans a statement and starts it. The returned stream yields its rows.
     pub async fn query(&self, caller: &Caller, sql: &str) -> Result<QueryStream> {
         self.run(Request::new(caller, sql, now_ms())).await
     }
 
-    /// Like [`Engine::query`], for the source of a statement that writes: `now()` has the given value, and a cast of an
-    /// invalid value fails instead of giving NULL.
+    /// Like [`Engine::query`], for the source query of a statement that writes: `now()` returns `now_ms`, and a cast of
+    /// an invalid value fails instead of giving NULL.
     pub async fn query_at(&self, caller: &Caller, sql: &str, now_ms: u64) -> Result<QueryStream> {
         self.run(Request { strict: true, ..Request::new(caller, sql, now_ms) }).await
     }

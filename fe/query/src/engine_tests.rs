@@ -13,7 +13,7 @@ use datafusion::arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray};
 use futures::TryStreamExt;
 use std::collections::HashMap;
 
-/// `d.t (id int, Name varchar)` with two partitions by `id`, the second above 10, and `d.empty` of the same columns.
+/// An engine with tables `d.t` and `d.empty`, both `(id int, Name varchar)` with two partitions split at `id` 10.
 async fn engine() -> (Engine, Arc<Memory>, Meta) {
     let meta = Meta::in_memory();
     let created = |outcome: Outcome| match outcome {
@@ -210,7 +210,7 @@ async fn count_min_and_max_are_read_from_metadata_where_they_are_exact() {
     assert_eq!(one(&engine, "SELECT count(*), min(id) FROM t PARTITION (high)").await, "2|11");
     assert_eq!(one(&engine, "SELECT count(*), max(id) FROM empty").await, "0|NULL");
     assert!(memory.opened().is_empty(), "{:?}", memory.opened());
-    // The metadata shortcut does not apply when rows are filtered or limited.
+    // Rows must be scanned when they are filtered or limited, because tablet statistics then cannot give the answer.
     assert_eq!(one(&engine, "SELECT count(*), max(id) FROM t WHERE id < 12").await, "2|11");
     assert_eq!(one(&engine, "SELECT count(*) FROM (SELECT id FROM t LIMIT 3) x").await, "3");
     assert!(!memory.opened().is_empty());
@@ -335,7 +335,7 @@ async fn statements_do_not_share_their_catalogs() {
 #[tokio::test]
 async fn subquery_comparisons_follow_standard_sql() {
     let (engine, _, _) = engine().await;
-    // id is 1, NULL, 11 and 12.
+    // The rows of `t` have the ids 1, NULL, 11 and 12.
     for (condition, expected) in [
         ("id >= ALL (SELECT id FROM t WHERE id IS NOT NULL)", "1"),
         ("id > ANY (SELECT id FROM t)", "2"),
@@ -758,7 +758,7 @@ async fn wide_integers_compare_exactly_with_any_text() {
 async fn hashes_and_encodings() {
     let (engine, _, _) = engine().await;
     let cases = [
-        // The examples in the manuals of Doris and StarRocks.
+        // These cases are the examples in the manuals of Doris and StarRocks.
         (
             "murmur_hash3_32('hello'), murmur_hash3_32('hello', 'world'), murmur_hash3_32(NULL)",
             "1321743225|984713481|NULL",

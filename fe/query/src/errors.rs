@@ -17,7 +17,7 @@ const UNKNOWN_EXPRESSION: &str = "Unsupported ast node in sqltorel";
 /// DataFusion's message for a subquery that it could not turn into a join.
 const NESTED_SUBQUERY: &str = "logical expression ScalarSubquery";
 
-/// How functions and Arrow report that the strings of one array pass 2 GiB.
+/// Error texts with which functions and Arrow report that the strings of one array exceed 2 GiB.
 const STRING_OVERFLOWS: [&str; 3] = ["string size overflow", "offset overflow", "Offset overflow"];
 
 fn subquery_not_supported() -> Error {

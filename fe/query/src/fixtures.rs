@@ -192,7 +192,7 @@ fn expr(condition: &ScanCondition, schema: &Schema) -> Expr {
         Kind::Like(like) if like.negated => ident(&like.column).not_like(lit(&like.pattern)),
         Kind::Like(like) => ident(&like.column).like(lit(&like.pattern)),
         Kind::IsNull(column) => ident(column).is_null(),
-        // Key filters may be approximate, so keep all rows. The join checks them again.
+        // Ignoring a join key filter is allowed, because the join checks the keys again.
         Kind::Keys(_) => lit(true),
     }
 }

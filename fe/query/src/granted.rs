@@ -1,4 +1,4 @@
-//! Privilege rows for `information_schema`: the user's own, or all accounts' with ADMIN. No I/O.
+//! Privilege rows for `information_schema`. A user sees their own grants, or those of all accounts with ADMIN. No I/O.
 
 use coffer_fe_meta::account::{AccountName, Grants, Privilege, ROOT, Rights, Scope, Who};
 use coffer_fe_meta::state::State;
@@ -10,7 +10,7 @@ pub(crate) struct Granted {
     pub(crate) to: String,
     pub(crate) on: Scope,
     pub(crate) privilege: Privilege,
-    /// Whether the account may grant it to others.
+    /// Whether the grantee may grant this privilege to other accounts.
     pub(crate) grantable: bool,
 }
 

@@ -1,10 +1,10 @@
 //! The query engine: takes a SELECT as text and returns record batches.
 //!
 //! Every table of a statement is pinned at its visible version from one view of the replicated state ([`scan::pin`]),
-//! and DataFusion plans against those ([`catalog`], [`scan::table`]). Scans prune partitions ([`scan::prune`]), are
-//! spread over live replicas ([`scan::assign`]) and stream from backends ([`scan::fetch`], [`scan::source`]). Backends
-//! filter rows by pushed-down conditions ([`scan::conditions`]) and join keys ([`scan::runtime_filter`]). [`encode`]
-//! converts the rows for MySQL clients.
+//! and DataFusion plans against these tables ([`catalog`], [`scan::table`]). Scans prune partitions ([`scan::prune`]),
+//! are spread over live replicas ([`scan::assign`]) and stream from backends ([`scan::fetch`], [`scan::source`]).
+//! Backends filter rows by pushed-down conditions ([`scan::conditions`]) and join keys ([`scan::runtime_filter`]).
+//! [`encode`] converts the rows for MySQL clients.
 //!
 //! The [`Engine`] gives each statement to an [`Executor`], normally in a [`worker`] process whose memory and planning
 //! time are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
@@ -141,7 +141,7 @@ struct Executor {
 }
 
 impl Executor {
-    /// `pool_bytes` is the memory that sorts, joins and aggregates may reserve.
+    /// Creates an executor whose sorts, joins and aggregates may reserve `pool_bytes` of memory in total.
     fn new(source: Arc<dyn Source>, pool_bytes: usize) -> Result<Executor> {
         let pool = memory::OperatorPool::new(pool_bytes);
         let named = NonZeroUsize::new(NAMED_CONSUMERS).unwrap_or(NonZeroUsize::MIN);
@@ -173,7 +173,7 @@ impl Executor {
         .await
     }
 
-    /// Plan a statement without running it. The stream has its columns and no rows.
+    /// Plans a statement without running it. The returned stream has the result columns but no rows.
     async fn prepare(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
         let executor = self.clone();
         on_deep_stack(self.lane.handle().clone(), async move {
@@ -266,9 +266,9 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
         .with_default_catalog_and_schema(CATALOG, "");
     let parser = &mut config.options_mut().sql_parser;
     parser.dialect = Dialect::MySQL;
-    // Compare names exactly; `names` has already given them their declared case.
+    // Compare names exactly, because `rewrite::names` has already given them their declared case.
     parser.enable_ident_normalization = false;
-    // `1.10` is exact, as in MySQL.
+    // Parse a literal such as `1.10` as an exact decimal, as MySQL does.
     parser.parse_float_as_decimal = true;
     parser.map_string_types_to_utf8view = false;
     // NULL sorts below every value.
@@ -288,8 +288,8 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
     Ok(state)
 }
 
-/// Runs `plan` on a dedicated thread. Planning is recursive, and this stack fits the deepest expression that
-/// [`coffer_fe_sql`] accepts.
+/// Runs `plan` on a dedicated thread with a stack of `PLAN_STACK_BYTES`. Planning is recursive, and that size fits the
+/// deepest expression that [`coffer_fe_sql`] accepts.
 async fn on_deep_stack<T: Send + 'static>(
     runtime: tokio::runtime::Handle,
     plan: impl Future<Output = Result<T>> + Send + 'static,

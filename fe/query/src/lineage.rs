@@ -1,4 +1,4 @@
-//! Traces a column of a query back to the table column that it passes through unchanged, or to a cast to JSON. Pure.
+//! Traces a result column of a query back to the table column or JSON cast that it comes from unchanged. No I/O.
 
 use crate::scan::table::CofferTable;
 use coffer_table::ColumnType;

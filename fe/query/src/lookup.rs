@@ -20,24 +20,24 @@ pub(super) trait Metadata: Send + Sync {
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Target {
-    /// The definitions of the names that are views.
+    /// The view definitions for those requested names that are views.
     Views,
     /// The tables of a statement. The user needs SELECT on each.
     Tables,
     /// Like `Tables`, plus everything that the user sees in `information_schema`.
     Catalog,
-    /// The tables of a view. The user needs no privilege on them.
+    /// The tables that a view reads. The user needs no privilege on them.
     TablesOfView,
 }
 
-/// The names that one statement or view refers to.
+/// A request to resolve the table and view names that one statement or view refers to.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Lookup {
     target: Target,
     current: Option<String>,
-    /// Database, if given, and name.
+    /// The names to resolve, as (database if qualified, table or view).
     names: Vec<(Option<String>, String)>,
-    /// Table and partitions for each name that stands for a PARTITION clause.
+    /// The real table and partitions behind each synthetic table name that replaced a PARTITION clause.
     parts: BTreeMap<String, Part>,
 }
 

@@ -1,5 +1,5 @@
-//! The memory pool of sorts, joins and aggregates. It tells them to spill well before the limit, which leaves room for
-//! memory that they do not report, but fails a query only at the limit itself.
+//! The memory pool of sorts, joins and aggregates. It makes them spill to disk well before the memory limit, to leave
+//! room for memory that they do not report, but fails a query only at the limit itself.
 
 use datafusion::common::Result;
 use datafusion::execution::memory_pool::{FairSpillPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};

@@ -18,7 +18,7 @@ pub(super) fn check_statement(parsed: &mut Parsed) -> Result<()> {
     check(expansion.largest)
 }
 
-/// Refuse a plan beyond the limit, without walking the rest of it.
+/// Refuses a plan with more than `MAX_PLAN_NODES` nodes. Counting stops at the limit.
 pub(super) fn check_plan(plan: &LogicalPlan) -> Result<()> {
     let mut nodes = 0;
     let count = |_: &LogicalPlan| {
@@ -45,10 +45,10 @@ struct Expansion {
     largest: usize,
 }
 
-/// A query that is being visited.
+/// Node counts for a query or subquery that is being visited.
 #[derive(Default)]
 struct Scope {
-    /// The query's CTEs that are still to be visited. They are its first subqueries.
+    /// Names of the query's CTEs not yet visited. The visitor reaches them before any other subquery.
     pending: VecDeque<String>,
     /// Node counts of the CTEs already visited.
     ctes: HashMap<String, usize>,

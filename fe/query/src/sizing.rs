@@ -1,10 +1,10 @@
 //! Execution settings that depend on the size of the memory pool. With DataFusion's defaults, the buffers that spilling
-//! itself needs do not fit a small pool. Pure.
+//! itself needs do not fit a small pool. No I/O.
 
 use datafusion::common::config::{ConfigNonZeroUsize, ExecutionOptions};
 
-/// Spill files that one merge reads at a time. Without a bound, one partition's merge takes the whole pool and the other
-/// partitions fail.
+/// Maximum spill files that one merge reads at a time. Without a limit, one partition's merge takes the whole memory
+/// pool and the other partitions fail.
 pub(super) const MERGE_FAN_IN: usize = 4;
 pub(super) const MIN_PARTITIONS: usize = 2;
 const POOL_BYTES_PER_PARTITION: usize = 16 << 20;

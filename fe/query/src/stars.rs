@@ -2,7 +2,7 @@
 //!
 //! A view names its columns by position, so a stored `*` would return columns under the wrong names after ALTER TABLE
 //! or RESTORE reorders them. DataFusion resolves each `*`, including with USING, EXCEPT or WITH: [`probes`] builds one
-//! query per `*`, and [`spell_out`] substitutes the resulting columns.
+//! query per `*`, and [`expand`] substitutes the resulting columns.
 
 use crate::statement::Parsed;
 use coffer_stdx::{Error, Result};
@@ -12,10 +12,10 @@ use datafusion::sql::sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// Maximum stars per view. Each is planned separately.
+/// Maximum `*` wildcards per view. Each is planned separately.
 const MAX_STARS: usize = 256;
 
-/// For each star, in order, a query that selects only that star. Fails if there are more than [`MAX_STARS`].
+/// For each `*`, in order, a query that selects only that `*`. Fails if there are more than [`MAX_STARS`].
 pub(super) fn probes(parsed: &mut Parsed) -> Result<Vec<Parsed>> {
     let mut probes = Probes::default();
     parsed.visit(&mut probes);
@@ -25,7 +25,7 @@ pub(super) fn probes(parsed: &mut Parsed) -> Result<Vec<Parsed>> {
     Ok(probes.made)
 }
 
-/// Replaces each star with the columns of its probe. A star whose probe has no columns is kept.
+/// Replaces the n-th `*` with `columns[n]`, unless that list is empty or includes an unaliased expression.
 pub(super) fn spell_out(parsed: &mut Parsed, columns: Vec<Vec<Column>>) {
     parsed.visit(&mut SpellOut(columns.into_iter()));
 }
@@ -98,8 +98,8 @@ impl VisitorMut for SpellOut {
     }
 }
 
-/// Whether a column is an unaliased expression. DataFusion names it after its text, including the database, so the name
-/// must not be stored.
+/// Whether a column is an unaliased expression. DataFusion names such a column after the expression's text, which
+/// includes the database name, so a view must not store the column name.
 fn is_computed(column: &Column) -> bool {
     column.name.contains(['(', '.'])
 }

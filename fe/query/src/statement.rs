@@ -30,7 +30,7 @@ pub(super) struct Parsed {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) names: Vec<ObjectName>,
-    /// The synthetic names that stand for PARTITION clauses.
+    /// The PARTITION clauses, keyed by the synthetic table name that replaces each in the statement.
     pub(super) parts: BTreeMap<String, Part>,
     /// Whether the statement reads `information_schema`.
     pub(super) catalog: bool,
@@ -72,7 +72,7 @@ impl Parsed {
     }
 
     /// Prints the statement as text that parses back identically, or fails with NotSupported. Privileges are checked on
-    /// the statement but a view stores the text, so a mismatch could expose any table.
+    /// the syntax tree but a view stores the text, so a mismatch could expose any table.
     pub(super) fn text(&mut self) -> Result<String> {
         match &mut self.statement {
             Statement::Statement(inner) => coffer_fe_sql::view_text::print(inner),
@@ -219,7 +219,7 @@ fn query_of(statement: &mut Statement) -> Option<&mut sql::Statement> {
     }
 }
 
-/// Normalizes names such as `INFORMATION_SCHEMA.TABLES`, which are case-insensitive.
+/// Lowercases names such as `INFORMATION_SCHEMA.TABLES`, which are case-insensitive.
 struct FoldCatalog;
 
 impl VisitorMut for FoldCatalog {

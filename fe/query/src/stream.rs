@@ -17,7 +17,7 @@ pub struct QueryStream {
 }
 
 impl QueryStream {
-    /// `headings` replace the engine's names when there is one for each column.
+    /// `headings` replace DataFusion's column names, if there is one heading for each column.
     pub(super) fn new(schema: SchemaRef, headings: Option<Vec<String>>, batches: Batches) -> QueryStream {
         QueryStream { columns: columns(&schema, headings), schema, batches }
     }

@@ -1,6 +1,6 @@
 //! `information_schema`: databases, tables, columns, keys, privileges and connections, for client tools.
 //!
-//! Each table is built when a statement names it, from the catalog pinned for that statement.
+//! Each table is built when a statement names it, from that statement's copy of the catalog (`Pinned`).
 
 use crate::granted::Granted;
 use crate::scan::pin::{Pinned, PinnedTable};
@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// The reported collation. Text compares bytewise.
+/// The collation reported to clients. It is a binary one, because text compares bytewise.
 const COLLATION: &str = "utf8mb4_0900_bin";
 const CHARACTER_SET: &str = "utf8mb4";
-/// The name of the one constraint of AGGREGATE and UNIQUE KEY tables.
+/// The name reported for the key constraint of a table whose key is unique.
 const KEY: &str = "unique_key";
 
 #[derive(Debug)]
@@ -238,7 +238,7 @@ fn partitions_of(database: &str, table: &PinnedTable) -> Vec<Row> {
     rows
 }
 
-/// A row of `columns`. `schema` is the table's schema, or `None` for a view.
+/// A row of `information_schema.columns`. `schema` is the table's schema, or `None` for a view.
 fn column_row(
     database: &str,
     table: &str,

@@ -27,7 +27,7 @@ use tokio::task::AbortHandle;
 
 /// Batches buffered for the client.
 const BATCHES_AHEAD: usize = 2;
-/// Threads for spill files and name resolution.
+/// Maximum blocking threads, which serve spill file I/O and DNS lookups.
 const BLOCKING_THREADS: usize = 16;
 
 fn cores() -> usize {
@@ -62,7 +62,7 @@ impl QueryRuntime {
     /// Waits until all worker threads are parked.
     pub(super) async fn idle(&self) {
         let metrics = self.handle.metrics();
-        // The count is odd while a thread is parked.
+        // A thread's park/unpark count is odd while the thread is parked.
         while (0..metrics.num_workers()).any(|thread| metrics.worker_park_unpark_count(thread).is_multiple_of(2)) {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 const MAX_VIEWS: usize = 64;
 const MAX_KEPT_BYTES: usize = 1 << 20;
 
-/// A view that a statement reads, directly or indirectly. Its dependencies are listed before it.
+/// A view that a statement reads, directly or indirectly, with its parsed query.
 pub(super) struct ResolvedView {
     database: String,
     view: View,
@@ -94,7 +94,7 @@ async fn visit(
     Ok(())
 }
 
-/// Pins the tables that the views read, and rewrites the views' column references to their declared case.
+/// Adds the tables that the views read to `pinned`, and rewrites the views' column references to their declared case.
 pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &mut [ResolvedView]) -> Result<()> {
     for one in beneath {
         let shown = |error: Error| {
@@ -112,7 +112,7 @@ pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &
     Ok(())
 }
 
-/// Plans the views in dependency order, registering each for those that follow.
+/// Plans the views in dependency order, and registers each as a table so that later views can read it.
 pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: Vec<ResolvedView>) -> Result<()> {
     for one in beneath {
         let ResolvedView { database, view, parsed, .. } = one;
@@ -166,8 +166,8 @@ impl Executor {
             let views = resolve_views(metadata.as_ref(), executor.base(), &wanted, current).await?;
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
             let headings = parsed.take_headings();
-            // Check privileges on the stored text, without a current database, because it must mean the same in every
-            // session.
+            // Check privileges on the text that will be stored. Plan it without a current database, because it must
+            // mean the same in every session.
             request.caller.database = None;
             let query = executor.without_stars(&request, metadata.as_ref(), &query).await?;
             let mut kept = statement::parse(&query)?;
@@ -188,7 +188,7 @@ impl Executor {
         let mut parsed = statement::parse(query)?;
         let mut columns = Vec::new();
         for probe in stars::probes(&mut parsed)? {
-            // Ignore a probe's error: planning the whole query reports it.
+            // Ignore an error in resolving one `*`: planning the whole query reports it later.
             let planned = self.plan(request, metadata, probe).await;
             columns.push(planned.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
         }
@@ -218,7 +218,7 @@ fn qualified(parsed: &mut Parsed, wanted: &Wanted, current: Option<&str>) -> Res
 struct Qualify {
     names: BTreeSet<String>,
     database: String,
-    /// For each enclosing query, its CTE names and how many of them are in scope so far. They shadow tables.
+    /// For each enclosing query, its CTE names and how many of them are in scope so far. CTE names shadow table names.
     scopes: Vec<(Vec<String>, usize)>,
 }
 
@@ -232,7 +232,7 @@ impl VisitorMut for Qualify {
         ControlFlow::Continue(())
     }
 
-    // The first subqueries to end inside a query are its CTEs, in order.
+    // A query's CTEs are visited first, in order, so each finished subquery brings the next CTE name into scope.
     fn post_visit_query(&mut self, _: &mut sql::Query) -> ControlFlow<()> {
         self.scopes.pop();
         if let Some((_, holding)) = self.scopes.last_mut() {

@@ -32,7 +32,7 @@ impl Barrier {
         Barrier { asks, last_error: seen }
     }
 
-    /// Waits until the local state is current.
+    /// Waits until the local state includes every write acknowledged before this call.
     pub(super) async fn pass(&self, deadline: Instant) -> Result<()> {
         let passing = async {
             let gone = || Error::unavailable("the metadata log has stopped");

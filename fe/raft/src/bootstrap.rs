@@ -1,7 +1,7 @@
 //! Startup: from a metadata directory to a running cluster member.
 //!
-//! A directory without an identity joins the helper's cluster, whose leader returns the id under which the frontend was
-//! added. Without a helper it creates a new cluster only if no other machine could be expecting this frontend.
+//! A frontend whose directory has no identity joins the cluster of its `helper` (an existing frontend), whose leader
+//! returns the id under which it was added. Without a helper it creates a new cluster only if its address is loopback.
 //! Otherwise `coffer-fe init` must run first, because this could be a member that lost its disk.
 //!
 //! A sole voter becomes the leader before startup ends. Other frontends wait for the leader to contact and update them.
@@ -98,7 +98,7 @@ fn no_cluster_error(dir: &Path, address: &str) -> Error {
     ))
 }
 
-/// Refuses a helper from a different cluster. An unreachable helper is ignored, since only the first start needs it.
+/// Fails if the frontend `helper` is in another cluster. Ignores an unreachable one: only the first start needs it.
 async fn check_same_cluster(home: &MetaDir, helper: &str, dir: &Path) -> Result<()> {
     let peers = Peers::new(home.identity.cluster_id.clone(), home.identity.node_id);
     match peers.status(helper, limits::STATUS_TIMEOUT).await {
@@ -111,7 +111,7 @@ async fn check_same_cluster(home: &MetaDir, helper: &str, dir: &Path) -> Result<
     }
 }
 
-/// Removes the `new` marker once the first log entry has been applied.
+/// Removes the directory's `new` marker file once the first log entry has been applied.
 async fn clear_new_marker_when_applied(raft: Raft<TypeConfig>, home: Arc<MetaDir>) {
     if raft.wait(None).applied_index_at_least(Some(1), "the first entries").await.is_ok()
         && let Err(error) = home.clear_new_marker()
@@ -120,7 +120,7 @@ async fn clear_new_marker_when_applied(raft: Raft<TypeConfig>, home: Arc<MetaDir
     }
 }
 
-/// Asks the helper for this frontend's identity, retrying while it is unavailable.
+/// Joins through the frontend at `helper` and stores the assigned identity. Retries transient errors.
 async fn join(fresh: Fresh, helper: &str, address: &str) -> Result<MetaDir> {
     let deadline = Instant::now() + limits::JOIN_TIMEOUT;
     let token = fresh.token()?;
@@ -154,9 +154,9 @@ fn settings() -> Result<openraft::Config> {
     let ms = |duration: std::time::Duration| duration.as_millis() as u64;
     let config = openraft::Config {
         cluster_name: "coffer".to_owned(),
-        // openraft uses this as its message timeout. `election` sends the heartbeats more often.
+        // openraft uses this as its message timeout. The `election` module sends the heartbeats, and more often.
         heartbeat_interval: ms(limits::APPEND_TIMEOUT),
-        // `election` starts the elections. The next two settings only serve as the vote timeout and the leader lease.
+        // The `election` module starts elections, so the two timeouts below are only the vote timeout and leader lease.
         enable_elect: false,
         election_timeout_min: ms(limits::VOTE_TIMEOUT),
         election_timeout_max: ms(limits::LEADER_LEASE),
@@ -182,7 +182,7 @@ fn fatal_error_or(raft: &Raft<TypeConfig>, late: Error) -> Error {
     }
 }
 
-/// Returns whether this frontend is the only voter. If so, it is the leader and has applied the whole log on return.
+/// Starts Raft and returns whether this is the only voter. A sole voter first becomes leader and replays its log.
 async fn start(core: &Core, address: &str) -> Result<bool> {
     let (raft, id) = (&core.raft, core.node_id);
     if !raft.is_initialized().await.map_err(|error| stopped(&error))? {
@@ -211,7 +211,7 @@ async fn start(core: &Core, address: &str) -> Result<bool> {
     Ok(true)
 }
 
-/// Refuses an address other than the registered one, at which no leader would reach this frontend.
+/// Fails if `address` differs from this frontend's registered address, because no leader would then reach it.
 async fn check_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<()> {
     let known = move |state: &openraft::RaftState<_, _, _>| {
         state.membership_state.effective().membership().get_node(&id).map(|node: &BasicNode| node.addr.clone())

@@ -29,7 +29,7 @@ const SEEDS: u64 = 2;
 const ROUNDS: u64 = 3;
 const CHANGES: u64 = 8;
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a client retries in total, and how long it waits for each reply.
+/// How long a client retries a proposal in total.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(6);
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -133,7 +133,7 @@ impl RaftNetwork<TypeConfig> for Way {
             drop(node.append_entries(rpc.clone()).await);
         }
         let answer = node.append_entries(rpc).await.map_err(|error| RemoteError::new(self.to, error))?;
-        // The reply travels over the connection of the request.
+        // The reply uses the request's connection, so it is routed in the request's direction.
         self.net.route(self.from, self.to).await?;
         Ok(answer)
     }
@@ -377,7 +377,7 @@ async fn a_partitioned_node_neither_leads_nor_disrupts_the_leader() {
         cluster.propose(format!("after_{both}")).await;
         assert_eq!(cluster.leader().await, before, "both: {both}");
     }
-    // With the leader stopped, only the third node could lead, and only if it gets a reply.
+    // With the leader stopped, the isolated node must not start an election: voters cannot reach it.
     cluster.net.cut_off(lonely, false);
     cluster.stop(before.0).await;
     cluster.refused(lonely, 30).await;

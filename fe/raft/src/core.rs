@@ -71,7 +71,7 @@ impl Core {
         }
     }
 
-    /// Wait until the log is applied here up to `index`.
+    /// Waits until the local state machine has applied the log up to `index`.
     pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<()> {
         let mut applied = self.shared.applied();
         let reached = tokio::time::timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await;

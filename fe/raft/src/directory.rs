@@ -22,7 +22,7 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
 const FORMAT: u32 = 1;
-/// Marks a directory whose log may be empty.
+/// Name of the marker file of a new directory, whose log may still be empty.
 const NEW: &str = "new";
 pub const FIRST_NODE: NodeId = 1;
 
@@ -140,7 +140,7 @@ impl MetaDir {
         )))
     }
 
-    /// Whether the `new` marker exists, meaning that no entry is recorded as applied.
+    /// Whether the `new` marker file exists. It is removed once the first log entry has been applied.
     pub(super) fn is_new(&self) -> Result<bool> {
         self.dir.join(NEW).try_exists().context(|| format!("look into {}", self.dir.display()))
     }

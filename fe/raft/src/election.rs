@@ -28,7 +28,7 @@ const PRE_VOTE_ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 const REPLY_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// Timeout for a voter's check that it can reach the candidate.
 const CALLBACK_TIMEOUT: Duration = Duration::from_millis(800);
-/// Range of the delay before a voter that refused is asked again, in milliseconds.
+/// Range of the delay, in milliseconds, before a pre-vote request is resent to a voter that refused.
 const RETRY_DELAY_MS: (u64, u64) = (50, 150);
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -143,7 +143,7 @@ impl<A: PreVoteClient> Candidate<A> {
         }
     }
 
-    /// Whether a majority would vote for this frontend. Returns early if a leader makes contact.
+    /// Whether a majority would vote for this frontend. Returns false early if a leader makes contact.
     async fn pre_vote(&self, standing: &NodeRole, complained: &mut Option<Instant>) -> bool {
         let refusals = Refusals::default();
         let mut asking: FuturesUnordered<_> =

@@ -42,7 +42,7 @@ pub struct Opening {
     pub dir: PathBuf,
     /// The "host:port" at which other nodes reach this frontend's gRPC service.
     pub address: String,
-    /// gRPC address of a frontend of the cluster to join, for the first start.
+    /// gRPC address of an existing frontend through which to join its cluster on the first start.
     pub helper: Option<String>,
     pub mysql_port: u16,
     pub http_port: u16,
@@ -54,13 +54,13 @@ pub enum Leader {
     Here,
     /// Another frontend is the last known leader.
     At(NodeId, String),
-    /// Not known, or this frontend is about to lead.
+    /// No leader is known, or this frontend was elected but is not ready to lead.
     Unknown,
 }
 
 #[derive(Clone)]
 enum Log {
-    /// No log, for tests. Keeps the leadership channel open.
+    /// No log, for tests. `_leader` keeps the leadership channel open.
     Memory {
         _leader: Arc<watch::Sender<Leadership>>,
     },

@@ -25,8 +25,8 @@ use std::path::Path;
 
 const MAGIC: &[u8; 8] = b"COFFERSM";
 const VERSION: u32 = 2;
-/// The format version of a state that has a [`feature_version`]. Releases that predate feature versions refuse it
-/// instead of ignoring the field.
+/// The image format version for a state whose [`feature_version`] is above 0. Releases that predate feature versions
+/// refuse such an image instead of ignoring `State::rules`.
 const VERSION_WITH_RULES: u32 = 3;
 const SECTION_HEAD_BYTES: usize = 9;
 /// The most memory reserved up front for a section, since its declared length is not yet verified.

@@ -161,7 +161,7 @@ mod tests {
                 drop(guard);
             }
         }));
-        // Term, leading, then the expected number of starts and of running futures.
+        // Each row: the term, whether leading, the expected number of starts of `work`, and how many still run.
         for (term, leading, started, running) in [
             (1, false, 0, 0),
             (2, true, 1, 1),

@@ -160,7 +160,7 @@ async fn take(core: &Core, step: Step) -> Result<()> {
         Step::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
         Step::Wait | Step::UpToDate => return Ok(()),
     };
-    // `false` removes demoted voters entirely. It does not affect learners.
+    // `retain = false` removes the dropped voters entirely instead of making them learners.
     let changed = core.raft.change_membership(changes, false).await;
     changed.map(drop).map_err(|error| Error::unavailable(error.to_string()))
 }

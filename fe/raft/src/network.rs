@@ -110,7 +110,7 @@ impl Endpoint {
         self.call(RaftCall::Append, &meta, body, limit).await
     }
 
-    /// Sends a large message, and heartbeats until it completes.
+    /// Sends a large message, and keeps sending heartbeats until the reply arrives.
     async fn append_large(self, meta: AppendMeta, body: Bytes) -> Result<AppendResult> {
         let alive = AppendMeta { vote: meta.vote, prev: None, commit: None };
         let sending = self.append(meta, body, LARGE_TIMEOUT);
@@ -119,7 +119,7 @@ impl Endpoint {
             tokio::select! {
                 answered = &mut sending => return answered,
                 () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {
-                    // Any failure also shows in the large message's own reply.
+                    // Ignore heartbeat errors: a real failure also fails the large message.
                     let _ = self.append(alive.clone(), Bytes::new(), HEARTBEAT_INTERVAL).await;
                 }
             }
@@ -165,7 +165,7 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<Entry>> {
 }
 
 impl Connection {
-    /// Waits for the large message in flight, if it is a prefix of `rpc`.
+    /// Waits for the large message in flight if its entries are a prefix of `rpc`'s. Otherwise aborts it: `None`.
     async fn await_large_message(&mut self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<Result<AppendResult>> {
         let large = self.large.as_mut()?;
         let last = rpc.entries.last().map(|entry| entry.log_id)?;
@@ -173,7 +173,7 @@ impl Connection {
             self.large = None;
             return None;
         }
-        // Keep it in `self.large` until it completes, because openraft may drop this future and retry.
+        // Keep the task in `self.large` until it completes, because openraft may drop this future and retry.
         let answer = (&mut large.answer).await;
         let covered = large.last;
         self.large = None;

@@ -24,8 +24,8 @@ use std::fs::{File, TryLockError};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-/// How many terms a recovered frontend skips, to stay ahead of any leader that the others may still elect. Backends
-/// refuse older terms.
+/// How many Raft terms a recovered frontend skips, to stay ahead of any leader that the removed frontends may still
+/// elect. Backends refuse older terms.
 const TERMS_AHEAD: u64 = 1_000;
 
 /// A locked metadata directory of a stopped frontend.
@@ -164,7 +164,7 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
         )));
     }
     let last = meta.last_log_id.ok_or_else(|| Error::invalid("the image contains no metadata"))?;
-    // Use an id that was never assigned, so that a dropped frontend cannot mistake it for its own.
+    // Use a frontend id that was never assigned, so that a dropped frontend cannot mistake it for its own.
     let known = meta.last_membership.nodes().map(|(id, _)| *id).chain(state.frontends.keys().copied()).max();
     let id = state.next_frontend.max(known.unwrap_or(0) + 1);
     make_sole_member(&mut meta, &mut state, id, address);
@@ -176,8 +176,8 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
     Offline::open(dir)
 }
 
-/// The term after a recovery. Like the epoch it follows the clock, so a second import of one export fences off the
-/// first.
+/// The Raft term after a recovery. It is at least the recovery time in milliseconds, so that a second import of the
+/// same export gets a higher term and fences off the first.
 fn term_after(last: u64, state: &State) -> u64 {
     (last + TERMS_AHEAD).max(state.recovery.started_ms())
 }
@@ -197,7 +197,7 @@ fn make_sole_member(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, addr
     meta.snapshot_id = format!("{}-{}", meta.last_log_id.map_or(0, |last| last.index), uuid::Uuid::new_v4());
 }
 
-/// Writes a log that holds the vote and is purged up to the snapshot.
+/// Writes a log that holds `vote` and no entries, and is marked as purged up to `purged`.
 fn write_log(dir: &Path, vote: Vote, purged: LogId) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     runtime.block_on(async {

@@ -18,14 +18,14 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// Maximum cached channels. Frontend addresses rarely change.
+/// Maximum cached gRPC channels. Frontend addresses rarely change.
 const MAX_CHANNELS: usize = 4 * coffer_fe_meta::limits::MAX_FRONTENDS;
 
 /// Reconnect at this interval while a frontend does not reply. The old connection may be silently dead, and would
 /// retransmit less and less often.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A frontend's failure record expires when it has not been called for this long.
+/// The record of unanswered calls to a frontend expires when it has not been called for this long.
 const SILENCE_EXPIRY: Duration = Duration::from_secs(3);
 
 const REACHABILITY_TTL: Duration = Duration::from_secs(1);
@@ -207,7 +207,7 @@ impl Peers {
         self.await_reply(address, limit, client.join(request)).await
     }
 
-    /// Waits up to `limit` for a reply. Records a refusal that says this frontend was dropped.
+    /// Waits up to `limit` for a reply. If the peer answers that this frontend was dropped, records that for shutdown.
     pub async fn await_reply<T>(
         &self,
         address: &str,
@@ -235,7 +235,7 @@ impl Peers {
         answered.map(Response::into_inner)
     }
 
-    /// Logs a refusal with rate limiting, since it recurs with every heartbeat.
+    /// Logs a peer's refusal, with rate limiting because it recurs with every heartbeat.
     fn log_refusal(&self, address: &str, error: &Error) {
         let mut last = locked(&self.inner.complained);
         if last.is_none_or(|last| last.elapsed() >= REFUSAL_LOG_INTERVAL) {
@@ -244,7 +244,7 @@ impl Peers {
         }
     }
 
-    /// Wait until another frontend says that this one was dropped.
+    /// Waits until another frontend reports that this one was dropped from the cluster.
     pub(super) async fn expelled(&self) -> Error {
         let mut expelled = self.inner.expelled.subscribe();
         loop {
@@ -258,8 +258,8 @@ impl Peers {
     }
 }
 
-/// The error that tells a frontend it was dropped; no other refusal shuts its receiver down. Release b35f628 recognizes
-/// it by the text "was dropped from cluster".
+/// The error that tells a frontend it was dropped, the only refusal that shuts the receiver down. Keep the text "was
+/// dropped from cluster": builds of commit b35f628 match on it.
 pub(super) fn dropped(frontend: NodeId, cluster: &str) -> Error {
     let message = format!(
         "frontend {frontend} was dropped from cluster {cluster}; to bring it back, ALTER SYSTEM ADD FOLLOWER or ADD OBSERVER \
@@ -278,7 +278,7 @@ fn chunks(head: v1::RaftHead, mut body: Bytes) -> Vec<v1::RaftChunk> {
     chunks
 }
 
-/// Asks the helper for a new frontend's identity.
+/// Sends a join request to the existing frontend at `helper`. The reply holds the new frontend's identity.
 pub(super) async fn ask_to_join(helper: &str, request: v1::JoinRequest, limit: Duration) -> Result<v1::JoinReply> {
     Peers::new(String::new(), 0).join(helper, request, limit).await
 }

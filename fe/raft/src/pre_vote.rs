@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// Poll interval of the election timer.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The most that one delayed poll adds to the measured leader silence.
+/// The most that one poll adds to the time without leader contact, so that a process pause starts no election.
 const MAX_SILENCE_PER_POLL: Duration = Duration::from_millis(400);
 
 /// The time since the last leader contact, and the last vote granted.
@@ -108,7 +108,7 @@ pub(super) struct NodeRole {
 /// The election task's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ElectionAction {
-    /// Do nothing: there is a leader, or this frontend is not a voter.
+    /// Do nothing: no election is due, or this frontend is not a voter.
     Wait,
     /// Start an election immediately, because there is no other voter.
     Stand,
@@ -116,7 +116,7 @@ pub(super) enum ElectionAction {
 }
 
 impl NodeRole {
-    /// The action after `silent` without leader contact. `wait` is a random delay, chosen per frontend and attempt.
+    /// The next action after no leader contact for `silent`. `wait` is a random extra delay before a pre-vote.
     pub(super) fn next(&self, silent: Duration, wait: Duration) -> ElectionAction {
         if self.leads || !self.voters.iter().any(|voters| voters.contains(&self.id)) {
             return ElectionAction::Wait;
@@ -131,7 +131,7 @@ impl NodeRole {
         self.voters.iter().flatten().copied().filter(|id| *id != self.id).collect()
     }
 
-    /// Whether `yes` is a majority of every voter set.
+    /// Whether the nodes in `yes` form a majority of every voter set.
     pub(super) fn is_quorum(&self, yes: &BTreeSet<NodeId>) -> bool {
         self.voters.iter().all(|voters| voters.intersection(yes).count() > voters.len() / 2)
     }

@@ -61,7 +61,7 @@ fn a_process_pause_does_not_expire_the_leader_lease() {
     let woken = start + Duration::from_secs(600);
     assert!(election.poll_silence(woken) < limits::LEADER_LEASE);
     assert_eq!(election.check_pre_vote((2, None), None, woken), Err(PreVoteRefusal::HearsLeader));
-    // Timestamps that arrive out of order from two threads do not reduce the silence.
+    // Timestamps that arrive out of order from two threads do not reduce the time since the last leader contact.
     let silent = election.poll_silence(woken);
     assert_eq!(election.poll_silence(start), silent);
     let now = listen(&mut election, woken, limits::LEADER_LEASE);
@@ -84,7 +84,7 @@ fn a_sole_voter_stands_at_once_and_others_pre_vote_after_the_timeout() {
     assert_eq!(of(&[&[1, 2, 3]]).next(silent - TICK, wait), ElectionAction::Wait);
     assert_eq!(NodeRole { stands: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), ElectionAction::PreVote);
     assert_eq!(NodeRole { leads: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), ElectionAction::Wait);
-    // Non-voters never stand: observers, dropped frontends, and those that know no members yet.
+    // Non-voters never start an election: observers, dropped frontends, and those that know no members yet.
     for voters in [&[&[2, 3][..]][..], &[]] {
         assert_eq!(of(voters).next(silent, wait), ElectionAction::Wait);
     }

@@ -34,7 +34,7 @@ impl Proposer {
         Proposer { queue }
     }
 
-    /// Wait until a command is durable and applied here.
+    /// Proposes `command` and waits until it is durable and applied on this frontend.
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Refusal> {
         let (answer, answered) = oneshot::channel();
         let stopped = || RaftError::Fatal(Fatal::Stopped);

@@ -41,7 +41,7 @@ impl Request {
     }
 }
 
-/// Runs changes that precede the current statement's main change. A retry finds them applied and continues.
+/// Runs `work`, whose changes precede the current statement's main change. A retry skips those already applied.
 pub async fn preparatory<R>(work: impl Future<Output = R>) -> R {
     let part = CURRENT.try_with(|request| {
         let part = request.preparatory_steps.fetch_add(1, Ordering::Relaxed);

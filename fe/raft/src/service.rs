@@ -54,7 +54,7 @@ pub fn check(meta: &Meta, peer: Option<&v1::PeerHead>) -> Result<()> {
             peer.to, opening.address, core.node_id
         )));
     }
-    // Do not shut down a dropped frontend while it is a member: the change that removes it may need its vote.
+    // Serve a dropped frontend while it is still a Raft member: the change that removes it may need its vote.
     let is_member = || core.raft.metrics().borrow().membership_config.membership().get_node(&peer.from).is_some();
     if meta.view(|state| state.was_dropped(peer.from)) && !is_member() {
         return Err(dropped(peer.from, own));

@@ -68,7 +68,7 @@ impl Store {
         Ok(state)
     }
 
-    /// Write the state; returns the length of the file.
+    /// Writes `state` as the current snapshot, unless a newer one exists. Returns the length of the written file.
     pub(super) fn write(&self, meta: &SnapshotMeta, state: &State) -> Result<u64> {
         let path = self.temp_path();
         let written = write_image(&path, meta, state);
@@ -91,7 +91,7 @@ impl Store {
         Ok(Some((meta, SnapshotFile { file: tokio::fs::File::from_std(file), path: None })))
     }
 
-    /// Makes a file the current snapshot, unless a newer one exists: the log before that one may already be purged.
+    /// Makes `path` the current snapshot, unless a newer one exists, up to which the log may already be purged.
     fn make_current(&self, path: &Path, reaches: Option<LogId>) -> Result<()> {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest.borrow() > reaches {
@@ -117,7 +117,7 @@ impl SnapshotFile {
         if let Some(path) = self.path.take() {
             return Ok(path);
         }
-        // This is the current snapshot, opened for sending. Copy it rather than moving it.
+        // `self` is the current snapshot, opened for sending, so copy the file instead of moving it.
         let mut copy = store.receive()?;
         tokio::io::AsyncSeekExt::rewind(&mut self.file).await.context(failed)?;
         tokio::io::copy(&mut self.file, &mut copy.file).await.context(failed)?;
@@ -152,8 +152,8 @@ pub(super) fn write_image(path: &Path, meta: &SnapshotMeta, state: &State) -> Re
     Ok(bytes)
 }
 
-/// Earlier releases could purge the log before the received snapshot was renamed. If the snapshot at `path` ends before
-/// `purged` and the received file is still there and intact, finish that installation.
+/// Finishes an interrupted snapshot installation if the snapshot at `path` ends before `purged` and the received file
+/// is intact. Earlier releases could purge the log before renaming that file.
 pub(super) fn recover_received(path: &Path, purged: LogId) -> Result<()> {
     let current = open(path)?.map(|file| image::read_meta(BufReader::new(file), path)).transpose()?;
     if current.and_then(|meta| meta.last_log_id) >= Some(purged) {

@@ -61,7 +61,7 @@ impl Shared {
         stop
     }
 
-    /// Why Raft stopped: the state machine's recorded error if there is one, else `said`.
+    /// Why Raft stopped: the state machine's recorded error if there is one, else the fallback `said`.
     pub(super) fn stop_cause(&self, said: Error) -> Error {
         self.cause.get().cloned().unwrap_or(said)
     }
@@ -128,7 +128,7 @@ impl Machine {
         self.shared.clone()
     }
 
-    /// The last entry of the snapshot on disk. Closes when this machine is dropped, which openraft does on any error.
+    /// Watches the last log id of the snapshot on disk. Closes when openraft drops this machine after an error.
     pub(super) fn durable_snapshot(&self) -> watch::Receiver<Option<LogId>> {
         self.store.durable()
     }

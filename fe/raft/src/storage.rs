@@ -19,7 +19,7 @@ use crate::types::Stop;
 use coffer_fe_meta::error::{Error, Result};
 use openraft::storage::RaftLogStorage;
 
-/// The log and the state machine of a metadata directory, with no gap between them.
+/// Opens the log and the state machine of a metadata directory, and checks that no entries are missing between them.
 pub(super) async fn open(home: &MetaDir) -> Result<(LogStore, Machine)> {
     if !snapshot::unfinished(&home.snapshot())?.is_empty()
         && let Some(purged) = log::read(&home.log())?.purged
@@ -40,7 +40,7 @@ pub(super) async fn open(home: &MetaDir) -> Result<(LogStore, Machine)> {
     let mut log = log.purging_after(machine.durable_snapshot());
     let failed = |error: Stop| Error::corrupt(format!("open metadata log {}: {error}", home.log().display()));
     let last_index = log.get_log_state().await.map_err(failed)?.last_log_id.map(|last| last.index);
-    // openraft's own check compares terms first, so it misses a short log with uncommitted entries of a later term.
+    // Purge a log that ends before the snapshot. openraft compares terms first, and misses one with a later term.
     if let Some(installed) = machine.last_applied().filter(|installed| last_index < Some(installed.index)) {
         log.purge(installed).await.map_err(failed)?;
     }

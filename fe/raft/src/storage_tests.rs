@@ -1,4 +1,4 @@
-//! A follower is killed at each step of a snapshot installation. A kill is a copy of its directory at that step.
+//! Kills a follower at each step of a snapshot installation, simulated by copying its directory at that step.
 
 use crate::directory::MetaDir;
 use crate::log::LogStore;
@@ -37,7 +37,7 @@ fn snapshot_end() -> LogId {
     id(3, 5)
 }
 
-/// The leader's snapshot, in one piece.
+/// The leader's snapshot as a single chunk.
 fn snapshot() -> InstallSnapshotRequest<TypeConfig> {
     let nodes: BTreeMap<NodeId, BasicNode> = (1..=3).map(|id| (id, BasicNode::new("never called"))).collect();
     let members = openraft::Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes);
@@ -96,7 +96,7 @@ fn databases(shared: &Shared) -> Vec<String> {
     shared.view(|state| state.databases.values().map(|database| database.name.clone()).collect())
 }
 
-/// The follower starts, catches up when the leader retries, and leaves a directory that opens again.
+/// Asserts that the follower starts, catches up when the leader retries, and leaves a directory that opens again.
 async fn assert_recovers(dir: TempDir, case: &str) {
     let opened = storage::open(&MetaDir::open(dir.path()).unwrap()).await;
     let (mut log, machine) = opened.unwrap_or_else(|error| panic!("{case}: {error}"));

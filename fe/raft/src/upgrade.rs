@@ -49,7 +49,7 @@ async fn raise(meta: &Meta, core: &Core) -> Result<()> {
     Ok(())
 }
 
-/// The highest version that all frontends support, if it is above the active one.
+/// The highest feature version that all frontends support, if it is above the active version `now`.
 fn raised(now: u32, others: impl Iterator<Item = u32>) -> Option<u32> {
     Some(others.fold(feature_version::KNOWN, u32::min)).filter(|all| *all > now)
 }

@@ -20,7 +20,7 @@ const READABLE_CHARS: usize = 40;
 pub enum Rule {
     /// One partition per key.
     List,
-    /// Periods of this many microseconds. All periods count from 0001-01-01, a Monday.
+    /// Periods of this many microseconds, counted from 0001-01-01 (a Monday).
     Fixed(i64),
     /// Periods of this many months.
     Months(i32),
@@ -69,7 +69,7 @@ impl Rule {
         let time = match key {
             [ListValue::Value(Scalar::Date(days))] => i64::from(*days).checked_mul(DAY_US)?,
             [ListValue::Value(Scalar::DateTime(micros))] => *micros,
-            // NULL goes with the earliest date, as in StarRocks.
+            // A NULL key goes into the partition of the earliest date, as in StarRocks.
             [ListValue::Null] => first,
             _ => return None,
         };
@@ -129,7 +129,7 @@ fn list_name(key: &[ListValue], kinds: &[ColumnType]) -> String {
     name
 }
 
-/// The partitions that these keys need and the table lacks. A period that a manual partition overlaps is left out.
+/// The partitions that `keys` need and the table lacks. Omits a period that overlaps an existing partition.
 pub fn missing(table: &Table, keys: &[Vec<ListValue>]) -> Result<Vec<(String, KeyRange)>> {
     let Some(rule) = table.properties.get(AUTO_PARTITION) else { return Ok(Vec::new()) };
     let kinds = table.partition_kinds();

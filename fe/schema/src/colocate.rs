@@ -13,7 +13,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Properties;
 use coffer_table::ColumnType;
 
-/// What a table must have in common with its group.
+/// The attributes that all tables of a colocation group must share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shape {
     pub buckets: u32,

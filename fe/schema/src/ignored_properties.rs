@@ -97,7 +97,7 @@ const UNCHECKED: [&str; 43] = [
     "warehouse",
 ];
 const UNCHECKED_PREFIXES: [&str; 4] = ["changelog.", "data_sort.", "datacache.", "flat_json."];
-/// Keys or key prefixes that would change a table's rows, each with the values that turn it off and an alternative.
+/// Property keys or prefixes that would change a table's rows, each with the values that disable it and error advice.
 const UNSUPPORTED: [(&str, &[&str], &str); 6] = [
     ("function_column.enable_row_ttl", &["false"], EXPIRY),
     ("function_column.", &[], "name a column of the table with function_column.sequence_col in CREATE TABLE"),

@@ -65,7 +65,7 @@ fn written(index: &Index) -> String {
 /// Parses the stored index definitions, each with its property key.
 pub fn read(properties: &BTreeMap<String, String>) -> Vec<(String, Index)> {
     let written = properties.iter().filter(|(key, _)| key.starts_with(PREFIX));
-    // Text written by this module always parses.
+    // Ignoring parse errors loses nothing, because text written by this module always parses.
     written.filter_map(|(key, text)| Some((key.clone(), coffer_fe_sql::index(text).ok()?))).collect()
 }
 
@@ -82,7 +82,7 @@ pub fn difference(before: &Properties, after: &Properties) -> Properties {
     gone.chain(new.map(|(key, value)| (key.clone(), value.clone()))).collect()
 }
 
-/// Removes the indexes that use a dropped column, and removes it from column lists.
+/// Removes the indexes that use the dropped column `name`, and removes it from the ORDER BY and bloom filter lists.
 pub fn forget_column(properties: &mut Properties, name: &str) {
     for (key, index) in read(properties) {
         if index.columns.iter().any(|column| column.eq_ignore_ascii_case(name)) {

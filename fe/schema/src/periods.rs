@@ -86,7 +86,7 @@ impl Moment {
     }
 }
 
-/// The weekday of a day since 1970-01-01, with 0 for Monday.
+/// The weekday (0 is Monday) of the day that is `days` after 1970-01-01.
 pub fn weekday(days: i32) -> i32 {
     // 1970-01-01 was a Thursday.
     (days + 3).rem_euclid(7)

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// Disk usage, in percent, above which a backend is chosen last.
 const NEARLY_FULL: u64 = 90;
-/// The weight of one tablet on the backend with the most free space. Weights are integers, so free space ratios are
-/// rounded to quarters.
+/// The load that one tablet adds on the backend with the most free space. Fuller backends get proportionally higher
+/// integer weights, so ratios of free space are rounded to quarters.
 const QUARTERS: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
@@ -35,11 +35,11 @@ pub struct Candidate<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     nearly_full: bool,
-    /// The weighted number of replicas assigned by this [`Places`].
+    /// The replicas that this [`Places`] has assigned to the backend, times its `BackendAttributes::weight`.
     given: u64,
-    /// The weighted number of all the backend's replicas.
+    /// All the backend's replicas, times its `BackendAttributes::weight`.
     load: u64,
-    /// When the backend was last chosen.
+    /// The value of `Places::turn` when the backend was last chosen.
     turn: u64,
     backend: BackendId,
 }
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn replicas_of_a_tablet_are_on_distinct_hosts_where_possible() {
         let hosts = BTreeMap::from([(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
-        // The other hosts would otherwise rank lower, being nearly full or heavily loaded.
+        // Backends 4 and 5 would be chosen last if hosts were ignored, being nearly full and heavily loaded.
         let mut all: Vec<Candidate<'_>> = hosts.iter().map(|(id, host)| candidate(*id, host, TIB, TIB)).collect();
         (all[3].available_bytes, all[4].tablets) = (TIB / 20, 1_000);
         let apart = |replicas: u32| {

@@ -14,15 +14,15 @@ use coffer_fe_sql::ast::Properties;
 use coffer_table::{ColumnType, Model, Schema};
 
 pub use coffer_ddl::properties::{AUTO_BUCKET, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation};
-/// The group of tables that share their placement.
+/// The property that names a table's colocation group, whose tables share their replica placement.
 pub use coffer_fe_meta::catalog::table::COLOCATE_WITH;
 const DYNAMIC: &str = "dynamic_partition.";
 
-/// Valid only on UNIQUE KEY tables. Rows with equal keys are merged on read whatever its value.
+/// A property valid only on UNIQUE KEY tables. Its value has no effect: rows with equal keys are always merged on read.
 const MERGE_ON_WRITE: &str = "enable_unique_key_merge_on_write";
 pub const BLOOM_FILTER_COLUMNS: &str = "bloom_filter_columns";
 
-/// The largest period offset that a property may have. `max_dynamic_partition_num` limits the number of partitions.
+/// Maximum offset, in time units, in a dynamic partition property. `max_dynamic_partition_num` caps the partitions.
 const MAX_PERIOD_OFFSET: i64 = i32::MAX as i64;
 /// The dynamic partition properties that have no effect.
 const INERT_DYNAMIC: [&str; 3] =
@@ -64,7 +64,7 @@ pub fn for_create(properties: &Properties) -> Result<TableProperties> {
     if number.is_some() && allocation.is_some() {
         return Err(Error::invalid(format!("only one of {REPLICATION_NUM} and {REPLICATION_ALLOCATION} may be given")));
     }
-    // SHOW CREATE TABLE of Doris prints unset properties as empty.
+    // Treat these empty values as unset, because Doris prints unset properties as empty in SHOW CREATE TABLE.
     kept.retain(|key, value| !(value.is_empty() && (key == COLOCATE_WITH || INERT_DYNAMIC.contains(&key.as_str()))));
     check_kept(&kept)?;
     sort_bloom_filter_columns(&mut kept);
@@ -127,7 +127,7 @@ pub fn without_effect(kept: &Properties, indexes: bool) -> Option<String> {
     (!parts.is_empty()).then(|| format!("stored, but without effect in Coffer: {}", parts.join("; ")))
 }
 
-/// The warning for a table's new properties: [`without_effect`], and an ambiguous time zone.
+/// Warns about new table properties that have no effect (see [`without_effect`]) or name an ambiguous time zone.
 pub fn warning(kept: &Properties, indexes: bool) -> Option<String> {
     let zone = kept.get("dynamic_partition.time_zone").and_then(|name| coffer_table::zone::ambiguity(name));
     without_effect(kept, indexes).into_iter().chain(zone).reduce(|first, second| format!("{first}; {second}"))
@@ -148,7 +148,7 @@ pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
     Ok(number.or(allocation))
 }
 
-/// Validates a partition's properties and returns its replica count. The others have no effect and are not stored.
+/// Validates a partition's properties and returns its replica count. Other properties have no effect and are dropped.
 pub fn for_partition(properties: &Properties) -> Result<Option<u32>> {
     let checked = for_create(properties)?;
     match checked.kept.keys().find(|key| key.starts_with(DYNAMIC) || key.as_str() == COLOCATE_WITH) {
@@ -157,7 +157,7 @@ pub fn for_partition(properties: &Properties) -> Result<Option<u32>> {
     }
 }
 
-/// The replica count that ALTER TABLE ... SET gives an unpartitioned table. It must be the only property given.
+/// The replica count that ALTER TABLE ... SET requests, if any. Fails with other properties or a partitioned table.
 pub fn replicas_to_set(properties: &Properties, table: &Table) -> Result<Option<u32>> {
     let Some(key) = [REPLICATION_NUM, REPLICATION_ALLOCATION].into_iter().find(|key| properties.contains_key(*key))
     else {
@@ -176,7 +176,7 @@ pub fn replicas_to_set(properties: &Properties, table: &Table) -> Result<Option<
     Ok(for_create(properties)?.replication_num)
 }
 
-/// Check the properties of ALTER TABLE ... SET. An empty value removes a key where that makes sense.
+/// Checks the properties of ALTER TABLE ... SET. Only `colocate_with` may be empty, which removes it.
 pub fn for_alter(properties: &Properties) -> Result<()> {
     if properties.is_empty() {
         return Err(Error::invalid("ALTER TABLE SET needs at least one property"));

@@ -118,7 +118,7 @@ pub(super) fn set_password(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Account(AccountStatement::SetPassword { name, password }))
 }
 
-/// `None` for CURRENT_USER[()].
+/// Parses an account name, or `CURRENT_USER[()]`, for which it returns `None`.
 fn optional_current_user(cursor: &mut Cursor<'_>) -> Result<Option<AccountName>> {
     if cursor.eat("CURRENT_USER") {
         if cursor.eat_token(&Token::LParen) {
@@ -216,14 +216,14 @@ struct Word {
     quoted: bool,
 }
 
-/// A word or a quoted name; `ALL PRIVILEGES` is `ALL`, `GRANT OPTION` is `GRANT`.
+/// Parses a privilege or role name. `ALL PRIVILEGES` becomes `ALL`, and `GRANT OPTION` becomes `GRANT`.
 fn privilege_or_role(cursor: &mut Cursor<'_>) -> Result<Word> {
     let word = |text: &str| Word { text: text.to_owned(), quoted: false };
     if cursor.eat("ALL") {
         cursor.eat("PRIVILEGES");
         return Ok(word("ALL"));
     }
-    // Some privileges are reserved words elsewhere.
+    // Match privileges first, because some are reserved words that `cursor.name` would reject.
     if let Some(found) = cursor.peek_word().filter(|found| Privilege::from_word(found).is_some()).map(word) {
         cursor.skip();
         if found.text.eq_ignore_ascii_case("GRANT") {

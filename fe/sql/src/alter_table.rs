@@ -119,7 +119,7 @@ fn schema_change(cursor: &mut Cursor<'_>) -> Result<Option<TableChange>> {
     }))
 }
 
-/// One clause; ADD COLUMN may have several columns in parentheses.
+/// Parses one ADD, DROP, MODIFY or RENAME COLUMN clause. ADD COLUMN may list several columns in parentheses.
 fn column_changes(cursor: &mut Cursor<'_>) -> Result<Vec<ColumnChange>> {
     let word = cursor.need_one_of(&["ADD", "DROP", "MODIFY", "RENAME"])?;
     cursor.need("COLUMN")?;

@@ -10,7 +10,7 @@ use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 use std::collections::BTreeSet;
 
-/// BACKUP, RESTORE or PRUNE; `explain` if EXPLAIN came before it.
+/// Parses BACKUP, RESTORE or PRUNE. `explain` says whether EXPLAIN preceded the statement.
 pub(super) fn parse(cursor: &mut Cursor<'_>, explain: bool) -> Result<Statement> {
     Ok(Statement::Backup(if cursor.eat("PRUNE") {
         cursor.need("REPOSITORY")?;
@@ -42,7 +42,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>, explain: bool) -> Result<Statement>
     }))
 }
 
-/// Whether the EXPLAIN at the cursor is followed by a statement of [`parse`]. `EXPLAIN backup [ALL]` describes a table.
+/// Whether the EXPLAIN at the cursor precedes BACKUP, RESTORE or PRUNE, rather than a table with such a name.
 pub(super) fn follows_explain(cursor: &Cursor<'_>) -> bool {
     let names_table = cursor.nth_word(2).is_none() || (cursor.is_nth(2, "ALL") && *cursor.nth(3) == Token::EOF);
     !names_table && ["BACKUP", "RESTORE", "PRUNE"].iter().any(|word| cursor.is_nth(1, word))

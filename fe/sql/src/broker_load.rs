@@ -28,7 +28,7 @@ const OPTIONS: [(&[&str], &str); 5] = [
     (&["FORMAT", "AS"], "format"),
     (&["COMPRESS_TYPE", "AS"], "compress_type"),
 ];
-/// Keywords that end an expression. WITH ends it even inside parentheses, so it cannot swallow credentials.
+/// Keywords that end an expression, even inside parentheses, so that it never includes the credentials after WITH.
 const EXPRESSION_ENDS: [&str; 6] = ["WITH", "PROPERTIES", "WHERE", "SET", "DELETE", "ORDER"];
 
 /// After LOAD LABEL: `[db.]label (DATA INFILE ... [, ...]) WITH ... [PROPERTIES (...)] [COMMENT "..."]`.
@@ -112,7 +112,7 @@ fn clause(cursor: &mut Cursor<'_>, group: &mut FileGroup) -> Result<bool> {
     Ok(true)
 }
 
-/// StarRocks' `(skip_header = 1 enclose = "\"")` after FORMAT AS.
+/// Parses the options that StarRocks allows after FORMAT AS, such as `(skip_header = 1 enclose = "\"")`.
 fn format_options(cursor: &mut Cursor<'_>, group: &mut FileGroup) -> Result<()> {
     cursor.need_token(&Token::LParen)?;
     while !cursor.eat_token(&Token::RParen) {
@@ -140,7 +140,7 @@ fn refuse_unsupported(cursor: &mut Cursor<'_>) -> Result<()> {
     }
 }
 
-/// The text of an expression without comments. The backends parse it, as they do stream load headers.
+/// Returns an expression as text, without comments. The backends parse it, like the headers of a stream load.
 fn expression(cursor: &mut Cursor<'_>) -> Result<String> {
     let (mut text, mut depth, mut previous_end) = (String::new(), 0_usize, None);
     while let Some(next) = cursor.tokens().first() {

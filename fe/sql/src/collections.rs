@@ -8,7 +8,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
-/// The constructor at the parser's position, if there is one.
+/// Parses an array, map or struct constructor at the parser's position; `None` if there is none.
 pub(crate) fn parse(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
     let is_word = |at, names: &[&str]| matches!(&parser.peek_nth_token_ref(at).token, Token::Word(word) if names.iter().any(|name| word.value.eq_ignore_ascii_case(name)));
     match (&parser.peek_token_ref().token, &parser.peek_nth_token_ref(1).token) {

@@ -157,7 +157,7 @@ pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<Column> {
     }
 }
 
-/// AUTO_INCREMENT and ON UPDATE are stored in the column's default.
+/// Validates a column's AUTO_INCREMENT and ON UPDATE options and encodes them in its `default`.
 fn generated(mut column: Column, automatic: Option<u64>, on_update: Option<String>) -> Result<Column> {
     let name = &column.name;
     if let Some(start) = automatic {
@@ -279,7 +279,7 @@ fn clauses(cursor: &mut Cursor<'_>, create: &mut CreateTable) -> Result<()> {
         return Err(Error::invalid(format!("Unknown properties: {{{key}={value}}}")));
     }
     create.properties.extend(internal);
-    // Rows with equal keys must share a bucket. Doris lets AGGREGATE KEY tables say RANDOM and merges at query time.
+    // Bucket by the key, so that equal keys share a bucket. Doris allows RANDOM on AGGREGATE KEY; override it here.
     if let Some((model, keys)) = create.keys.as_ref().filter(|_| create.bucket_columns.is_empty())
         && (*model == Model::Aggregate || (model.replaces_rows() && !distributed))
     {
@@ -288,7 +288,7 @@ fn clauses(cursor: &mut Cursor<'_>, create: &mut CreateTable) -> Result<()> {
     refuse_clause(cursor)
 }
 
-/// `column [ASC | DESC] [NULLS {FIRST | LAST}]`, as a quoted name.
+/// Parses `column [ASC | DESC] [NULLS {FIRST | LAST}]` and returns the quoted column name, ignoring the order.
 fn sort_column(cursor: &mut Cursor<'_>) -> Result<String> {
     let name = cursor.name("a column name")?;
     cursor.eat_one_of(&["ASC", "DESC"]);

@@ -16,9 +16,9 @@ pub(super) static DIALECT: Grammar = Grammar;
 
 /// Only this many bytes of a long INSERT are tokenized here. The query engine parses its rows.
 const HEAD_BYTES: usize = 64 * 1024;
-/// Stack size for sqlparser. It is only address space, used in proportion to a statement's depth.
+/// Stack size for sqlparser. This only reserves address space; memory use grows with a statement's depth.
 const PARSER_STACK_BYTES: usize = 64 * 1024 * 1024;
-/// Characters of the statement that a syntax error quotes.
+/// Maximum characters of the statement that a syntax error quotes.
 const EXCERPT_CHARS: usize = 64;
 
 /// Words that must be quoted to be names, so that a missing name is reported where it is missing.
@@ -79,7 +79,7 @@ impl<'a> Cursor<'a> {
         if sql.len() > HEAD_BYTES {
             let head = &sql[..sql.floor_char_boundary(HEAD_BYTES)];
             let mut tokens = Vec::new();
-            // The head may end inside a string; the tokens before that are still valid.
+            // Ignore errors: the prefix may end inside a string, and the tokens before that are still valid.
             let _ = Tokenizer::new(&DIALECT, head).tokenize_with_location_into_buf(&mut tokens);
             let cursor = Cursor::over(sql, tokens, true);
             if cursor.is("INSERT") {
@@ -101,7 +101,7 @@ impl<'a> Cursor<'a> {
         Ok(Cursor::over(sql, tokens, false))
     }
 
-    /// Offsets are computed in one pass: a search from the start for each token takes quadratic time.
+    /// Builds a cursor from tokens. Computes all byte offsets in one pass, since a search per token is quadratic.
     fn over(sql: &'a str, tokens: Vec<TokenWithSpan>, cut: bool) -> Cursor<'a> {
         let tokens = without_blanks(tokens);
         let mut locate = locator(sql);
@@ -132,7 +132,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// Refuses statements too expensive for the query engine to parse. Checks only the head of a long VALUES list.
+    /// Refuses statements too expensive for the query engine to parse. Checks only the start of a long VALUES list.
     pub(super) fn check_cost(&self) -> Result<()> {
         if self.truncated && !self.is_one_of(&["VALUES", "VALUE"]) {
             return Cursor::whole(self.sql)?.check_cost();
@@ -242,7 +242,7 @@ impl<'a> Cursor<'a> {
         if self.eat_token(token) { Ok(()) } else { Err(self.expected(&format!("'{token}'"))) }
     }
 
-    /// Parses a name: a quoted or unreserved word.
+    /// Parses a name: an unreserved word, a quoted identifier or a string.
     pub(super) fn name(&mut self, what: &str) -> Result<String> {
         let name = match self.peek() {
             Token::Word(word) if word.quote_style.is_some() || !is_reserved(&word.value) => word.value.clone(),

@@ -53,7 +53,7 @@ fn literal(cursor: &mut Cursor<'_>, unquoted: &mut bool) -> Result<String> {
     cursor.value("a value")
 }
 
-/// Parses one comparison, and returns whether any of its values is unquoted.
+/// Parses one comparison. Also returns whether any of its values is unquoted.
 fn condition(cursor: &mut Cursor<'_>) -> Result<(Condition, bool)> {
     if !matches!(cursor.peek(), Token::Word(_)) || cursor.is_one_of(&["TRUE", "FALSE"]) {
         return Err(cursor.expected("a column name"));

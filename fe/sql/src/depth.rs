@@ -16,13 +16,13 @@ use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 const MAX_DEPTH: usize = 1_200;
 /// Maximum UNION, EXCEPT, INTERSECT and JOIN operators per statement.
 const MAX_JOINED: usize = 200;
-/// Maximum nesting of parentheses and brackets. This is sqlparser's own limit.
+/// Maximum nesting of parentheses and brackets. Equals sqlparser's default recursion limit.
 const MAX_NESTING: usize = 50;
 /// Maximum nesting of parenthesized tables, which use a lot of stack.
 const MAX_TABLE_NESTING: usize = 16;
 /// Maximum ARRAY<, MAP< and STRUCT< types per statement. sqlparser does not limit them.
 const MAX_NESTED_TYPES: usize = 32;
-/// Maximum parsing work, estimated as tokens times 2^(backtracking levels). This much takes a fraction of a second.
+/// Maximum parsing work, estimated as tokens times 2^(backtracking levels). The limit takes a fraction of a second.
 const MAX_WORK: usize = 1 << 22;
 /// Maximum tokens that the parser may copy. It clones the left operand of DIV, MOD, `||` and `&&`.
 const MAX_COPIED: usize = 1 << 23;
@@ -71,7 +71,7 @@ pub(super) fn check(tokens: &[TokenWithSpan]) -> Result<()> {
 struct Frame {
     case: bool,
     table: bool,
-    /// The number of backtracking levels that end with this frame.
+    /// How many nested constructs that sqlparser may parse twice (backtracking levels) end with this frame.
     twice: usize,
     /// Operators since the last comma or clause.
     chain: usize,
@@ -79,11 +79,11 @@ struct Frame {
     start: usize,
     /// Depth of the deepest frame closed since the last comma or clause.
     inner: usize,
-    /// Depth of the deepest chain so far, with the frames inside it.
+    /// Maximum expression depth seen in this frame so far, including nested frames.
     depth: usize,
-    /// Set after `STRUCT<a INT, b INT>` or `OPERATOR(+)`, where a comma or keyword need not end the chain.
+    /// Set after `STRUCT<a INT, b INT>` or `OPERATOR(+)`, where a comma or keyword need not end the expression.
     unbroken: bool,
-    /// INTERVAL keywords not yet followed by a number. Each is a backtracking level.
+    /// INTERVAL keywords not yet followed by a literal. sqlparser may parse the operand of each one twice.
     intervals: usize,
 }
 
@@ -135,7 +135,7 @@ impl Scan {
 
     fn word(&mut self, before: &Token, word: &Word) -> Result<()> {
         let is = |words: &[&str]| words.iter().any(|other| other.eq_ignore_ascii_case(&word.value));
-        // Where an operand is expected, the parser treats any keyword as a column name and the chain continues.
+        // A clause keyword ends the expression, unless an operand is expected: there it is parsed as a column name.
         if is(&CLAUSES) && !expects_operand(before) {
             self.end_chain();
         } else if is(WORD_OPERATORS) {
@@ -170,7 +170,7 @@ impl Scan {
         };
         let twice = match () {
             () if table => 1,
-            // The parser tries `position(a IN b)`, then a function call, then a name.
+            // Two backtracking levels: the parser tries `position(a IN b)`, then a function call, then a name.
             () if is_one_of(before, &["POSITION"]) => 2,
             () if keyword && !is_one_of(before, &READ_ONCE) => 1,
             () => 0,
@@ -324,7 +324,7 @@ mod tests {
         assert!(error.message().contains("left operands"), "{error}");
     }
 
-    /// A visitor that breaks at an expression nested in the given number of others.
+    /// A visitor that breaks when expression nesting reaches the given depth.
     struct Deeper(usize);
 
     impl Visitor for Deeper {

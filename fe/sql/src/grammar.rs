@@ -17,7 +17,7 @@ const MYSQL: MySqlDialect = MySqlDialect {};
 // Precedences that differ from sqlparser's, on its scale: OR is 5, AND 10, NOT 15, LIKE 19, `|` 21, `&` 23, `+` 30, `*` 40.
 const XOR: u8 = 7;
 const COMPARISON: u8 = 17;
-/// The bounds of BETWEEN may contain LIKE, IN and BETWEEN.
+/// Precedence for parsing the bounds of BETWEEN, low enough that they may contain LIKE, IN and BETWEEN.
 const BETWEEN_BOUND: u8 = 18;
 const SHIFT: u8 = 25;
 const BIT_XOR: u8 = 42;

@@ -1,4 +1,4 @@
-//! INSERT. The head is parsed here and the rows by the query engine.
+//! INSERT. The target table, label and columns are parsed here, and the rows by the query engine.
 
 use crate::ast::{Insert, OverwriteScope, Rewrite, Statement};
 use crate::cursor::Cursor;

@@ -88,7 +88,7 @@ pub fn reads_only(sql: &str) -> bool {
     starts_with(sql, &["SELECT", "WITH", "VALUES"])
 }
 
-/// Whether to cancel a statement when its client disconnects: it may run long, and cancelling leaves nothing behind.
+/// Whether to cancel a statement when its client disconnects. True for those that may run long and cancel cleanly.
 pub fn stops_with_client(sql: &str) -> bool {
     let sql = coffer_mysql::hints::expand(sql);
     let is_create_as = starts_with(&sql, &["CREATE"]) && sql.to_ascii_uppercase().contains("SELECT");

@@ -21,8 +21,8 @@ pub fn masked(sql: &str) -> String {
     out
 }
 
-/// At most about `limit` bytes of [`masked`], with an ellipsis if truncated. A longer statement first loses its
-/// comments and extra whitespace, so that padding cannot hide what it does.
+/// The [`masked`] statement, cut to about `limit` bytes with an ellipsis. A longer statement first loses its comments
+/// and extra whitespace, so that padding cannot hide what it does.
 pub fn masked_head(sql: &str, limit: usize) -> String {
     let sql = if sql.len() > limit { &condensed(sql, limit) } else { sql };
     let head = &sql[..sql.floor_char_boundary(limit)];
@@ -76,7 +76,7 @@ pub fn secrets(sql: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// A fast pre-check. Most statements, especially long ones, mention no secret.
+/// A fast pre-check for secrets. Most statements, especially long ones, mention none and need no tokenizing.
 fn may_hold_secrets(sql: &str) -> bool {
     let lower = sql.to_ascii_lowercase();
     is_secret_key(&lower) || ["identified", "user", "://"].iter().any(|hint| lower.contains(hint))
@@ -90,13 +90,13 @@ struct Walk<'a> {
     head: Vec<String>,
     /// Whether a password or key was just named, so that the next string is its value.
     expects_secret: bool,
-    /// Whether the previous token introduces a value.
+    /// Whether the previous token introduces a value, as `=` and `BY` do.
     before_value: bool,
-    /// Whether the previous token introduces a name.
+    /// Whether the previous token introduces a user, host or role name, as `USER` and `@` do.
     before_name: bool,
     /// The end offset of the last masked range.
     covered: usize,
-    /// The offset after the first mention of a password or key.
+    /// The offset after the first mention of a password or key. With an unclosed quote, the rest is masked from here.
     first_hint: Option<usize>,
 }
 
@@ -138,7 +138,7 @@ impl Walk<'_> {
                 self.hint(token.end);
             }
         }
-        // A value may itself look like a key name. But in PASSWORD('pw') and BY PASSWORD 'digest', the secret follows.
+        // A secret value may look like a key name. But in PASSWORD('pw') and BY PASSWORD 'x', the secret comes next.
         let rest = self.sql[token.end..].trim_start();
         let leads =
             !self.before_value || rest.starts_with(['(', '\'', '"']) || (!self.expects_secret && rest.starts_with('='));
@@ -173,7 +173,7 @@ impl Walk<'_> {
     }
 
     fn sign(&mut self, token: &Range<usize>, sign: u8) {
-        // An unquoted value that begins with punctuation.
+        // Mask an unquoted secret that begins with punctuation.
         if (self.expects_secret || self.about_user())
             && self.before_value
             && !matches!(sign, b'(' | b'=' | b',' | b')' | b';')

@@ -13,7 +13,7 @@ pub const TABLE_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9-_]*$";
 /// Maximum characters of a table name.
 pub const MAX_TABLE_NAME: usize = 64;
 pub const COLUMN_PATTERN: &str = "^[_a-zA-Z@0-9][.a-zA-Z0-9_+-/?@#$%^&*\"\\s,:]{0,255}$";
-/// The variable that turns on non-ASCII names in Doris.
+/// The Doris session variable that enables non-ASCII names.
 pub const UNICODE_NAMES: &str = "enable_unicode_name_support";
 /// The note that follows a pattern in error messages.
 pub const ANY_SCRIPT: &str = "(non-ASCII letters are allowed too)";

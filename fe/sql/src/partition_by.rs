@@ -6,8 +6,8 @@ use crate::names;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Parses the rest of `[AUTO] PARTITION BY`. Also returns the rule by which loads create partitions: `list`, a unit, or
-/// a count and a unit.
+/// Parses the rest of `[AUTO] PARTITION BY`. Also returns the rule by which loads create missing partitions, if any:
+/// `list`, a time unit such as `day`, or a count and a unit such as `7 day`.
 pub(super) fn parse(cursor: &mut Cursor<'_>, auto: bool) -> Result<(PartitionBy, Option<String>)> {
     let has_keyword = cursor.is_one_of(&["RANGE", "LIST"]);
     let range = has_keyword && cursor.need_one_of(&["RANGE", "LIST"])? == "RANGE";

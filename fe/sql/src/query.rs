@@ -65,7 +65,7 @@ fn check_body(body: &SetExpr) -> Result<()> {
     }
 }
 
-/// The statement with `FROM DUAL`, the dummy table of old clients, replaced by spaces.
+/// The statement with `FROM DUAL`, MySQL's dummy table, replaced by spaces.
 fn without_dual(cursor: &Cursor<'_>) -> String {
     let mut text = cursor.text().to_owned();
     let tokens = cursor.tokens();

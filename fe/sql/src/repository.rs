@@ -49,7 +49,7 @@ pub(super) fn qualified(location: String, access: Option<&RepositoryAccess>, pro
     if is_hdfs && location.trim().starts_with('/') { format!("hdfs://{}", location.trim()) } else { location }
 }
 
-/// `WITH BROKER` without a name means direct access, as in StarRocks. The scheme selects the kind of storage.
+/// The access type for `WITH BROKER` without a name: direct, as in StarRocks, and chosen by the URL scheme.
 fn direct_access(location: &str) -> RepositoryAccess {
     match location.trim().split_once("://") {
         None | Some(("file", _)) => RepositoryAccess::Local,

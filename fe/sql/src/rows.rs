@@ -74,7 +74,7 @@ pub(super) fn optional_like(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
     }
 }
 
-/// Limits a pattern's length, because it is matched against every name.
+/// Refuses an overlong pattern, which would be slow to match against every name.
 pub(super) fn check_pattern_length(pattern: String) -> Result<String> {
     if pattern.len() > limits::MAX_PATTERN_BYTES { Err(pattern_too_long()) } else { Ok(pattern) }
 }

@@ -131,7 +131,7 @@ fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
     let global = cursor.eat_one_of(&["GLOBAL", "PERSIST"]);
     let written = variable(cursor)?;
     let name = written.trim_start_matches("@@global.").to_owned();
-    // Non-ASCII names are always enabled, so the scope of that variable is irrelevant.
+    // Accept GLOBAL for `UNICODE_NAMES`: non-ASCII names are always enabled, so its scope is irrelevant.
     if (global || name != written) && name != UNICODE_NAMES {
         return Err(Error::not_supported(format!(
             "SET GLOBAL is not supported: set '{name}' in the session, or in the configuration of the frontends"
@@ -158,7 +158,7 @@ fn variable(cursor: &mut Cursor<'_>) -> Result<String> {
     Ok(plain.map_or_else(|| name.clone(), str::to_owned))
 }
 
-/// A single value, or the text of an expression up to the comma outside of parentheses.
+/// Parses an assigned value: a literal, or the text of an expression up to the next comma outside parentheses.
 fn expression(cursor: &mut Cursor<'_>) -> Result<String> {
     let simple = matches!(cursor.nth(1), Token::EOF | Token::Comma);
     if simple && cursor.is("ON") {

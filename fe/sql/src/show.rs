@@ -65,7 +65,7 @@ fn backup(cursor: &mut Cursor<'_>) -> Result<Option<BackupStatement>> {
     }))
 }
 
-/// `[WHERE column {= | LIKE} "x"]`, nothing else.
+/// Parses `[WHERE column {= | LIKE} "x"]`. Any other WHERE clause fails with the message `shape`.
 fn label_filter(cursor: &mut Cursor<'_>, column: &str, shape: &str) -> Result<RowFilter> {
     if !cursor.eat("WHERE") {
         return Ok(RowFilter::default());
@@ -132,7 +132,7 @@ fn cluster(cursor: &mut Cursor<'_>) -> Result<Option<ClusterStatement>> {
     }))
 }
 
-/// Parses the path of SHOW PROC, the virtual directory of Doris and StarRocks. Some paths map to other statements.
+/// Parses the path of SHOW PROC, which browses cluster state like a directory. Some paths map to other SHOW statements.
 fn proc_path(cursor: &mut Cursor<'_>) -> Result<ClusterStatement> {
     let path = cursor.string("a quoted path")?;
     Ok(match path.trim_matches('/').to_ascii_lowercase().as_str() {
@@ -308,7 +308,7 @@ fn session(cursor: &mut Cursor<'_>) -> Result<Option<SessionStatement>> {
     }))
 }
 
-/// Skips a LIKE or WHERE clause. These statements have few rows and always return all of them.
+/// Ignores a LIKE or WHERE clause and returns `show`, whose few rows are always returned in full.
 fn without_filter(cursor: &mut Cursor<'_>, show: SessionStatement) -> SessionStatement {
     if cursor.is_one_of(&["LIKE", "WHERE"]) {
         cursor.skip_rest();

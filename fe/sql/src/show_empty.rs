@@ -77,7 +77,7 @@ const OPEN_TABLES: [&str; 4] = ["Database", "Table", "In_use", "Name_locked"];
 const PLUGINS: [&str; 5] = ["Name", "Status", "Type", "Library", "License"];
 const PROFILES: [&str; 3] = ["Query_ID", "Duration", "Query"];
 
-/// Matches the leading keywords and ignores the rest of the statement.
+/// Parses a SHOW statement whose result is always empty, from its leading keywords alone; `None` for any other.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<SessionStatement>> {
     let kinds: [(&[&str], &[&str]); 11] = [
         (&["BUILD", "INDEX"], &BUILDS),

@@ -52,7 +52,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<ColumnType> {
 #[derive(Default)]
 struct Nesting {
     depth: usize,
-    /// The token `>>` has also closed the enclosing type.
+    /// Whether a `>>` token has already closed the enclosing type too.
     closed_ahead: bool,
 }
 
@@ -112,7 +112,7 @@ impl Nesting {
     }
 }
 
-/// `VARIANT[<PROPERTIES (...)>]`. The properties only tune Doris' storage.
+/// `VARIANT[<PROPERTIES (...)>]`. The properties are ignored, because they only tune Doris' storage.
 fn variant(cursor: &mut Cursor<'_>) -> Result<ColumnType> {
     cursor.skip();
     if cursor.eat_token(&Token::Lt) {
@@ -229,7 +229,7 @@ fn date_time(cursor: &mut Cursor<'_>) -> Result<ColumnType> {
     Ok(ColumnType::DateTime { scale })
 }
 
-/// `[(n | *)]`.
+/// Parses an optional type length, `[(n | *)]`, and checks that it is between 1 and `most`.
 fn length(cursor: &mut Cursor<'_>, what: &str, default: u32, most: u32) -> Result<u32> {
     if *cursor.peek() == Token::LParen && *cursor.nth(1) == Token::Mul && *cursor.nth(2) == Token::RParen {
         (0..3).for_each(|_| cursor.skip());

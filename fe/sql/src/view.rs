@@ -25,7 +25,7 @@ pub(super) fn create(cursor: &mut Cursor<'_>, alter: bool, or_replace: bool) -> 
     if cursor.at_end() {
         return Err(cursor.expected("a query"));
     }
-    // Checked before parsing, or `CREATE VIEW v AS CREATE VIEW v AS ...` would recurse without bound.
+    // Refuse DDL before parsing the query, or `CREATE VIEW v AS CREATE VIEW v AS ...` would recurse without bound.
     if cursor.is_one_of(&["CREATE", "ALTER"]) {
         return Err(Error::invalid("a view is made of a query"));
     }

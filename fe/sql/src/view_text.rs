@@ -20,8 +20,8 @@ fn parse(text: &str) -> Result<sql::Statement> {
     }
 }
 
-/// Prints a query as text that parses to the same query, or fails. Privileges are checked on the parsed form and the text is
-/// stored, so any difference would bypass the check.
+/// Prints a query, and fails unless the text parses back to the same query. Privileges are checked on the parsed form
+/// but the text is stored, so any difference would bypass the check.
 pub fn print(query: &mut sql::Statement) -> Result<String> {
     let _ = query.visit(&mut QuoteBeforePartition);
     let text = with_escapes(query.clone());
@@ -56,8 +56,8 @@ impl VisitorMut for QuoteBeforePartition {
     }
 }
 
-/// Re-escapes string literals. sqlparser removes escapes and does not print them again, but it prints placeholders
-/// verbatim.
+/// Re-escapes string literals, since sqlparser prints them without their escapes. Each literal becomes a placeholder,
+/// which sqlparser prints verbatim.
 struct Escapes;
 
 impl VisitorMut for Escapes {
@@ -76,7 +76,7 @@ impl VisitorMut for Escapes {
     }
 }
 
-/// The names before `.*`.
+/// The table names of a SELECT's qualified wildcards, such as `t` in `t.*`.
 pub fn qualifiers(select: &mut sql::Select) -> impl Iterator<Item = &mut sql::ObjectName> {
     select.projection.iter_mut().filter_map(|item| match item {
         SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => Some(name),

@@ -142,7 +142,7 @@ fn show_roles(state: &State) -> RowSet {
     set
 }
 
-/// Global, catalog, database, table and resource privileges, as text.
+/// The union of `parts`, formatted as the global, catalog, database, table and resource privilege columns.
 fn privileges(parts: &[&Grants]) -> [String; 5] {
     let mut sum = Grants::default();
     for part in parts {

@@ -15,7 +15,7 @@ pub enum Answer {
 pub struct Done {
     /// Rows written or removed.
     pub affected: u64,
-    /// For SHOW WARNINGS.
+    /// Warnings that SHOW WARNINGS returns afterwards.
     pub warnings: Vec<String>,
     /// The human-readable line shown below `Query OK`.
     pub info: String,

@@ -26,7 +26,7 @@ pub struct Context {
     pub login: Login,
     pub audit: Audit,
     pub config: Arc<Config>,
-    /// The latest dynamic partition check of each table.
+    /// The result of the latest dynamic partitioning run for each table.
     pub dynamics: Dynamics,
     /// Open connections.
     pub processes: Processes,

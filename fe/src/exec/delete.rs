@@ -1,5 +1,5 @@
-//! DELETE whose condition compares columns with literals. On key columns it commits a delete predicate
-//! (`load::delete`); otherwise it runs as a query that rewrites rows.
+//! A DELETE that compares columns with literals. It commits a delete predicate (`load::delete`), unless it tests a
+//! value column of a UNIQUE or PRIMARY KEY table: then it runs as a query that rewrites rows.
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -40,7 +40,7 @@ pub(super) async fn delete(context: &Context, session: &Session, delete: Delete)
     Ok(Answer::affected(0, format!("{{'label':'{label}', 'status':'{status}', 'txnId':'{id}'}}")))
 }
 
-/// Refuses comparing a text column with an unquoted number, except for equality. A delete predicate compares as text
+/// Refuses comparing a text column with an unquoted number, except with `=` or IN. A delete predicate compares as text
 /// and a query as numbers, so any other comparison could delete rows that the query would not match.
 fn check_numbers(delete: &Delete, schema: &Schema) -> Result<()> {
     for (condition, _) in delete.predicate.conditions.iter().zip(&delete.unquoted).filter(|(_, unquoted)| **unquoted) {

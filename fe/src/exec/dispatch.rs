@@ -258,7 +258,7 @@ async fn run_view(context: &Context, session: &Session, statement: ViewStatement
     }
 }
 
-/// Compute rows from a copy of the catalog. The copy is cheap, and a long computation then blocks no change.
+/// Computes rows from a cheap clone of the catalog, so that a long computation does not block metadata changes.
 fn from_catalog(
     context: &Context,
     session: &Session,

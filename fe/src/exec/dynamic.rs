@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The result of a table's latest dynamic partition check. Kept only in the leader's memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CheckStatus {
-    /// When a partition was last created or dropped, in milliseconds; 0 if never.
+    /// When a partition was last created or dropped, in Unix milliseconds; 0 if never.
     pub(crate) updated_ms: u64,
     pub(crate) checked_ms: u64,
     /// Why a partition could not be created; empty if there was no error.

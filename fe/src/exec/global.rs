@@ -12,7 +12,7 @@ pub(super) async fn backup(context: &Context, statement: &GlobalSnapshot) -> Res
     execute::backup(&context.backup(), statement).await.map(accepted)
 }
 
-/// With `explain`, returns the rows without changing anything.
+/// Runs RESTORE GLOBAL SNAPSHOT and returns one row per change. With `explain`, the changes are only listed.
 pub(super) async fn restore(
     context: &Context,
     session: &Session,

@@ -75,7 +75,7 @@ async fn ask(kind: &str, node: &str, set: &HashMap<String, String>) -> Result<Ve
     }
 }
 
-/// The result of a SET. It fails if any process failed, and the error lists those that applied the change.
+/// Combines the replies to a SET. Fails if any process failed; the error lists the processes that applied the change.
 fn set_result(kind: &str, nodes: &[String], answers: Vec<Result<Vec<ProcessOption>>>) -> Result<Answer> {
     let mut done = Vec::new();
     let mut failed = None;

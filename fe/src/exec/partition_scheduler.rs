@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Each table's properties at its last check, and the time of that check.
 type LastChecks = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
 
-/// Maintain dynamic partitions while this frontend leads, until `shutdown`.
+/// Maintains dynamic partitions while this frontend is the leader, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
     context.meta.while_leading(&shutdown, || follow(context.clone())).await;
 }
@@ -48,7 +48,7 @@ async fn check_due_tables(context: &Context, looked: &mut LastChecks) {
     let mut due = Vec::new();
     let mut known = LastChecks::new();
     for (db, table) in state.databases.values().flat_map(|db| db.tables.values().map(move |table| (db.id, table))) {
-        // A skipped table becomes due as soon as its database is writable again.
+        // A skipped table is left out of `known`, so it is checked as soon as its database is writable again.
         let is_managed = spec::is_on(&table.properties) || partition_retention::limit(&table.properties).is_some();
         if !is_managed || state.check_writable(db).is_err() {
             continue;
@@ -71,7 +71,7 @@ async fn check_due_tables(context: &Context, looked: &mut LastChecks) {
     }
 }
 
-/// The properties without the AUTO_INCREMENT counter, which every load changes.
+/// The table's properties without the AUTO_INCREMENT counter, which would make the table look altered after each load.
 fn settings(table: &Table) -> BTreeMap<String, String> {
     let mut properties = table.properties.clone();
     properties.remove(coffer_ddl::properties::NEXT_ID);

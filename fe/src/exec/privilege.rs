@@ -1,8 +1,8 @@
 //! Maps each statement to the privileges that it requires.
 //!
 //! The receiving frontend checks a statement before running or forwarding it, and the leader checks it again.
-//! Privileges are looked up per statement, so GRANT, REVOKE and DROP USER affect open sessions. Tables read through the
-//! query engine are checked when they are pinned (`query::pin`), and listings omit objects that the user may not see.
+//! Privileges are looked up per statement, so GRANT, REVOKE and DROP USER affect open sessions. The query engine checks
+//! SELECT on the tables that it reads (`scan::pin`), and listings omit objects that the user may not see.
 
 use crate::exec::broker_load::server_access;
 use crate::exec::context::Context;
@@ -22,7 +22,7 @@ use std::iter;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Need<'a> {
-    /// Only a login. Statements that read tables or list objects check privileges during execution.
+    /// No privilege is needed. Statements that read tables or list objects check privileges during execution.
     Nothing,
     /// Any one of these privileges on `*.*`; error 1227.
     Global(&'static [Privilege]),
@@ -119,7 +119,7 @@ fn need_of_database(statement: &DatabaseStatement) -> Need<'_> {
         DatabaseStatement::SetDatabase { name, .. } | DatabaseStatement::AlterDatabaseIf { name, .. } => {
             Need::OnDatabase(Alter, Some(name))
         }
-        // Lists only what the user may see.
+        // No privilege is needed, because the result lists only the databases that the user may see.
         DatabaseStatement::ShowDatabases { .. } => Need::Nothing,
         DatabaseStatement::ShowCreateDatabase(name) => Need::SeeDatabase(Some(name)),
         DatabaseStatement::ShowTransactions { database, .. } => Need::SeeDatabase(database.as_deref()),
@@ -189,7 +189,7 @@ fn need_of_session<'a>(statement: &'a SessionStatement) -> Need<'a> {
         }
         // `Processes::kill` checks ownership: killing another account's connection needs ADMIN.
         SessionStatement::Kill { .. } => Need::Nothing,
-        // Lists only what the user may see.
+        // No privilege is needed, because without ADMIN the result lists only the account's own connections.
         SessionStatement::ShowProcessList { .. } => Need::Nothing,
     }
 }
@@ -328,7 +328,7 @@ fn global(rights: &Rights<'_>, one_of: &[Privilege]) -> Result<()> {
     Err(privilege_needed(&names.join(", ")))
 }
 
-/// Checks a table privilege. Passes if there is no database, because execution then reports that error.
+/// Checks a table privilege. Passes if `database` is `None`, because execution then reports that none is selected.
 fn on_table(rights: &Rights<'_>, who: &Who, privilege: Privilege, database: Option<&str>, table: &str) -> Result<()> {
     match database {
         Some(database) if !rights.holds_on_table(privilege, database, table) => {
@@ -379,8 +379,8 @@ fn check_account_statement(
     }
 }
 
-/// A new account for an existing user name can shadow that name's other accounts, so it needs the privileges to change
-/// each of them. An existing account passes, because execution reports the duplicate.
+/// Requires the privileges to alter every account with the same user name, because the new account could shadow them.
+/// Passes if the account `name` already exists, because execution reports the duplicate.
 fn check_shadowing(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
     if state.users.contains_key(&name.key()) {
         return Ok(());
@@ -418,7 +418,7 @@ fn check_grant(state: &State, rights: &Rights<'_>, what: &Granted, current: Opti
     }
 }
 
-/// Granting or revoking a role that has NODE needs NODE; ADMIN covers all other privileges.
+/// Checks the right to grant or revoke `roles`: a role with any privilege needs ADMIN, and one with NODE also NODE.
 fn check_role_grant(state: &State, rights: &Rights<'_>, roles: &BTreeSet<String>) -> Result<()> {
     for role in roles {
         let Some(held) = Rights::of_role(role, &state.roles) else { continue };

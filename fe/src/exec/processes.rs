@@ -9,7 +9,7 @@ use std::time::Instant;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// The open connections; clones share them.
+/// The registry of open connections. Clones share the same registry.
 #[derive(Clone, Debug, Default)]
 pub struct Processes {
     open: Arc<Mutex<BTreeMap<u32, Process>>>,
@@ -86,7 +86,7 @@ impl Processes {
         true
     }
 
-    /// KILL. An account may kill its own connections, or any connection if `any` is set.
+    /// Runs KILL. An account may kill its own connections, or any connection if `any` is set.
     pub fn kill(&self, connection: u32, account: Option<&str>, any: bool, query_only: bool) -> Result<()> {
         let processes = self.lock();
         let process = processes.get(&connection).ok_or_else(|| {
@@ -127,7 +127,7 @@ impl Processes {
         process.number
     }
 
-    /// Records that a statement sent its last row. With a cursor, a later statement may be running by then.
+    /// Marks the connection idle after the last row of `statement`, unless a later one has started (as cursors allow).
     pub fn ended(&self, connection: u32, statement: u64) {
         if let Some(process) = self.lock().get_mut(&connection).filter(|process| process.number == statement) {
             process.statement = None;

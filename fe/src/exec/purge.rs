@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum entries erased per command; the next check handles the rest.
 const MAX_ERASED: usize = 1_000;
 
-/// Purge the recycle bin while this frontend leads, until `shutdown`.
+/// Purges the recycle bin while this frontend is the leader, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
     context.meta.while_leading(&shutdown, || purge_loop(context.clone())).await;
 }
@@ -30,7 +30,7 @@ async fn sweep(context: &Context) -> Result<()> {
     let keep_ms = context.config.catalog_trash_expire_second.get().saturating_mul(1_000);
     let Some(upto_ms) = now_ms().checked_sub(keep_ms) else { return Ok(()) };
     let entries = context.meta.view(|state| {
-        // A metadata recovery restarts the expiry period, because the lost log may have had a RECOVER of the entry.
+        // A metadata recovery restarts the expiry period, because the lost log entries may have recovered the object.
         let since_ms = state.recovery.started_ms();
         let old = state.bin.iter().filter(|(_, entry)| entry.dropped_ms.max(since_ms) <= upto_ms);
         old.map(|(id, _)| *id).take(MAX_ERASED).collect::<Vec<u64>>()

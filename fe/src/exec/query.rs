@@ -19,7 +19,7 @@ const PROCESSLIST: &str = "processlist";
 /// How long a query waits for the leader to reconcile its backends after a metadata recovery.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Longer statements need a permit to parse, because a syntax tree is several hundred times the size of its text.
+/// Longer statements need a `LONG_PARSES` permit, because a syntax tree is several hundred times the size of its text.
 const SHORT_TEXT_BYTES: usize = 4 << 10;
 static LONG_PARSES: Semaphore = Semaphore::const_new(4);
 

@@ -33,15 +33,15 @@ pub(super) async fn recover(context: &Context, session: &Session, recover: &Reco
     Ok(Answer::ok())
 }
 
-/// For a dropped partition of an unpartitioned table, the table whose current data the recovery replaces.
+/// If the bin entry is a partition of an unpartitioned table, returns that table, whose data RECOVER will replace.
 fn unpartitioned_owner(state: &State, entry: u64) -> Option<(DbId, TableId)> {
     let Dropped::Partition { db, table, .. } = &state.bin.get(&entry)?.what else { return None };
     let (_, known) = state.table_by_id(*db, *table)?;
     known.partition_columns.is_empty().then_some((*db, *table))
 }
 
-/// Rewritten view definitions for a database that is recovered as `name`. Covers its own views and, unless another
-/// database now has its old name, the views of all other databases.
+/// Rewrites view definitions for a database that is recovered as `name`. Covers that database's views and, unless its
+/// old name is now taken, the views of all other databases.
 fn rewritten_view_texts(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
     let Dropped::Database(database) = &state.bin.get(&entry)?.what else { return None };
     let alone = state.find_database(&database.name).is_none();
@@ -49,7 +49,7 @@ fn rewritten_view_texts(state: &State, entry: u64, name: &str) -> Option<NewText
     Some(coffer_fe_sql::view_text::texts_after_rename(state, &database.name, name, among))
 }
 
-/// Finds the entry with the given id, or the most recently dropped one with the given name.
+/// Finds the recycle bin entry that RECOVER names: by id if given, else the most recently dropped one with that name.
 fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> {
     // The partition of an unpartitioned table also matches the table's current name, which a rename may have changed.
     let is_table_name = |entry: &BinEntry| {
@@ -131,7 +131,7 @@ pub(super) async fn erase(context: &Context, kind: BinKind, id: u64) -> Result<A
         BinKind::Table => "Table",
         BinKind::Partition => "Partition",
     };
-    // Views are addressed by table id.
+    // Views have table ids, so the kind `Table` matches views too.
     let is_kind = |kind: &str| kind == word || (word == "Table" && kind == "View");
     let known = context.meta.view(|state| state.bin.get(&id).is_some_and(|entry| is_kind(entry.what.kind())));
     if !known {
@@ -142,7 +142,7 @@ pub(super) async fn erase(context: &Context, kind: BinKind, id: u64) -> Result<A
     Ok(Answer::ok())
 }
 
-/// SHOW CATALOG RECYCLE BIN: databases, partitions, tables, views.
+/// SHOW CATALOG RECYCLE BIN: one row per entry, sorted by type, name and id.
 pub(super) fn show(state: &State, backends: &Backends, wanted: &RowFilter) -> Result<RowSet> {
     let mut set =
         RowSet::new(["Type", "Name", "DbId", "TableId", "PartitionId", "DropTime", "DataSize", "RemoteDataSize"]);

@@ -1,4 +1,4 @@
-//! A small state for the tests of SHOW.
+//! Sample metadata for unit tests.
 
 use crate::exec::ddl::sample::column;
 use coffer_fe_meta::apply::apply;
@@ -27,7 +27,7 @@ fn partition(name: &str, lower: Bound, upper: Bound) -> NewPartition {
     NewPartition { name: name.to_owned(), range, replication_num: 2, placement }
 }
 
-/// Two backends, databases `db` and `empty`, tables `db.t` (three partitions of two buckets and replicas) and `db.plain`.
+/// A state with two backends, databases `db` and `empty`, and tables `db.plain` and `db.t` (3 partitions of 2 buckets).
 pub(crate) fn state() -> State {
     let mut state = State { rules: feature_version::KNOWN, ..State::default() };
     apply(&mut state, &Command::Bootstrap { cluster_id: "c1".to_owned() });

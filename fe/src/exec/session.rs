@@ -16,7 +16,7 @@ pub struct Session {
     pub database: Option<String>,
     /// Variables that were SET, by lower-case name.
     pub variables: BTreeMap<String, String>,
-    /// Variables that describe this process, such as its port.
+    /// Read-only variables that describe this frontend, such as its port.
     pub fixed: Arc<BTreeMap<&'static str, String>>,
     /// Protocol and cipher of the connection; `None` without TLS.
     pub tls: Option<(String, String)>,
@@ -48,8 +48,8 @@ impl Session {
         Who { user: self.user.clone(), host: self.host.clone(), account: self.account.clone() }
     }
 
-    /// Called when a write statement starts. Returns the earlier request id if this repeats the statement with an
-    /// unknown outcome. Any other write clears that id.
+    /// Called when a write statement starts. Takes `unclear`, and returns its request id if `text` repeats that
+    /// statement in the same database.
     pub fn given_again(&mut self, text: &str) -> Option<String> {
         let unclear = self.unclear.take()?;
         (unclear.text == text && unclear.database == self.database).then_some(unclear.request)

@@ -18,10 +18,10 @@ const MASTER_ONLY: usize = 4;
 /// The option that is accepted and ignored: name, value, type and the reason.
 const INERT: (&str, &str, &str, &str) =
     ("ignore_backup_not_support_table_type", "false", "boolean", "there are no tables that cannot be backed up");
-/// Maximum length in characters of a table name and of a label.
+/// Maximum lengths in characters: (table name, label).
 const NAME_CHARACTERS: (usize, usize) = (64, 128);
 
-/// The immutable options: name, value, type and description.
+/// Hard-coded limits and behaviour, shown as immutable options: name, value, type and description.
 fn fixed() -> [(&'static str, String, &'static str, &'static str); 7] {
     let (number, switch) = ("long", "boolean");
     [

@@ -19,15 +19,15 @@ pub const SERVER_VERSION: &str = concat!("8.0.33-Coffer-", env!("CARGO_PKG_VERSI
 /// Human-readable version string.
 pub const VERSION_COMMENT: &str = concat!("Coffer version ", env!("CARGO_PKG_VERSION"));
 
-/// Whether reads wait to see all acknowledged writes, or use this frontend's local state immediately.
+/// Name of the variable that makes reads wait to see all acknowledged writes. If it is off, reads may be stale.
 pub const CONSISTENT_READS: &str = "enable_strong_consistency_read";
 
-/// Whether SHOW CREATE TABLE uses the syntax and types of MySQL.
+/// Name of the variable that makes SHOW CREATE TABLE use the syntax and types of MySQL.
 pub const MYSQL_DEFINITIONS: &str = "show_create_table_as_mysql";
 
-/// Query timeout in seconds.
+/// Name of the variable that holds the query timeout in seconds.
 pub const QUERY_TIMEOUT: &str = "query_timeout";
-/// Query timeout in milliseconds.
+/// Name of the variable that holds the query timeout in milliseconds.
 pub const MAX_EXECUTION_TIME: &str = "max_execution_time";
 /// `sql_mode` values that would change how statements are interpreted, and so are rejected.
 const UNSUPPORTED_SQL_MODES: [&str; 11] = [
@@ -49,7 +49,7 @@ enum Kind {
     Switch,
     Number,
     Text,
-    /// Read-only.
+    /// A read-only variable.
     Fixed,
 }
 
@@ -180,7 +180,7 @@ fn find(name: &str) -> Option<&'static (&'static str, Kind, &'static str)> {
     KNOWN.binary_search_by(|(known, _, _)| (*known).cmp(name)).ok().map(|at| &KNOWN[at])
 }
 
-/// SET. Applies the assignments in order and stops at the first invalid one.
+/// Runs SET. Applies the assignments in order and stops at the first invalid one.
 pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()> {
     for (name, value) in assignments {
         let name = name.to_ascii_lowercase();
@@ -193,7 +193,7 @@ pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()
     Ok(())
 }
 
-/// Warnings for the assignments of a successful [`set`] that are stored but have no effect.
+/// Warnings for those assignments of a successful [`set`] that have no effect or name an ambiguous time zone.
 pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> Vec<String> {
     let warning = |(name, _): &(String, String)| match name.to_ascii_lowercase().as_str() {
         "names" | "character_set" | "charset" => charset_warning(&value_of(session, "character_set_results")?),
@@ -208,7 +208,7 @@ pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> V
     warnings
 }
 
-/// A warning for character sets that would need conversion, because text is never converted from UTF-8.
+/// A warning if `charset` would need conversion, because Coffer always reads and writes UTF-8.
 fn charset_warning(charset: &str) -> Option<String> {
     let unconverted = ["utf8mb4", "utf8mb3", "utf8", "binary", "null", ""];
     (!unconverted.iter().any(|known| known.eq_ignore_ascii_case(charset))).then(|| {
@@ -234,7 +234,7 @@ fn set_names(session: &mut Session, charset: &str) -> Result<()> {
     Ok(())
 }
 
-/// SET TRANSACTION `ISOLATION LEVEL x` or `READ ONLY`. It has no effect: each statement is its own transaction.
+/// Stores the isolation level of SET TRANSACTION. The level has no effect: each statement is its own transaction.
 fn set_transaction(session: &mut Session, text: &str) {
     let text = text.to_ascii_uppercase();
     if let Some(level) = text.split("LEVEL").nth(1) {
@@ -311,7 +311,7 @@ fn checked(name: &str, kind: Kind, value: &str) -> Result<String> {
     }
 }
 
-/// Resolves a value that refers to another variable. Tools use this to save and restore settings.
+/// Resolves `@name` or `@@name` to that variable's value, as tools need to save and restore settings.
 fn resolve(session: &Session, value: &str) -> String {
     let text = value.trim();
     if let Some(system) = text.strip_prefix("@@") {
@@ -339,7 +339,7 @@ pub fn effective(session: &Session) -> Arc<BTreeMap<String, String>> {
     Arc::new(all)
 }
 
-/// The shorter of `query_timeout` (s) and `max_execution_time` (ms), with its variable's name. 0 means no limit.
+/// The shorter of `query_timeout` (s) and `max_execution_time` (ms), with its variable's name. `None` if both are 0.
 pub fn time_limit(session: &Session) -> Option<(&'static str, Duration)> {
     let number =
         |name| value_of(session, name).and_then(|value| value.parse::<u64>().ok()).filter(|number| *number > 0);

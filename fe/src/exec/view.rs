@@ -136,7 +136,7 @@ pub(super) fn show_create(state: &State, name: &ObjectName, current: Option<&str
     Ok(set)
 }
 
-/// SHOW VIEW FROM table: the views that read it.
+/// SHOW VIEW FROM table: the views in the table's database that read the table.
 pub(super) fn show_of(state: &State, rights: &Rights<'_>, name: &ObjectName, current: Option<&str>) -> Result<RowSet> {
     let database = state.database_or_current(name.database.as_deref(), current)?;
     if !database.has(&name.name) {

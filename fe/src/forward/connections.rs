@@ -46,13 +46,13 @@ async fn ask(context: &Context, session: &Session, text: &str) -> Answers {
     join_all(asked).await
 }
 
-/// The reply of the frontend that has the connection. Otherwise `unknown`, naming the frontends that did not reply.
+/// The KILL reply of the frontend that owns the connection, or else the error `unknown` plus any silent frontends.
 fn kill_result(unknown: Error, answers: Answers) -> Result<Answer> {
     let mut silent = Vec::new();
     for (address, answer) in answers {
         match answer {
             Err(error) if error.number() == number::UNKNOWN_THREAD => {}
-            // Any other error, such as from an older version without this call, counts as no reply.
+            // Errors other than a denial count as no reply; an older frontend without this RPC returns such an error.
             Err(error) if error.number() != number::KILL_DENIED => silent.push(address),
             known => return known,
         }

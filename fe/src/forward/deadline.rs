@@ -3,8 +3,8 @@
 use coffer_fe_meta::limits;
 use std::time::Duration;
 
-/// Maximum time to detect a lost leader. Only this much of a failed attempt counts as waiting; the rest was execution,
-/// which has no limit.
+/// Maximum time to detect a lost leader. At most this much of a failed attempt is deducted from the `WaitBudget`; the
+/// rest of the attempt counts as execution, which has no time limit.
 const LEADER_LOSS_DETECTION: Duration = Duration::from_secs(5);
 
 /// The time that a statement may still wait for a leader.

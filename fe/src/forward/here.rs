@@ -43,7 +43,7 @@ fn answer(outcome: Outcome) -> Result<Answer> {
     outcome.into_result().map(|_| Answer::ok())
 }
 
-/// Classifies a result: a NotLeader error means that the outcome is unknown.
+/// Wraps a result in an `Attempt`. A NotLeader error becomes `Lost`, because the outcome is then unknown.
 fn end(answer: Result<Answer>) -> Attempt {
     match answer {
         Err(error) if error.kind() == ErrorKind::NotLeader => Attempt::Lost(error),

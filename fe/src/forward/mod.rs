@@ -1,12 +1,12 @@
 //! Routes statements, so that any frontend can accept any statement.
 //!
-//! Catalog reads run locally after a barrier ([`coffer_fe_raft::Meta::barrier`]), or immediately if the session allows
+//! Catalog reads run locally after a read barrier ([`coffer_fe_raft::Meta::barrier`]), or at once if the session allows
 //! stale reads. Writes, and statements that need leader-only state, run on the leader with the client's session
 //! ([`remote`]; the leader's side is [`service`]). If the leader is lost, the statement is resent to the next one under
 //! the same request id, so it takes effect once ([`coffer_fe_raft::Request`]). The total wait for a leader is bounded
 //! across all retries (`deadline`).
 //!
-//! Nothing here is durable. If this frontend crashes, the leader has either applied the statement or not.
+//! Nothing here is durable. If this frontend crashes, the leader applies a forwarded statement fully or not at all.
 //!
 //! Modules, bottom to top: `deadline`, `route` | `here`, `remote` | `connections` | this file, `service`, `hints`.
 
@@ -64,7 +64,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
         }
         Place::Leader => {
             let answer = at_leader(context, session, text, statement).await?;
-            // Catch up now, so that a session that reads without a barrier still sees its own writes.
+            // Wait until this frontend has applied the write, so that a session with stale reads sees its own writes.
             if !route::wants_consistent_reads(session)
                 && let Err(error) = context.meta.barrier().await
             {
@@ -79,8 +79,8 @@ async fn catch_up(context: &Context, session: &Session) -> Result<()> {
     if route::wants_consistent_reads(session) { context.meta.barrier().await } else { Ok(()) }
 }
 
-/// The result columns of a statement; empty if it returns no rows. Statements other than queries are run to find out,
-/// unless they write.
+/// The result columns of a statement; empty if it returns no rows. SHOW, DESC and HELP are run to learn their columns;
+/// queries and writes are not run.
 pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Result<Vec<Column>> {
     let statement = exec::query::parse(text).await?;
     if let Statement::Query(query) = &statement {
@@ -186,7 +186,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
             }
             return Err(match lost {
                 Some(error) => unknown_outcome_error(&error, true),
-                // The first submission may have taken effect.
+                // This retry did not start, but the client's earlier submission of the statement may have taken effect.
                 None if is_unclear => unknown_outcome_error(&error, true),
                 None => no_leader_error(&error),
             });

@@ -111,7 +111,7 @@ fn failed(error: Error) -> Attempt {
     }
 }
 
-/// Waits until `id` is no longer the known leader or stops responding. [`super::follow`] polls it continuously.
+/// Returns a reason once `id` is no longer the leader or stops answering the regular polls of [`super::follow`].
 async fn lost(context: &Context, peers: &Peers, id: NodeId, address: &str) -> &'static str {
     while matches!(context.meta.leader(), Leader::At(now, _) if now == id) {
         if peers.silent(address) >= limits::LEADER_SILENT {

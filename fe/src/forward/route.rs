@@ -24,7 +24,7 @@ pub(super) enum Place {
 
 pub(super) fn of(statement: &Statement) -> Place {
     match statement {
-        // A query without tables needs no catalog. Drivers send these first, to read variables.
+        // A query without tables needs no catalog. Drivers send such queries on connect, to read variables.
         Statement::Query(sql) if !sql.to_ascii_uppercase().contains("FROM") => Place::Here,
         Statement::Query(_) => Place::Reader,
         Statement::Insert(_) | Statement::Delete(_) | Statement::Rewrite(_) => Place::Leader,
@@ -96,7 +96,7 @@ fn of_cluster(statement: &ClusterStatement) -> Place {
         ClusterStatement::SetFrontendConfig { options, .. } if are_own(options) => Place::Here,
         ClusterStatement::SetFrontendConfig { .. } => Place::Leader,
         ClusterStatement::NodeConfig(_) => Place::Reader,
-        // Queries every frontend directly, and must work without a leader.
+        // SHOW FRONTENDS queries every frontend directly, and must work without a leader.
         ClusterStatement::ShowFrontends => Place::Here,
         ClusterStatement::ShowFrontendConfig { .. } => Place::HereAndLeader,
     }
@@ -185,8 +185,8 @@ fn of_view(statement: &ViewStatement) -> Place {
     }
 }
 
-/// Whether rerunning the statement under the same request id is safe. Statements that change only a repository, such as
-/// PRUNE and ALTER SNAPSHOT, are idempotent.
+/// Whether the statement may be resent under the same request id: all but INSERT and `Rewrite` statements may.
+/// Statements that change only a repository, such as PRUNE and ALTER SNAPSHOT, are safe because they are idempotent.
 pub(super) fn is_repeatable(statement: &Statement) -> bool {
     !matches!(statement, Statement::Insert(_) | Statement::Rewrite(_))
 }

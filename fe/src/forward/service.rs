@@ -42,7 +42,7 @@ impl Service {
         };
         let mut session = session(&request);
         let had_database = session.database.is_some();
-        // Older frontends do not send a wait time.
+        // 0 comes from older frontends, which do not send a wait time.
         let wait = match request.wait_ms {
             0 => limits::LEADER_WAIT,
             ms => Duration::from_millis(ms).min(limits::LEADER_WAIT),

@@ -64,7 +64,7 @@ impl Loads {
         let v1::ReserveIdsRequest { transaction_id, count, above } = request;
         let write = Write::ReserveIds { transaction: TransactionId(transaction_id), count, above };
         match self.shared.meta.propose(Command::Write(write)).await? {
-            // The value is out of range only if no ids were requested.
+            // `first` can exceed `i64::MAX` only if no ids were requested, so clamping it is harmless.
             Outcome::Created(first) => Ok(i64::try_from(first).unwrap_or(i64::MAX)),
             other => Err(Error::bug(format!("a reservation of ids answered {other:?}"))),
         }

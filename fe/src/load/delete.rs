@@ -1,8 +1,8 @@
-//! DELETE: a version without rows whose predicate hides matching older rows.
+//! DELETE with a predicate: commits a version that has no rows, only a predicate that hides matching older rows.
 //!
-//! It runs as a load transaction that writes nothing. One log entry commits the conditions and gives each partition its
-//! next version. Backends get them with the publish, and the delete is visible once a majority has it. A crash before
-//! that entry leaves a transaction that times out; after it, the delete always completes.
+//! It runs as a load transaction that writes nothing. One log entry commits the predicate and gives each partition its
+//! next version. Backends receive it in the publish task; the delete is visible once a majority has it. A crash before
+//! that entry leaves a transaction that times out; after that entry, the delete always completes.
 
 use super::{Begin, Loads};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
@@ -23,7 +23,7 @@ impl Loads {
         predicate: Predicate,
         seen: (u32, u64),
     ) -> Result<(TransactionId, bool)> {
-        // If the leader is lost after this entry, the retried statement continues with the same transaction.
+        // If the leader is lost after `begin` is logged, the retried statement continues with the same transaction.
         let plan = preparatory(self.begin(begin)).await?;
         let (id, table) = (TransactionId(plan.transaction_id), plan.table_id);
         let touched = self.shared.meta.view(|state| {

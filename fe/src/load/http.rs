@@ -91,7 +91,7 @@ async fn redirect(
 
 fn location(user: &str, password: &Secret, backend: &str, path: &str) -> Result<HeaderValue> {
     let (user, password) = (escaped(user, is_unreserved), escaped(password.reveal(), is_unreserved));
-    // Some clients send non-ASCII names unencoded, and would read them back from a header as Latin-1.
+    // Encode non-ASCII bytes in the path: some clients send them raw, but would read a header as Latin-1.
     let (scheme, path) = (http_scheme(), escaped(path, |byte| byte.is_ascii()));
     let address = format!("{scheme}://{user}:{password}@{backend}{path}");
     HeaderValue::from_str(&address)

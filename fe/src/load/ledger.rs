@@ -45,8 +45,8 @@ impl Ledger {
         loads.insert(transaction, Some(load));
     }
 
-    /// Marks a load as ended. Returns `None` if it already was, because a lost reply causes a retry, and `Some(None)`
-    /// if this frontend did not see it begin.
+    /// Marks a load as ended and returns its details. Returns `None` if it had already ended (a retry after a lost
+    /// reply), and `Some(None)` if this frontend did not see it begin.
     fn end(&self, transaction: u64) -> Option<Option<Begun>> {
         let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         match loads.get_mut(&transaction) {

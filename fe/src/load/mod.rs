@@ -96,7 +96,7 @@ struct Shared {
     shutdown: Shutdown,
     /// Round-robin counter that picks the backend for redirects and INSERTs.
     turn: AtomicUsize,
-    /// Replica moves, which delay loads and change where they are published.
+    /// Tracks replica moves, which delay new loads and change the backends on which loads are published.
     replicas: Replicas,
     /// Stream loads, for the audit log.
     ledger: Ledger,
@@ -110,7 +110,7 @@ struct Shared {
     broker_slots: tokio::sync::Semaphore,
 }
 
-/// Starts the publisher and the task that drains decommissioned and lost backends. Both stop at `shutdown`.
+/// Starts the load publisher and the task that drains decommissioned and lost backends. Both stop at `shutdown`.
 pub fn spawn(
     meta: Meta,
     backends: Backends,
@@ -188,7 +188,7 @@ impl Loads {
         let now_ms = now_ms();
         let deadline_ms = now_ms + timeout_s * 1_000;
         let command = Command::BeginTransaction { label: begin.label.clone(), db, table, now_ms, deadline_ms };
-        // A rejection stored in the replicated state has no reason code, so add it here.
+        // Errors from the state machine carry no `Reason`, so add the reason for a duplicate label here.
         let begun = meta.propose(command).await.map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => error.with_reason(meta.view(|state| label_reason(state, db, &begin.label))),
             _ => error,
@@ -229,10 +229,10 @@ impl Loads {
         }
     }
 
-    /// The loads in PREPARE that need a coordinator, and the loads that coordinators report.
+    /// The loads in PREPARE that a coordinator is expected to report, and the coordinators' current reports.
     fn claims(&self) -> (Vec<TransactionId>, Claims) {
         let shared = &self.shared;
-        // Locked before the state is read, so that a load begun meanwhile is not forgotten.
+        // Lock before reading the state, so that `retain` below cannot remove a load that begins in between.
         let mut unreported = shared.unreported.lock().unwrap_or_else(PoisonError::into_inner);
         let prepared: BTreeSet<TransactionId> = shared.meta.view(|state| {
             let prepared = state.transactions.values().filter(|found| found.state == TransactionState::Prepared);
@@ -291,7 +291,7 @@ impl Loads {
         self.shared.meta.view(|state| {
             let transaction = state.transactions.get(&id).ok_or_else(|| unknown(id))?;
             if transaction.state != TransactionState::Prepared {
-                // A retry after a lost reply. `apply` determines the result.
+                // This is a retry after a lost reply. The state machine ignores the verdict and decides the result.
                 return Ok(Verdict::default());
             }
             let (_, table) = state.table_by_id(transaction.db, transaction.table).ok_or_else(|| table_dropped(id))?;
@@ -351,7 +351,7 @@ impl Loads {
         });
     }
 
-    /// Tells a backend, in the background, to discard staged rows. An offline one reports them when it re-registers.
+    /// Tells a backend, in the background, to discard staged rows. An offline backend is told when it re-registers.
     fn discard(&self, backend: BackendId, ids: Vec<TransactionId>) {
         let Some(first) = ids.first() else { return };
         // Use a new task id each time, because rows may arrive after an earlier discard of the same load.
@@ -386,7 +386,7 @@ async fn first_reachable(
 ) -> Result<v1::BackendAddress> {
     let mut refused = Vec::new();
     for address in addresses {
-        // On the HTTP port, wait for a response: the kernel accepts connections even for a hung process.
+        // On the HTTP port, wait for a response, because the kernel accepts connections even for a hung process.
         let web = endpoint(&address).as_ptr() == address.http.as_ptr();
         match timeout(PROBE_TIMEOUT, probe(endpoint(&address), web)).await {
             Ok(Ok(())) => return Ok(address),

@@ -1,8 +1,8 @@
-//! Finds loads in PREPARE that have no coordinator. No I/O.
+//! Finds orphans: loads in PREPARE whose coordinator (the process that writes their rows) is gone. No I/O.
 //!
-//! A load is orphaned when its backend or the leader running its INSERT dies, or when a failover loses the reply to its
-//! begin or its abort. It would hold its label, and delay cutovers and replica moves, until its timeout. If a
-//! coordinator turns up after the abort, its commit fails and the client gets an error.
+//! A load is orphaned when its coordinating backend or the leader running its INSERT dies, or when a failover loses the
+//! reply to its begin or abort call. It would hold its label, and delay cutovers and replica moves, until its timeout.
+//! If the coordinator reappears after the orphan is aborted, its commit fails and the client gets an error.
 
 use coffer_fe_cluster::backends::Coordinated;
 use coffer_proto::ids::TransactionId;
@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 /// How long, beyond the heartbeat timeout, a load may have no known coordinator while all backends report.
 const GRACE: Duration = Duration::from_secs(5);
-/// The grace period while a backend is unreachable, because that backend may be the coordinator.
+/// Replaces `GRACE` while a backend is unreachable, because that backend may be the load's coordinator.
 const GRACE_WHILE_UNREACHABLE: Duration = Duration::from_secs(60);
 
 /// Which loads the coordinators currently report as theirs.
 #[derive(Debug)]
 pub(super) struct Claims {
-    /// The loads of this frontend's INSERT statements.
+    /// The loads of this frontend's INSERT statements and Broker Load jobs.
     pub(super) local: Vec<u64>,
     pub(super) backends: Vec<Coordinated>,
     /// The maximum age of a reachable backend's report.

@@ -1,8 +1,8 @@
 //! Builds the publish tasks of a committed load and tracks the replies that make it visible. No I/O.
 //!
 //! A load is visible when every tablet of its partitions has the new version on a majority of replicas. Loads of one
-//! table become visible in commit order. Objects in the recycle bin are published too, so that they can be recovered
-//! with all committed data, but visibility does not wait for them.
+//! table become visible in commit order. Loads are also published to objects in the recycle bin, so that RECOVER
+//! returns all committed data, but visibility does not wait for those objects.
 
 use super::quorum::majority;
 use coffer_fe_backup::backup::boundaries;
@@ -17,12 +17,12 @@ use coffer_table::condition::Removal;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-/// A transaction id under which no backend has rows. A backend that missed a load publishes this id instead, so any
-/// partial rows are ignored. A replica that already has the version, or got no share of the rows, succeeds; any other
-/// fails and is repaired.
+/// A transaction id under which no backend has staged rows. A backend that missed a load publishes this id instead, so
+/// that its partial rows are ignored. Publishing then succeeds on a replica that already has the version or whose
+/// tablet got no rows; any other replica fails and is repaired.
 const NO_ROWS: TransactionId = TransactionId(0);
 
-/// One load, ready to be published.
+/// The publish tasks of one committed load, by backend.
 #[derive(Debug, PartialEq)]
 pub(super) struct Publication {
     pub(super) id: TransactionId,
@@ -34,7 +34,7 @@ pub(super) struct Publication {
 }
 
 impl Publication {
-    /// Builds the publication of a transaction, omitting erased partitions. `None` if there is nothing to publish.
+    /// Builds the publish tasks of a transaction, omitting erased partitions. `None` unless the transaction committed.
     pub(super) fn new(state: &State, transaction: &Transaction) -> Option<Publication> {
         let versions = versions(transaction)?;
         let mut publication = Publication {
@@ -171,8 +171,8 @@ impl Tracker {
         firsts.filter(is_ready).map(|(_, first)| first.publication.id).collect()
     }
 
-    /// All waiting loads, in commit order per table, each with the backends that have not fully published it. Returning
-    /// all of them lets a single retry round clear the backlog.
+    /// All loads that lack a majority, in commit order per table, each with the backends that have not fully published
+    /// it. Later loads of a table are included, so that a single retry round can clear the backlog.
     pub(super) fn waiting(&self) -> Vec<(Arc<Publication>, Vec<BackendId>)> {
         let open = self.tables.values().flat_map(BTreeMap::values).filter(|pending| !pending.open.is_empty());
         open.map(|pending| {
@@ -211,8 +211,8 @@ impl Tracker {
     }
 }
 
-/// The visible loads that a backend has not published according to its report, in commit order. An unreported tablet
-/// counts as being at the first version.
+/// The visible loads that a backend has not published according to its report, in commit order. A tablet missing from
+/// the report counts as being at `FIRST_VERSION`.
 pub(super) fn lagging(
     state: &State,
     backend: BackendId,

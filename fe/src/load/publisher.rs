@@ -33,7 +33,7 @@ use tokio::time::Instant;
 const MAX_RUNNING: usize = 256;
 /// Maximum concurrent publish tasks per backend, so that a hung backend cannot block the others.
 const MAX_RUNNING_PER_BACKEND: usize = 32;
-/// Maximum queued loads per lane. Further loads are rediscovered from the backend's report.
+/// Maximum queued loads per `Lane`. Loads that do not fit are found again later from the backend's tablet report.
 const MAX_LANE: usize = 10_000;
 /// Timeout of a publish task, after which it frees its slot and is retried.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,7 +44,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_secs(5);
 /// Delay after a repair before publishing the loads that are newer than the copied version.
 const CATCH_UP_AFTER: Duration = Duration::from_millis(500);
-/// Ticks between sweeps of old labels.
+/// Ticks between purges of finished transactions whose labels have expired.
 const PURGE_EVERY_TICKS: u64 = 120;
 /// Ticks between retries of loads that no majority has published.
 const WAITING_EVERY_TICKS: u64 = 4;
@@ -53,9 +53,9 @@ const REPAIR_EVERY_TICKS: u64 = 2;
 /// Ticks to wait after a backend registers before checking its report.
 const REPORT_TICKS: u64 = 2;
 
-/// Publish while this frontend leads, until `shutdown`.
+/// Publishes committed loads while this frontend is the leader, until `shutdown`.
 pub(super) async fn run(loads: Loads, events: broadcast::Receiver<Event>, shutdown: Shutdown) {
-    // One receiver for all terms, so that no event is lost at the start of one.
+    // Share one receiver across all leadership terms, so that no backend event is lost when a term starts.
     let events = Mutex::new(events);
     let lead = || async { Publisher::new(loads.clone()).lead(&mut *events.lock().await).await };
     loads.shared.meta.while_leading(&shutdown, lead).await;
@@ -94,7 +94,7 @@ struct Publisher {
     /// Backends with repaired replicas, with the time at which to publish newer loads there.
     catch_up_due: HashMap<BackendId, Instant>,
     ticks: u64,
-    /// The count of lost-replica replacements at the last check.
+    /// The value of `Replicas::moved` at the last check. When it changes, pending publish tasks are rebuilt.
     moved: u64,
 }
 
@@ -145,7 +145,7 @@ impl Publisher {
     fn sync_with_state(&mut self) {
         let moved = self.loads.shared.replicas.moved();
         if moved != std::mem::replace(&mut self.moved, moved) {
-            // Replicas have moved, so restart all pending loads. Repeating a publish is harmless.
+            // Replicas have moved, so rebuild the publish tasks of all pending loads. Publishing twice is harmless.
             self.tracker = Tracker::default();
         }
         let tracker = &mut self.tracker;
@@ -406,8 +406,8 @@ impl Publisher {
         self.retry_waiting(Some(backend));
     }
 
-    /// Handles a finished repair: schedules publishing of the newer loads and starts the next repair. Finding those
-    /// loads is slow in a large catalog, so repairs that end close together share one scan.
+    /// Handles a finished repair: schedules publishing of the loads newer than the copy, and starts the next repair.
+    /// The delay lets repairs that end close together share one scan for those loads, which is slow in a large catalog.
     fn repaired(&mut self, repaired: &Repaired) {
         if repaired.result.is_ok() {
             let due = Instant::now() + CATCH_UP_AFTER;
@@ -417,7 +417,7 @@ impl Publisher {
         self.loads.shared.meta.view(|state| self.repairs.begin(state, backends));
     }
 
-    /// Runs the catch-ups that are due after repairs.
+    /// Publishes missed loads on each backend whose time in `catch_up_due` has come.
     fn follow_up(&mut self) {
         let now = Instant::now();
         let due: Vec<BackendId> =
@@ -467,7 +467,7 @@ fn is_committed(state: &TransactionState) -> bool {
     matches!(state, TransactionState::Committed { .. })
 }
 
-/// Outcome of a publish task, as it affects the lane.
+/// Outcome of a publish task, which decides whether the task is retried.
 #[derive(Debug, PartialEq)]
 enum Verdict {
     /// Published, except for these tablets, which failed permanently.

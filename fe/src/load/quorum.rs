@@ -9,14 +9,14 @@ use coffer_proto::v1::TabletWritten;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The contents of a commit.
+/// The result of the quorum check: what the commit command records about a load.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     /// Partitions that got rows.
     pub(super) partitions: Vec<PartitionId>,
     /// Tablets that got rows.
     pub(super) tablets: BTreeSet<TabletId>,
-    /// Backends with replicas of those tablets that have no rows of the load.
+    /// Backends that hold a replica of one of `tablets` but have no rows of the load.
     pub(super) missed: BTreeSet<BackendId>,
 }
 

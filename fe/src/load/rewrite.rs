@@ -50,7 +50,7 @@ impl Loads {
         }
     }
 
-    /// Delays new loads into the table of a transaction, and waits a while for the earlier ones to end.
+    /// Delays new loads into the table of transaction `id`, and waits up to `DRAIN_LIMIT` for earlier loads to end.
     pub(crate) async fn hold_table(&self, id: TransactionId) -> Result<Hold> {
         let table = self.table_of(id)?.id;
         let hold = self.shared.replicas.holds().hold(vec![table]);
@@ -63,12 +63,12 @@ impl Loads {
                 && applied.changed().await.is_ok()
             {}
         };
-        // After a timeout, the commit detects any conflict with the earlier loads.
+        // Ignore a timeout, because the commit detects any conflict with the earlier loads.
         let _ = tokio::time::timeout(DRAIN_LIMIT, drained).await;
         Ok(hold)
     }
 
-    /// The table of a transaction as it is now. Later queries read these versions or newer ones.
+    /// The current definition of the transaction's table. Later queries read its partition versions or newer ones.
     pub(crate) fn table_of(&self, id: TransactionId) -> Result<Table> {
         self.shared.meta.view(|state: &State| {
             let load = state.transactions.get(&id).ok_or_else(|| unknown(id))?;
@@ -76,7 +76,7 @@ impl Loads {
         })
     }
 
-    /// Commits a rewrite that is based on the table state `read`. Returns whether it is already visible.
+    /// Commits a rewrite. `read` is the table as the statement read it. Returns whether the change is already visible.
     pub(crate) async fn finish_rewrite(
         &self,
         request: &v1::FinishLoadRequest,

@@ -1,4 +1,4 @@
-//! The gRPC service that backends call for loads they coordinate, at any frontend.
+//! The gRPC service through which backends begin and end the loads that they coordinate. Any frontend serves it.
 
 use super::leader_forwarding::{leader, marked};
 use super::ledger::{Begun, statement};

@@ -52,7 +52,7 @@ fn state_of(number: u16) -> [u8; 5] {
     }
 }
 
-/// Message length at which client libraries truncate.
+/// Maximum bytes of an error message; MySQL client libraries truncate longer ones.
 const SHOWN_BYTES: usize = 511;
 /// Bytes kept from the start of a shortened message.
 const FIRST_BYTES: usize = 140;

@@ -12,7 +12,7 @@ pub(super) fn done(done: exec::Done) -> Reply {
     })
 }
 
-/// The reply for a SHOW statement.
+/// The protocol reply for a `RowSet`, such as the result of SHOW. All columns are text.
 pub(super) fn rows(set: RowSet) -> Reply {
     let columns = set.columns.into_iter().map(|name| Column::new(name, ColumnType::VarString)).collect();
     let cell = |cell: Option<String>| cell.map_or(Value::Null, Value::Text);

@@ -1,7 +1,7 @@
 //! Accepts, authenticates and limits MySQL connections, and closes them gracefully at shutdown.
 //!
 //! A client beyond `max_connections` gets its error after logging in. Unauthenticated connections have their own limit
-//! ([`PendingLogins`]), so they can neither exhaust memory nor lock others out.
+//! ([`PendingLogins`]), so they can neither exhaust memory nor lock out other clients.
 
 use super::errors::to_server_error;
 use super::session::ClientSession;
@@ -31,7 +31,7 @@ const LOGIN_WAIT: Duration = Duration::from_secs(3);
 /// Delay before retrying a failed accept, such as when out of sockets.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// High bits of a connection id that identify the frontend.
+/// Number of high bits of a connection id that identify the frontend.
 const FRONTEND_BITS: u32 = 4;
 
 #[derive(Clone)]
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn connection_ids_differ_between_frontends() {
-        // The first frontend counts from one.
+        // The first frontend's connection ids start at 1.
         assert_eq!((number(1, 1), number(1, 70_000), number(0, 1)), (1, 70_000, 1));
         assert_eq!((number(2, 1), number(16, 1), number(17, 1)), ((1 << 28) + 1, (15 << 28) + 1, 1));
         assert_eq!(number(2, u32::MAX), (2 << 28) - 1);

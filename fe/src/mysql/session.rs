@@ -31,7 +31,7 @@ pub(super) struct ClientSession {
     limit: Limit,
     /// The current statement's number in the connection registry.
     number: u64,
-    /// The unanswered statement and its start time, to audit it if the client disconnects.
+    /// The running statement and its start time, kept so that `Drop` can audit it if the client disconnects.
     unanswered: Option<(String, Instant)>,
 }
 
@@ -117,7 +117,7 @@ impl ClientSession {
 
     /// The result columns of a statement with `params` parameters, as far as they are known before it runs.
     async fn columns(&mut self, sql: &str, params: u16) -> std::result::Result<Vec<Column>, ServerError> {
-        // Try placeholder values. NULL fits almost everywhere, but LIMIT needs a number and LIKE a string.
+        // Try dummy parameter values in turn. NULL fits almost everywhere, but LIMIT needs a number and LIKE a string.
         for guess in [Value::Null, Value::Int(1), Value::text("1")] {
             let text = params::substitute(sql, &vec![guess; usize::from(params)])?;
             match forward::columns(&self.context, &mut self.session, &text).await {
@@ -143,7 +143,7 @@ impl ClientSession {
             number: self.number,
             begun,
             rows: 0,
-            // Counts as interrupted until the last row is sent, because the client may disconnect.
+            // Audit the query as interrupted unless its last row is sent, because the client may disconnect.
             error: Some(interrupted_error()),
         };
         let interrupted = Box::pin(Arc::clone(&self.interrupt).notified_owned());
@@ -195,7 +195,7 @@ async fn next(mut watched: Watched) -> Option<(Batch, Option<Watched>)> {
     }
 }
 
-/// Guard of a streaming query, dropped after the last row or when the client stops reading.
+/// Audits a streaming query and marks it ended when dropped: after the last row, or when the client stops reading.
 struct QueryGuard {
     context: Context,
     session: Session,
@@ -282,8 +282,8 @@ impl coffer_mysql::Session for ClientSession {
         exec::variables::idle_limit(&self.session)
     }
 
-    /// Reports the result columns too: drivers request a cursor only if there are columns, and some misread a result
-    /// without one.
+    /// Prepares a statement and reports its result columns. Drivers request a cursor only if there are columns, and
+    /// some drivers misread a result that comes without a cursor.
     async fn prepare(&mut self, sql: &str) -> std::result::Result<Prepared, ServerError> {
         let params = params::count(sql)?;
         let (limit, interrupted) = (Limit::begin(&self.session), Arc::clone(&self.interrupt).notified_owned());

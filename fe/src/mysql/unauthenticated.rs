@@ -1,6 +1,6 @@
 //! Limits the connections that have not logged in yet. They have their own slots, so they cannot displace authenticated
-//! ones. When the slots run out, the address with the most connections loses its oldest, so idle connections from one
-//! address cannot lock out others.
+//! connections. When the slots run out, the address with the most connections loses its oldest one, so idle connections
+//! from one address cannot lock out other clients.
 
 use coffer_proto::listener::{WARN_INTERVAL, origin};
 use std::collections::{BTreeMap, HashMap};
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// Maximum connections that are logging in or being rejected for the connection limit.
 pub(super) const MAX_PENDING_LOGINS: usize = 1_024;
 
-/// The unauthenticated connections. Clones share them.
+/// The registry of unauthenticated connections. Clones share the same registry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingLogins {
     open: Arc<Mutex<Open>>,

@@ -1,6 +1,6 @@
 //! The chunks of an encrypted object, and the stream that writes them.
 //!
-//! Every chunk repeats the salt and states its length, so a range read takes one request and depends on no other part of the
+//! Every chunk repeats the salt and states its length, so a range read takes one request and needs no other part of the
 //! object. The nonce is the chunk's index. The last chunk, and only that one, is shorter than [`PLAIN_BYTES`].
 
 use super::master::{MasterKey, random};
@@ -28,7 +28,7 @@ pub(super) fn stored_size(plain: u64) -> u64 {
     plain.saturating_add((plain / PLAIN_BYTES + 1) * OVERHEAD)
 }
 
-/// The plaintext size for a stored size; 0 if it is invalid. No repository object is empty, so 0 fails any size check.
+/// The plaintext size for a stored size, or 0 for an impossible one. No object is empty, so 0 fails any size check.
 pub(super) fn plain_size(stored: u64) -> u64 {
     (stored % STORED_BYTES).checked_sub(OVERHEAD).map_or(0, |last| stored / STORED_BYTES * PLAIN_BYTES + last)
 }

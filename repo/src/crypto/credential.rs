@@ -53,7 +53,7 @@ impl Passphrase {
             _ => content.strip_prefix(UTF8_BOM).map(|text| Zeroizing::new(text.to_vec())),
         };
         let bytes = secret(decoded.as_ref().map_or(content, |text| text));
-        // Coffer 0.1.0 used the raw bytes, and a retyped file may have gained white space.
+        // Also try the raw bytes, which Coffer 0.1.0 used, and the trimmed text, in case retyping added white space.
         let mut alternatives = vec![secret(content), secret(bytes.trim_ascii())];
         alternatives.retain(|other| *other != bytes && !other.is_empty());
         Passphrase { bytes, alternatives }
@@ -87,13 +87,13 @@ fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Secret> {
 }
 
 impl Credential {
-    /// The UTF-8 bytes of `text`, without trimming or normalization.
+    /// A passphrase made of the UTF-8 bytes of `text`, without trimming or normalization.
     pub fn passphrase(text: &str) -> Credential {
         Credential::Passphrase(Passphrase { bytes: Zeroizing::new(text.as_bytes().to_vec()), alternatives: Vec::new() })
     }
 
-    /// The content of a file as the passphrase, without one trailing line ending. A file with a byte order mark is
-    /// decoded first, so that the same text can be typed. Blocks while it reads.
+    /// Reads a passphrase from a file (blocking) and strips one trailing line ending. A file with a byte order mark is
+    /// decoded first, so that typing its text gives the same passphrase.
     pub fn key_file(path: &Path) -> Result<Credential> {
         let read = || {
             // Opening a FIFO would block.
@@ -108,8 +108,8 @@ impl Credential {
         read().context(|| format!("cannot use the encryption key file '{}'", path.display()))
     }
 
-    /// Why retyping the text shown by an editor would not reproduce this passphrase; `None` if it would, or if it is
-    /// binary.
+    /// Why retyping the text shown by an editor would not reproduce this passphrase; `None` if retyping works or the
+    /// passphrase is binary.
     pub fn typing_hazard(&self) -> Option<&'static str> {
         let Credential::Passphrase(Passphrase { bytes, .. }) = self else { return None };
         let is_invisible = |c: char| c.is_control() || matches!(c, '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{feff}');
@@ -121,7 +121,7 @@ impl Credential {
         }
     }
 
-    /// The 32 bytes of a master key.
+    /// A credential made from the 32 bytes of a master key.
     pub fn master_key(bytes: &[u8]) -> Result<Credential> {
         MasterKey::from_bytes(bytes).map(Credential::MasterKey)
     }

@@ -16,14 +16,14 @@ use zeroize::{Zeroize, Zeroizing};
 /// Maximum size of a key object.
 pub const MAX_KEY_OBJECT_BYTES: u64 = 4 << 10;
 const KDF: &str = "argon2id";
-/// The second recommended setting of RFC 9106.
+/// The Argon2id cost of new key objects: the second recommended setting of RFC 9106.
 const DEFAULT_COST: Cost = Cost { memory_kib: 64 << 10, passes: 3, lanes: 4 };
 /// The highest Argon2 cost that a reader accepts in a key object.
 const MAX_COST: Cost = Cost { memory_kib: 256 << 10, passes: 16, lanes: 16 };
 const SALT_BYTES: usize = 16;
 const WRAPPED_BYTES: usize = KEY_BYTES + 16;
 
-/// One Argon2 run at a time, which bounds its memory per process.
+/// Allows one Argon2 run at a time, to bound the memory that the process uses for key derivation.
 static ARGON2: Semaphore = Semaphore::const_new(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ struct Cost {
     lanes: u32,
 }
 
-/// The content of `keys/<b3>`. It holds no secret.
+/// The content of `keys/<BLAKE3>`: the master key, encrypted under a passphrase. It need not be kept secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyObject {
     format: u32,

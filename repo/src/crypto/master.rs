@@ -43,7 +43,7 @@ impl MasterKey {
         parse_hex(text).map(MasterKey::new).ok_or_else(|| Error::invalid("a master key is 64 lower-case hex digits"))
     }
 
-    /// The secret itself. It must never be logged or sent to a broker.
+    /// The raw key bytes, which must never be logged or sent to a broker.
     pub fn reveal(&self) -> &[u8] {
         &self.0[..]
     }

@@ -20,7 +20,7 @@ pub(super) struct Object {
     pub(super) bound_path: String,
 }
 
-/// Decrypts the non-empty plaintext `range`. If the range extends past the end, also checks that the object ends there.
+/// Decrypts the non-empty plaintext `range`. If the object ends before the range does, also checks for truncation.
 pub(super) async fn decrypt(object: Object, range: Range<u64>) -> Result<ByteStream> {
     let index = range.start / PLAIN_BYTES;
     let peek = if range.end.is_multiple_of(PLAIN_BYTES) { EMPTY_CHUNK_BYTES as u64 + 1 } else { 0 };
@@ -63,7 +63,7 @@ impl Reading {
             let within = |offset: u64| offset.saturating_sub(at).min(batch.len() as u64) as usize;
             let wanted = within(self.range.start)..within(self.range.end);
             if !wanted.is_empty() {
-                // A short result must not keep a whole buffer alive.
+                // Copy a short result, because a slice would keep the whole buffer allocated.
                 let is_short = wanted.len() < batch.capacity() / 8;
                 let bytes =
                     if is_short { Bytes::copy_from_slice(&batch[wanted]) } else { Bytes::from(batch).slice(wanted) };
@@ -85,14 +85,14 @@ impl Reading {
         if length == PLAIN_BYTES && end == self.range.end {
             return self.check_empty_last_chunk(batch).await;
         }
-        // Also polls the body to its end, which lets the transport keep its connection.
+        // `has_more` also polls the body to its end, which lets the transport reuse the connection.
         if self.ended && self.has_more().await? && end < self.range.end {
             return Err(self.damaged("has bytes after its last chunk"));
         }
         Ok(())
     }
 
-    /// An empty last chunk counts as part of the one before it, so that reading all the plaintext checks every stored byte.
+    /// Authenticates an empty last chunk, if one follows, so that reading all the plaintext checks every stored byte.
     async fn check_empty_last_chunk(&mut self, batch: &mut Vec<u8>) -> Result<()> {
         let mut rest = Vec::new();
         while self.has_more().await? && rest.len() <= EMPTY_CHUNK_BYTES {

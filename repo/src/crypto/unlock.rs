@@ -11,7 +11,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{Store, read_all};
 use futures::TryStreamExt;
 
-/// Maximum key objects to read. Normally there is one, or two during a passphrase change.
+/// Maximum key objects to read. A repository normally has one, and two during a passphrase change.
 const MAX_KEY_OBJECTS: usize = 1_000;
 /// Maximum key objects to try a passphrase on, each at the cost of an Argon2 run.
 const MAX_ATTEMPTS: usize = 16;
@@ -54,7 +54,7 @@ fn mismatch(path: &str) -> Error {
     Error::corrupt(format!("key object '{path}' does not match the BLAKE3 in its name"))
 }
 
-/// The master key of an encrypted repository. `key_id` is from `__repo_info`, if that exists.
+/// Obtains the master key of an encrypted repository. `key_id` is from `__repo_info`; `None` if that is unavailable.
 pub(crate) async fn unlock(
     store: &dyn Store,
     layout: &Layout,
@@ -138,7 +138,7 @@ pub(crate) fn no_key_object(layout: &Layout) -> Error {
     ))
 }
 
-/// The error for a plain `__repo_info` or plain snapshots where `credential` or the key objects imply encryption.
+/// The error for a repository that looks unencrypted although the credential or its key objects imply encryption.
 pub(crate) fn not_encrypted(layout: &Layout, was_encrypted: bool) -> Error {
     let (root, info) = (layout.root(), layout.repo_info());
     match was_encrypted {

@@ -1,7 +1,7 @@
 //! Removes the leftovers of a failed or cancelled backup job.
 //!
-//! `__info` is deleted first, so a crash never leaves a snapshot that looks complete. Packs follow, then manifest parts
-//! and `__meta`. The cleanup is idempotent, and [`crate::read::ownership`] keeps it from deleting other jobs' objects.
+//! `__info_` is deleted first, so a crash never leaves a snapshot that looks complete. Packs, manifest parts and
+//! `__meta_` follow. The cleanup is idempotent, and [`crate::read::ownership`] protects other jobs' objects.
 
 use crate::delete::collector::Collector;
 use crate::format::layout::{PackPrefix, SnapshotId};
@@ -23,7 +23,7 @@ impl Repository {
         self.delete(self.layout.job_packs(packs), true).await?;
         let paths = owned.objects.iter().map(|found| self.layout.path_of(snapshot, &found.object)).collect();
         self.delete_all(paths).await?;
-        // Deletes on an unmounted file system appear to succeed.
+        // Check that the repository is still mounted: deletes on an unmounted file system appear to succeed.
         self.check_there().await
     }
 
@@ -34,7 +34,7 @@ impl Repository {
         if self.objects_of(snapshot).await?.len() + self.packs_of(&[*packs].into()).await?.len() > 0 {
             let remover = Remover::default();
             let mut collector = Collector::new(self, &remover);
-            // Leases do not matter here, and reading the store's clock would take a write.
+            // Set a dummy time: lease expiry does not matter here, and reading the store's clock would need a write.
             collector.clock = Some(0);
             let scan = collector.scan().await?;
             if !scan.strays.is_empty() || collector.roots.values().flatten().any(|root| root.jobs.contains(packs)) {
@@ -45,8 +45,8 @@ impl Repository {
         self.delete_leftovers(snapshot, packs, meta).await
     }
 
-    /// Like [`Repository::delete_leftovers`], for a job whose info may have been visible. Another backup may have taken it
-    /// as a base, so referenced packs stay.
+    /// Like [`Repository::delete_leftovers`], for a job whose `__info_` object may have been visible. Another backup
+    /// may have taken the snapshot as a base, so referenced packs are kept.
     pub async fn withdraw(
         &self,
         snapshot: &SnapshotId,

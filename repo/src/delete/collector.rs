@@ -2,7 +2,7 @@
 //!
 //! The caller proposes [`Garbage`]. The collector excludes everything that snapshots and leases reference, announces
 //! the rest in a deletion [intent](crate::protect::intent), checks for references again, and deletes packs first and
-//! drop markers last. A crash leaves an intent and unreferenced objects, which the next run removes.
+//! `__drop_` markers last. A crash leaves an intent and unreferenced objects, which the next run removes.
 
 use crate::delete::garbage::Garbage;
 use crate::delete::locked::Locked;
@@ -27,7 +27,7 @@ pub(crate) struct Scan {
     pub(crate) strays: Vec<Stray>,
 }
 
-/// A GC root: the objects that one snapshot info references.
+/// A GC root: the objects that one snapshot's `__info_` object references.
 #[derive(Debug, Clone)]
 pub(crate) struct Root {
     /// The jobs whose packs the snapshot uses. Unless `jobs_are_complete`, its manifests may name more.
@@ -37,11 +37,11 @@ pub(crate) struct Root {
     meta: String,
 }
 
-/// A snapshot, lease or stray (unrecognized entry) whose references cannot be read.
+/// A snapshot, lease or [`Stray`] (unrecognized entry) whose references cannot be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Unreadable {
     pub(crate) error: Error,
-    /// Whether it could reference any pack, so that all must be kept.
+    /// Whether the unreadable item could reference any pack, so that all packs must be kept.
     pub(crate) covers_all: bool,
     is_stray: bool,
 }
@@ -51,12 +51,12 @@ pub(crate) struct Collector<'a> {
     remover: &'a Remover,
     /// The store's time, once known.
     pub(crate) clock: Option<u64>,
-    /// Whether to take the references of a corrupt info from the manifest parts in its folder. If false, or if a part
-    /// is corrupt too, all packs are kept.
+    /// Whether a snapshot with a corrupt `__info_` object protects only the packs that its manifest parts reference. If
+    /// false, or if a part is corrupt too, all packs are kept.
     pub(crate) salvages: bool,
-    /// Infos are immutable, so each is read once.
+    /// The references of each `__info_` object. These objects are immutable, so each is read only once.
     pub(crate) roots: BTreeMap<ObjectKey, Result<Root>>,
-    /// Infos whose packs were already taken out of the garbage.
+    /// The `__info_` objects whose packs were already removed from the garbage.
     marked: BTreeSet<ObjectKey>,
     pub(crate) unreadable: BTreeMap<String, Unreadable>,
     /// The garbage that the last sweep left because of Object Lock.
@@ -70,8 +70,8 @@ impl Scan {
         infos.map(|(id, object)| (id.clone(), object.clone())).collect()
     }
 
-    /// Snapshots that lack only their info and were not dropped. A copy tool may not have copied the info yet, so their
-    /// manifest parts protect packs until the folder itself is removed.
+    /// Snapshots with a `__meta_` object but no `__info_` or `__drop_` object. A copy tool may not have copied
+    /// `__info_` yet, so their manifest parts protect packs until the folder itself is removed.
     fn without_info(&self) -> Vec<&SnapshotId> {
         let lacks_info = |objects: &BTreeMap<SnapshotObject, Stat>| {
             let has = |kind| objects.keys().any(|object| object.kind == kind);
@@ -115,11 +115,11 @@ impl<'a> Collector<'a> {
         self.repository.leases(self.remover, &mut self.clock).await
     }
 
-    /// Lists the repository and reads the infos that are new.
+    /// Lists the repository and reads the `__info_` objects that are not yet in `roots`.
     pub(crate) async fn scan(&mut self) -> Result<Scan> {
         let repository = self.repository;
-        // A reference moves from a lease to an info at commit, and from an info to a lease when a base is dropped. Reading
-        // the leases both before and after the infos sees it either way.
+        // A reference moves from a lease to an `__info_` object at commit, and the other way when a base is dropped. To
+        // miss neither move, read the leases both before and after the `__info_` objects.
         let (leases, top) = (self.leases().await?, repository.top_level().await?);
         let census = repository.census(&top, "").await?;
         let mut scan = Scan { snapshots: BTreeMap::new(), leases, top, strays: census.strays };
@@ -146,7 +146,7 @@ impl<'a> Collector<'a> {
             }
         }
         scan.leases.extend(self.leases().await?);
-        // An unmounted file system lists as empty.
+        // Check that the repository is still mounted: an unmounted file system lists as empty.
         repository.check_there().await?;
         Ok(scan)
     }
@@ -185,7 +185,7 @@ impl<'a> Collector<'a> {
                 Some(Err(error)) => {
                     garbage.keep_objects(&key.0, |_| true);
                     match self.salvages && error.kind() == ErrorKind::Corrupt {
-                        // Salvaging fails for a renamed snapshot, whose manifest parts are as unreadable as its info.
+                        // Use the manifest parts instead. A renamed snapshot fails here: its parts are rejected too.
                         true if self.mark_folder(scan, &key.0, garbage).await? => {}
                         _ => self.block(format!("snapshot {}", key.0), error, None, garbage),
                     }
@@ -215,7 +215,7 @@ impl<'a> Collector<'a> {
         for (key, packs) in concurrently(parts, read).await? {
             match packs {
                 Ok(packs) => packs.iter().for_each(|pack| garbage.keep_pack(pack)),
-                // The snapshot was dropped meanwhile.
+                // The snapshot was dropped after the scan, so its unreadable part protects nothing.
                 Err(_) if !repository.exists(&repository.layout.path_of(&key.0, &key.1)).await? => {
                     self.marked.remove(&key);
                 }
@@ -255,7 +255,7 @@ impl<'a> Collector<'a> {
     }
 
     /// Keeps the packs referenced by the intact, non-garbage manifest parts in a snapshot's folder, whether or not an
-    /// info names those parts. Returns false if a part is corrupt.
+    /// `__info_` object lists the parts. Returns false if a part is corrupt.
     pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
         let Some(objects) = scan.snapshots.get(id) else { return Ok(true) };
         let mut is_intact = true;
@@ -292,7 +292,7 @@ impl<'a> Collector<'a> {
         self.unreadable.iter().map(explain).collect()
     }
 
-    /// Deletes `garbage`, which must already have been marked once. On return it holds the objects that were deleted.
+    /// Deletes `garbage`, which must have been through `mark`. On return, `garbage` holds only what was deleted.
     pub(crate) async fn sweep(&mut self, garbage: &mut Garbage) -> Result<()> {
         let (repository, layout) = (self.repository, &self.repository.layout);
         self.locked = repository.keep_locked(garbage, &mut self.clock).await?;
@@ -315,7 +315,7 @@ impl<'a> Collector<'a> {
         }
         repository.delete_all(garbage.paths(layout, |kind| kind == ObjectKind::Drop)).await?;
         repository.remove_emptied_links(garbage.objects.keys().map(SnapshotId::label).collect()).await?;
-        // Deletes on an unmounted file system appear to succeed.
+        // Check that the repository is still mounted: deletes on an unmounted file system appear to succeed.
         repository.check_there().await
     }
 

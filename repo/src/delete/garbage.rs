@@ -5,7 +5,7 @@ use crate::protect::intent::Intent;
 use crate::repository::objects::Packs;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A manifest part, meta or drop marker.
+/// A manifest part, `__meta_` object or `__drop_` marker that is proposed for deletion.
 #[derive(Debug, Clone)]
 pub(crate) struct GarbageObject {
     pub(crate) object: SnapshotObject,
@@ -19,7 +19,7 @@ pub(crate) struct Garbage {
     /// Jobs whose pack folders are deleted whole, with any partial uploads in them.
     pub(crate) folders: BTreeSet<PackPrefix>,
     pub(crate) objects: BTreeMap<SnapshotId, Vec<GarbageObject>>,
-    /// See [`Intent::unfinished`].
+    /// Whether the garbage includes objects of a job that never committed; see [`Intent::unfinished`].
     pub(crate) unfinished: bool,
 }
 
@@ -61,7 +61,7 @@ impl Garbage {
         }
     }
 
-    /// The deletion intent for this garbage. It omits drop markers, which no snapshot references.
+    /// The deletion intent for this garbage. It omits `__drop_` markers, which no snapshot references.
     pub(crate) fn intent(&self, layout: &Layout) -> Intent {
         Intent {
             pack_prefixes: self.folders.clone(),

@@ -7,7 +7,7 @@ use crate::repository::objects::concurrently;
 use coffer_stdx::Result;
 use futures::FutureExt;
 
-/// Garbage that cannot be deleted yet, each with a description of its lock.
+/// Garbage that S3 Object Lock still protects. Each entry includes a description of its lock.
 #[derive(Debug, Default)]
 pub(crate) struct Locked {
     /// The locked packs, with their sizes.
@@ -22,8 +22,8 @@ impl Locked {
 }
 
 impl Repository {
-    /// Moves the objects that are still locked from `garbage` to the result. If there are any, drop markers stay too,
-    /// so that the next prune knows that their job has ended.
+    /// Moves the objects that are still locked from `garbage` to the result. If any are locked, `__drop_` markers are
+    /// kept too, so that the next prune knows that the job which wrote the objects has ended.
     pub(crate) async fn keep_locked(&self, garbage: &mut Garbage, clock: &mut Option<u64>) -> Result<Locked> {
         let mut locked = Locked::default();
         if !self.checks_locks() || garbage.len() == 0 {

@@ -1,7 +1,7 @@
-//! DROP SNAPSHOT: write a drop marker, check for holds and leases, delete the info, then
-//! [collect](crate::delete::collector) the rest.
+//! DROP SNAPSHOT: write a `__drop_` marker, check for holds and leases, delete the `__info_` object, then
+//! [collect](crate::delete::collector) the snapshot's other objects.
 //!
-//! A crash before the info is deleted leaves the snapshot intact. After that, the marker lets another DROP or a PRUNE
+//! A crash before `__info_` is deleted leaves the snapshot intact. After that, the marker lets another DROP or a PRUNE
 //! finish. Another cluster may use the same label and timestamp; [`crate::read::ownership`] decides which objects
 //! belong to the snapshot.
 
@@ -37,8 +37,8 @@ impl Repository {
         Ok(self.drop_snapshot(snapshot, &Remover { now_ms, ..Remover::default() }, in_use).await?.0)
     }
 
-    /// Removes a snapshot and everything that only it references. Also returns warnings about packs that were kept because
-    /// another snapshot is unreadable. `Conflict` if the snapshot is held, locked or in use. Repeat it after a failure.
+    /// Removes a snapshot and everything that only it references. Also returns warnings about objects that had to be
+    /// kept. `Conflict` if the snapshot is held, locked or in use. After a failure, call it again to finish.
     pub async fn drop_snapshot(
         &self,
         snapshot: &SnapshotId,
@@ -81,7 +81,7 @@ impl Repository {
         let marker = GarbageObject { object: marker, jobs: owned.jobs.clone() };
         garbage.objects.entry(snapshot.clone()).or_default().push(marker);
         if shares {
-            // Mark again: otherwise two concurrent drops would each keep their shared packs for the other.
+            // Mark again, or two concurrent drops would each keep the packs they share for the other's snapshot.
             collector.reset();
             let scan = collector.scan().await?;
             collector.mark(&scan, &mut garbage).await?;
@@ -110,7 +110,7 @@ impl Repository {
         repository.unlink(snapshot, &owned, &mut collector, in_use).await.map(drop)
     }
 
-    /// A job's objects except its infos, and all packs of the jobs that it shares packs with.
+    /// The snapshot's objects except `__info_`, and all packs of its own job and of the jobs whose packs it reuses.
     pub(crate) async fn garbage_of(&self, snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<Garbage> {
         let mut folders = owned.jobs.clone();
         let mut objects = Vec::new();
@@ -124,7 +124,7 @@ impl Repository {
         Ok(Garbage { packs, folders, objects: [(snapshot.clone(), objects)].into(), unfinished: false })
     }
 
-    /// Replaces the info with a drop marker and returns the marker.
+    /// Replaces the snapshot's `__info_` object with a `__drop_` marker, and returns the marker.
     async fn unlink(
         &self,
         snapshot: &SnapshotId,
@@ -165,7 +165,7 @@ impl Repository {
     }
 }
 
-/// Fails if an unreadable snapshot's folder may be a link to another snapshot's, whose objects a drop would delete.
+/// Fails if `snapshot` has the same file names as another: its folder may be a link, and a drop would delete both.
 fn check_not_alias(snapshot: &SnapshotId, scan: &Scan) -> Result<()> {
     let Some(own) = scan.snapshots.get(snapshot) else { return Ok(()) };
     let mut others = scan.snapshots.iter().filter(|(other, _)| *other != snapshot);
@@ -207,8 +207,8 @@ fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> DropMarker {
     }
 }
 
-/// The objects that belong to the snapshot. Fails for a recent one without an info or drop marker, since another
-/// cluster may still be writing it.
+/// The objects that belong to the snapshot. Fails for a recent snapshot without an `__info_` or `__drop_` object, since
+/// another cluster may still be writing it.
 fn owned_by<'a>(snapshot: &SnapshotId, folder: &'a [Surveyed], now_ms: u64) -> Result<Owned<'a>> {
     if folder.is_empty() {
         return Err(Error::not_found(format!("snapshot {snapshot} does not exist")));

@@ -10,13 +10,13 @@ use futures::FutureExt;
 use std::sync::Arc;
 
 impl Repository {
-    /// Deletes the folder of the repository `remote_name`, which the caller knows as `local_name`. Deletes nothing if a
-    /// snapshot in it is on hold, was made under another name or cannot be read. Idempotent.
+    /// Deletes the folder of the repository `remote_name`, which the caller knows as `local_name`. Idempotent. Deletes
+    /// nothing if a snapshot is on hold, unreadable, or was made under another name than `local_name`.
     pub async fn wipe(store: Arc<dyn Store>, remote_name: &str, local_name: &str) -> Result<()> {
         Repository::wipe_with(store, remote_name, local_name, &Credential::None).await
     }
 
-    /// Like [`Repository::wipe`]. An encrypted repository is deleted only with its key, and a locked one not at all.
+    /// Like [`Repository::wipe`]. An encrypted repository needs its key, and one under Object Lock is not deleted.
     pub async fn wipe_with(
         store: Arc<dyn Store>,
         remote_name: &str,
@@ -29,7 +29,7 @@ impl Repository {
         }
         let repository = repository.lock_aware().await?;
         let (folder, mut clock) = (repository.layout.root(), Some(now_ms()));
-        // `__repo_info` stays locked for as long as the newest snapshot does.
+        // Checking `__repo_info` first fails early: it stays locked for as long as the newest snapshot does.
         if let Some(lock) = repository.lock_on(&repository.layout.repo_info(), &mut clock).await? {
             return Err(Error::conflict(format!("'{folder}' was not deleted because it is {lock}")));
         }
@@ -64,7 +64,7 @@ impl Repository {
         }
         let infos = repository.gather(checks.into_iter()).await?;
         tracing::warn!(%folder, snapshots = infos.len(), "deleting a repository");
-        // Infos first, so that a crash leaves no snapshot that looks complete.
+        // Delete the `__info_` objects first, so that a crash leaves no snapshot that looks complete.
         repository.delete_all(infos).await?;
         repository.delete(folder.to_owned(), true).await
     }

@@ -14,7 +14,7 @@ pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
 pub const MAX_INFO_BYTES: u64 = 64 << 20;
 /// The only value of [`RepositoryInfo::encryption`] in format version 1.
 pub const NOT_ENCRYPTED: &str = "none";
-/// In format version 2, [`RepositoryInfo::encryption`] is this followed by the id of the master key.
+/// The prefix of [`RepositoryInfo::encryption`] in format version 2. The id of the master key follows it.
 const ENCRYPTED: &str = "aes-256-gcm:";
 
 /// The content of `__repo_info`. It never changes once written.
@@ -32,7 +32,7 @@ pub struct RepositoryInfo {
     pub pack_target_bytes: u64,
     /// `none`, or `aes-256-gcm:` and the id of the master key.
     pub encryption: String,
-    /// BLAKE3 over the fields above, see [`RepositoryInfo::seal`].
+    /// The BLAKE3 of the other fields; see [`RepositoryInfo::seal`].
     pub check: Checksum,
 }
 
@@ -51,7 +51,7 @@ impl RepositoryInfo {
         .seal()
     }
 
-    /// This info, marked as encrypted under the master key with this id.
+    /// Marks the repository as encrypted under the master key with id `key_id`.
     pub(crate) fn encrypted(self, key_id: &str) -> RepositoryInfo {
         RepositoryInfo { format: ENCRYPTED_VERSION, encryption: format!("{ENCRYPTED}{key_id}"), ..self }.seal()
     }
@@ -126,7 +126,7 @@ pub struct SnapshotInfo {
     pub views: Vec<ViewSummary>,
     /// The `__meta_` object with the catalog objects.
     pub meta: MetaRef,
-    /// The manifest parts. Together they list every tablet once, except those that were never loaded (version 1).
+    /// The manifest parts. Together they list every tablet once, except never-loaded tablets (still at version 1).
     pub manifests: Vec<ManifestRef>,
     /// Totals over all tablets.
     pub totals: Totals,
@@ -179,7 +179,7 @@ pub struct MetaRef {
     pub bytes: u64,
 }
 
-/// A manifest part.
+/// A reference to a manifest part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestRef {
     /// File name.
@@ -204,7 +204,7 @@ pub struct Totals {
 }
 
 impl SnapshotInfo {
-    /// Fails if the info would be too large to read back.
+    /// Fails if the serialized `__info_` object would be too large to read back.
     pub fn check_size(&self) -> Result<()> {
         check_json(self, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
     }
@@ -220,7 +220,7 @@ impl SnapshotInfo {
     }
 }
 
-/// The stored form of `__info_`: the info, its origin and its reuse statistics.
+/// The stored form of `__info_`: a [`SnapshotInfo`], its [`Origin`] and its reuse statistics.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredInfo<T> {
     #[serde(flatten)]
@@ -267,7 +267,7 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// `__drop_`: what DROP SNAPSHOT needs to resume after a crash.
+/// The content of `__drop_`, a marker that lets DROP SNAPSHOT resume after a crash.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct DropMarker {
     pub(crate) format: u32,
@@ -275,10 +275,10 @@ pub(crate) struct DropMarker {
     pub(crate) timestamp: String,
     /// Prefixes of the jobs that wrote the snapshot: one, unless two clusters committed it at once.
     pub(crate) pack_prefixes: Vec<String>,
-    /// Objects of the snapshot that reference no pack under these prefixes.
+    /// File names of the snapshot's objects that reference no pack under `pack_prefixes`, which cannot identify them.
     #[serde(default)]
     pub(crate) objects: BTreeSet<String>,
-    /// Gives the markers of concurrent drops different names. Coffer 0.1.0 writes none.
+    /// A random value that gives the markers of concurrent drops different file names. Coffer 0.1.0 omits it.
     #[serde(default)]
     pub(crate) nonce: Option<PackPrefix>,
 }
@@ -311,7 +311,7 @@ pub(crate) fn check_json<T: Serialize>(value: &T, limit: u64, what: &str) -> Res
     if counted.0 <= limit {
         return Ok(());
     }
-    // Use an error kind that is not retried.
+    // Use `Invalid`, which is not retried, because a retry would produce the same size.
     Err(Error::invalid(format!(
         "{what} would have {} bytes, and no restore reads more than {limit}: back up fewer tables at a time",
         counted.0

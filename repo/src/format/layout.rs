@@ -40,7 +40,7 @@ const MANIFEST_PREFIX: &str = "__manifest_";
 const META_PREFIX: &str = "__meta_";
 const INFO_PREFIX: &str = "__info_";
 const DROP_PREFIX: &str = "__drop_";
-/// The manifest part number of a guard, which stops Coffer 0.1.0 from dropping a snapshot; see `guard`.
+/// The manifest part number of the dummy part that stops Coffer 0.1.0 from dropping a snapshot; see `protect::guard`.
 pub(crate) const GUARD_PART: u32 = u32::MAX;
 
 /// Maximum repository name length in UTF-8 bytes, so that it fits in a folder name.
@@ -51,7 +51,7 @@ const MAX_NAME_CHARS: usize = 64;
 const MAX_LABEL_CHARS: usize = 128;
 const TIMESTAMP_PATTERN: &[u8; 19] = b"dddd-dd-dd-dd-dd-dd";
 
-/// Check a repository name: 1 to 64 of [`is_name_char`], in at most [`MAX_NAME_BYTES`].
+/// Checks a repository name: 1 to 64 characters that satisfy [`is_name_char`], in at most [`MAX_NAME_BYTES`] bytes.
 pub fn check_name(name: &str) -> Result<()> {
     let fits = (1..=MAX_NAME_BYTES).contains(&name.len()) && name.chars().count() <= MAX_NAME_CHARS;
     if fits && name.chars().all(is_name_char) {
@@ -64,7 +64,7 @@ pub fn check_name(name: &str) -> Result<()> {
     )))
 }
 
-/// Check a snapshot label: 1 to 128 of [`is_name_char`] or `:`, in at most [`MAX_LABEL_BYTES`].
+/// Checks a snapshot label: 1 to 128 characters, each `:` or [`is_name_char`], in at most [`MAX_LABEL_BYTES`] bytes.
 pub fn check_label(label: &str) -> Result<()> {
     let fits = (1..=MAX_LABEL_BYTES).contains(&label.len()) && label.chars().count() <= MAX_LABEL_CHARS;
     if fits && label.chars().all(|character| is_name_char(character) || character == ':') {
@@ -107,7 +107,7 @@ pub fn timestamp_text(epoch_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}-{:02}-{:02}-{:02}", of_day / 3_600, of_day / 60 % 60, of_day % 60)
 }
 
-/// Days since 1970-01-01 to year, month, day of the Gregorian calendar (400-year cycles that start in March).
+/// Converts days since 1970-01-01 to a Gregorian year, month and day, using 400-year cycles that start in March.
 fn civil(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, of_era) = (shifted / 146_097, shifted % 146_097);
@@ -267,7 +267,7 @@ impl fmt::Debug for PackId {
     }
 }
 
-/// Stores an id as its hexadecimal text.
+/// Implements `Serialize` and `Deserialize` for an id type, using its hexadecimal text.
 macro_rules! serde_as_text {
     ($name:ident) => {
         impl Serialize for $name {
@@ -358,7 +358,7 @@ pub(crate) fn checksum_in(name: &str, what: &str) -> Result<SnapshotObject> {
         .ok_or_else(|| Error::invalid(format!("'{}' is not the file name of {what}", name.escape_debug())))
 }
 
-/// The name of the repository whose root is this folder.
+/// The repository name in the name of a root folder; `None` if `folder` is not named like one.
 pub(crate) fn repository_of(folder: &str) -> Option<&str> {
     folder.strip_prefix(ROOT_PREFIX)
 }
@@ -411,7 +411,7 @@ impl Layout {
         format!("{}/{PROBE_PREFIX}{unique}", self.root)
     }
 
-    /// The path of the object that exists once the repository uses Object Lock.
+    /// The path of the marker object that records that the repository uses Object Lock.
     pub(crate) fn lock_probe(&self) -> String {
         self.probe("locks")
     }
@@ -421,7 +421,7 @@ impl Layout {
         path.strip_prefix(&self.root).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path)
     }
 
-    /// Whether `path` is one of the folders below the root that hold no snapshot.
+    /// Whether `path` is one of the fixed top-level folders, such as `packs` or `leases`.
     pub(crate) fn is_fixed_folder(&self, path: &str) -> bool {
         let fixed = [self.keys(), self.packs(), self.leases(), self.intents(), self.holds(), self.health_records()];
         fixed.iter().any(|folder| folder == path)
@@ -487,7 +487,7 @@ impl Layout {
         self.snapshot_object(&snapshot.label, &object.name())
     }
 
-    /// The folder of a label.
+    /// The path of the folder that holds all snapshots with this label.
     pub fn snapshot_folder(&self, label: &str) -> String {
         format!("{}/{SNAPSHOT_PREFIX}{label}", self.root)
     }

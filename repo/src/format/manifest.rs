@@ -31,7 +31,7 @@ pub const MAX_RECORD_BYTES: usize = 16 << 20;
 pub(crate) struct Record {
     #[prost(oneof = "RecordKind", tags = "1, 2, 3")]
     pub(crate) kind: Option<RecordKind>,
-    /// In the first record: the job that wrote the part. Empty in older parts.
+    /// Set only in the first record: the pack prefix of the job that wrote the part. Empty in older parts.
     #[prost(string, tag = "4")]
     pub(crate) pack_prefix: String,
 }
@@ -212,7 +212,7 @@ pub struct ManifestWriter<W> {
 }
 
 impl<W: Write> ManifestWriter<W> {
-    /// Start part `part` of `snapshot`. `out` should be buffered.
+    /// Starts manifest part number `part` of `snapshot`. `out` should be buffered.
     pub fn new(out: W, snapshot: &SnapshotId, part: u32) -> Result<ManifestWriter<W>> {
         ManifestWriter::start(out, snapshot, part, String::new())
     }
@@ -271,7 +271,7 @@ impl<W: Write> ManifestWriter<W> {
                 Some(RecordKind::Tablet(tablet)) => tablet.tablet_id,
                 Some(RecordKind::Head(_) | RecordKind::End(_)) | None => 0,
             };
-            // Not retryable: the tablet's snapshot does not change.
+            // Use `Invalid`, which is not retried: the tablet's snapshot would have the same files on a retry.
             return Err(Error::invalid(format!(
                 "tablet {tablet} has so many files that its manifest record needs {length} bytes, more than \
                  {MAX_RECORD_BYTES}: retry after compaction has merged them"

@@ -78,7 +78,7 @@ impl ManifestReader {
         Ok(None)
     }
 
-    /// Like [`ManifestReader::next`], for passing records on: the tablet's id and its encoded record.
+    /// Like [`ManifestReader::next`], but returns the tablet's id and its protobuf-encoded record, for forwarding.
     pub async fn next_encoded(&mut self) -> Result<Option<(u64, Vec<u8>)>> {
         Ok(self.next().await?.map(|tablet| (tablet.tablet_id, tablet.encode_to_vec())))
     }

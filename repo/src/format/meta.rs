@@ -10,10 +10,10 @@ use coffer_table::{Column, KeyRange, Schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Maximum size of a meta, enough for about ten million tablets.
+/// Maximum size of a `__meta_` object, enough for about ten million tablets.
 pub const MAX_META_BYTES: u64 = 512 << 20;
 
-/// All tables of a snapshot.
+/// The content of `__meta_`: the definitions of a snapshot's tables and views.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// Format version.
@@ -23,7 +23,7 @@ pub struct SnapshotMeta {
     /// The views, sorted by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<ViewMeta>,
-    /// The job's pack prefix, as in the info, so that no two jobs write the same object. Empty in older snapshots.
+    /// The job's pack prefix, which keeps two jobs from writing identical objects. Empty in older snapshots.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub pack_prefix: String,
 }
@@ -59,7 +59,7 @@ pub struct TableMeta {
     /// Whether the table uses LIST partitioning.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub list: bool,
-    /// The bucket count of new partitions; 0 means that of the existing ones.
+    /// The bucket count of new partitions; 0 means the same count as the existing partitions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub buckets: u32,
     /// HASH bucket columns; empty for RANDOM.
@@ -81,7 +81,7 @@ pub struct TableMeta {
     pub partitions: Vec<PartitionMeta>,
 }
 
-/// A partition at its pinned version.
+/// A partition's definition and the version that was backed up.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PartitionMeta {
     /// The partition id.
@@ -97,15 +97,15 @@ pub struct PartitionMeta {
     pub replication_num: u32,
     /// The tablet ids in bucket order, one per bucket.
     pub tablets: Vec<u64>,
-    /// The row count known when the meta was written. The manifests have the exact count.
+    /// The row count known when `__meta_` was written. The manifests have the exact count.
     #[serde(default)]
     pub rows: u64,
-    /// The size known when the meta was written. The manifests have the exact size.
+    /// The size in bytes known when `__meta_` was written. The manifests have the exact size.
     #[serde(default)]
     pub bytes: u64,
 }
 
-/// The format version that a snapshot's info and meta need, given each table's schema and whether it had a DELETE.
+/// The format version that `__info_` and `__meta_` need, given each table's schema and whether it had a DELETE.
 pub fn version_for<'a>(tables: impl IntoIterator<Item = (&'a Schema, bool)>) -> u32 {
     let needed = |(schema, had_deletes): (&Schema, bool)| {
         if schema.is_extended() {
@@ -122,7 +122,7 @@ pub fn version_for<'a>(tables: impl IntoIterator<Item = (&'a Schema, bool)>) -> 
 }
 
 impl SnapshotMeta {
-    /// Fails if the meta would be too large to read back.
+    /// Fails if the serialized `__meta_` object would be too large to read back.
     pub fn check_size(&self) -> Result<()> {
         check_json(self, MAX_META_BYTES, "the description of the tables")
     }

@@ -56,7 +56,7 @@ pub fn header() -> Bytes {
     bytes.freeze()
 }
 
-/// Trailer and footer for blobs that end at `offset`.
+/// Encodes the trailer and footer of a pack whose blobs end at `offset`.
 pub fn trailer(entries: &[BlobEntry], offset: u64) -> Bytes {
     let mut bytes = BytesMut::with_capacity(entries.len() * ENTRY_BYTES as usize + FOOTER_BYTES as usize);
     for entry in entries {
@@ -97,7 +97,7 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     array
 }
 
-/// Read the last [`FOOTER_BYTES`] of a pack of `size` bytes. `name` is for error texts.
+/// Parses the last [`FOOTER_BYTES`] of a pack of `size` bytes. `name` is for error messages.
 pub fn parse_footer(bytes: &[u8], size: u64, name: &str) -> Result<Footer> {
     let broken = |what: &str| Error::corrupt(format!("pack '{name}': {what}"));
     if bytes.len() as u64 != FOOTER_BYTES || size < HEADER_BYTES + FOOTER_BYTES {

@@ -66,7 +66,7 @@ mod tests {
                 let bytes: u64 = pack.iter().map(|index| sizes[*index]).sum();
                 prop_assert!(pack.len() == 1 || bytes <= target);
             }
-            // Filled greedily: no two neighbouring shared packs would fit in one.
+            // Packs are filled greedily, so no two consecutive packs of small blobs would fit in one.
             let small = sizes.iter().filter(|bytes| **bytes < target).count();
             let bytes: u64 = sizes.iter().filter(|bytes| **bytes < target).sum();
             let shared = plan.packs.iter().filter(|pack| pack.iter().any(|index| sizes[*index] < target)).count();

@@ -8,7 +8,7 @@ use crate::format::layout::{Layout, ObjectKind, SNAPSHOT_PREFIX, SnapshotObject,
 use coffer_store::Entry;
 use std::collections::BTreeSet;
 
-/// Parts of the names of snapshot folders and objects that survive most renamings.
+/// Substrings that identify snapshot folders and objects even after most kinds of renaming.
 const SNAPSHOT_MARKS: [&str; 4] = [SNAPSHOT_PREFIX, "__info", "__manifest", "__meta"];
 /// Files and folders that operating systems, file servers and copy tools create, in lower case.
 const LITTER: [&str; 27] = [
@@ -49,7 +49,7 @@ const LITTER_SUFFIXES: [&str; 4] = [".crc", "_$folder$", "zone.identifier", "com
 pub struct Stray {
     /// The entry's path below the location.
     pub path: String,
-    /// The name of the top-level entry that contains it (or is it), without the snapshot folder prefix.
+    /// The name of the first path segment below the repository's root, without the `__ss_` prefix.
     pub name: String,
     /// What is wrong, and what to do.
     pub problem: String,
@@ -85,8 +85,8 @@ impl Stray {
 /// Whether a path below the root is, or is inside, a file or folder that an OS or tool left behind.
 pub(crate) fn is_litter(path: &str) -> bool {
     path.to_lowercase().split('/').any(|name| {
-        // macOS stores the attributes of `x` in `._x`. But a Coffer name with a leading dot is a hidden snapshot
-        // object, not litter.
+        // macOS stores the attributes of `x` in `._x`, which can be ignored. But a name such as `.__info_...` is a
+        // snapshot object that was hidden with a leading dot.
         let is_apple_double = name.starts_with("._") && !SNAPSHOT_MARKS.iter().any(|mark| name[1..].starts_with(mark));
         is_apple_double
             || LITTER.contains(&name)
@@ -95,7 +95,7 @@ pub(crate) fn is_litter(path: &str) -> bool {
     })
 }
 
-/// Whether the entry's content is unknown.
+/// Whether the entry may contain other entries that the listing does not show.
 pub(crate) fn is_opaque(entry: &Entry) -> bool {
     !matches!(entry, Entry::Object(_) | Entry::Folder(_) | Entry::Unreadable { is_leaf: true, .. })
 }
@@ -113,7 +113,7 @@ pub(crate) fn first_in_label<'a>(folder: &str, objects: &[&SnapshotObject], fore
         objects.iter().filter(|object| kinds.contains(&object.kind)).map(|object| &object.timestamp).collect()
     };
     let lacks_info = !with(&[ObjectKind::Meta]).is_subset(&with(&[ObjectKind::Info, ObjectKind::Drop]));
-    // A name includes the hash of the content, so a copy references nothing that its original does not.
+    // A file name includes the content hash, so a copy of a known object references no additional packs.
     let is_copy = |entry: &Entry| objects.iter().any(|object| entry.path().contains(&object.name()));
     foreign.iter().find(|entry| (lacks_info || may_be_snapshot(folder, entry)) && !is_copy(entry))
 }

@@ -1,7 +1,7 @@
-//! Stops Coffer 0.1.0, which knows no leases, intents or holds, from dropping a shared or held snapshot.
+//! Stops Coffer 0.1.0, which ignores leases, deletion intents and holds, from dropping a shared or held snapshot.
 //!
-//! The guard is a manifest part of a newer version that no info names. DROP SNAPSHOT in 0.1.0 reads every part in the folder
-//! and refuses; RESTORE reads only the named parts and still works.
+//! The guard is a dummy manifest part with a newer format version, not listed in `__info_`. DROP SNAPSHOT in 0.1.0
+//! reads every part in the folder and so fails; RESTORE reads only the listed parts and still works.
 
 use crate::format::checksum::Checksum;
 use crate::format::layout::{GUARD_PART, ObjectKind, SnapshotId, SnapshotObject};
@@ -24,7 +24,7 @@ impl Repository {
         self.put_small(&path, GUARD.to_vec()).await
     }
 
-    /// Removes the guard if only drop markers remain of the snapshot.
+    /// Removes the snapshot's guard part once no other objects of the snapshot remain, except `__drop_` markers.
     pub(crate) async fn remove_unused_guard(&self, snapshot: &SnapshotId) -> Result<()> {
         if self.objects_of(snapshot).await?.iter().all(|object| object.kind == ObjectKind::Drop) {
             self.delete(self.guard_path(snapshot), false).await?;

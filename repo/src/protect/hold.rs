@@ -1,7 +1,7 @@
 //! Holds protect a snapshot from DROP SNAPSHOT and retention on every cluster.
 //!
-//! Setting a hold writes it and then checks for a drop marker. A drop writes its marker and then checks for a hold, so
-//! at least one sees the other.
+//! Setting a hold writes the hold object and then checks for a `__drop_` marker. A drop writes its marker and then
+//! checks for a hold, so at least one of the two operations sees the other.
 
 use crate::format::layout::{ObjectKind, SnapshotId, timestamp_in};
 use crate::format::stray::{Stray, is_opaque};
@@ -22,7 +22,7 @@ impl Repository {
         self.check_not_dropped(snapshot).await?;
         self.put_guard(snapshot).await?;
         self.put_small(&path, b"hold\n".to_vec()).await?;
-        // On failure the hold stays: another cluster may have been told that it is set.
+        // If this check fails, keep the hold: another cluster may have set it too and already reported success.
         self.check_not_dropped(snapshot).await
     }
 
@@ -59,7 +59,7 @@ impl Repository {
         self.layout.parse_hold(entry.path()).filter(|_| matches!(entry, Entry::Object(_)))
     }
 
-    /// The entries of the holds folder, and of renamed copies of it, that have a timestamp or unknown content.
+    /// Entries in the holds folder, or a renamed copy, that have a timestamp in their path or whose content is unknown.
     async fn possible_holds(&self, top: &TopLevel) -> Result<Vec<Entry>> {
         let (folder, mut found) = (self.layout.holds(), Vec::new());
         for entry in top.foreign.iter().filter(|entry| entry.path().to_lowercase().starts_with(&folder.to_lowercase()))
@@ -82,7 +82,7 @@ impl Repository {
                 "snapshot {snapshot} is being dropped. If that was interrupted, run DROP SNAPSHOT again to complete it"
             )));
         }
-        // A listing is not atomic: it can show the info and miss the marker of a drop that completes meanwhile.
+        // A listing is not atomic and may miss a concurrent drop's marker, so recheck that `__info_` exists.
         match objects.iter().find(|object| object.kind == ObjectKind::Info) {
             Some(info) if self.exists(&self.layout.path_of(snapshot, info)).await? => Ok(()),
             _ => Err(Error::not_found(format!(

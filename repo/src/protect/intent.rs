@@ -1,9 +1,9 @@
-//! Deletion intents prevent races between a remover (a drop or prune) and a committing backup.
+//! Deletion intents prevent races between a drop or prune and a committing backup.
 //!
-//! A remover writes an intent, then reads all infos, and deletes only objects that the intent lists and no info
-//! references. A backup writes its info, then reads the intents, and then checks that its objects exist. An intent
-//! never expires, because its writer may only be paused: other removers delete it once everything that it lists is
-//! gone.
+//! A drop or prune writes an intent, then reads all `__info_` objects, and deletes only what the intent lists and no
+//! snapshot references. A backup writes its `__info_` object, then reads the intents, and then checks that its objects
+//! exist. An intent never expires, because its writer may only be paused. A later drop or prune deletes the intent once
+//! everything that it lists is gone.
 
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
@@ -18,17 +18,17 @@ use std::collections::BTreeSet;
 
 /// The age at which an unfinished job's objects may be removed, because no job runs this long.
 pub(crate) const ABANDONED_MS: u64 = 7 * 86_400_000;
-/// Entries per list in one stored intent. A larger deletion writes several.
+/// Maximum entries in each list of one stored intent. A larger deletion is split into several intents.
 const ENTRIES_PER_INTENT: usize = 20_000;
 const MAX_INTENT_BYTES: u64 = 16 << 20;
 
 /// A deletion intent: objects that may be deleted at any moment.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Intent {
-    /// Whole pack folders.
+    /// Jobs whose pack folders may be deleted whole.
     pub(crate) pack_prefixes: BTreeSet<PackPrefix>,
     pub(crate) packs: BTreeSet<PackId>,
-    /// Paths of manifest parts and metas.
+    /// Paths of manifest parts and `__meta_` objects.
     pub(crate) objects: BTreeSet<String>,
     /// Whether the intent covers an uncommitted job, which could resume and write the same paths again.
     pub(crate) unfinished: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Intent {
 #[derive(Serialize, Deserialize)]
 struct StoredIntent {
     format: u32,
-    /// Gives identical intents from two removers different names.
+    /// A random value that gives identical intents from two drops or prunes different file names.
     nonce: PackPrefix,
     #[serde(flatten)]
     intent: Intent,
@@ -86,7 +86,7 @@ impl Repository {
         Ok(all)
     }
 
-    /// Removes the intents of crashed removers once they can do no harm. `store_ms` is the store's time, if known.
+    /// Removes intents whose objects are all gone. An `unfinished` one must also be a week old at `store_ms`.
     pub(crate) async fn remove_spent_intents(&self, store_ms: Option<u64>) -> Result<()> {
         for object in self.intents().await? {
             let intent = self.read_intent(&object.path).await?;

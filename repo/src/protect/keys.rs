@@ -1,7 +1,7 @@
 //! Checks the key objects of an open repository, and changes its passphrase.
 //!
-//! A change writes the new key object, reads it back, and only then deletes those that it listed at the start. After a crash
-//! at any step the old or the new passphrase works. Of two concurrent changes, the later write always survives.
+//! A change writes the new key object, reads it back, and only then deletes the key objects that existed at its start.
+//! After a crash at any step the old or the new passphrase works. Of two concurrent changes, the later write survives.
 
 use crate::crypto::unlock::{REWRITE_ADVICE, no_key_object, read_keys};
 use crate::crypto::{Credential, KeyObject};
@@ -15,7 +15,7 @@ impl Repository {
         let Some(master) = self.master_key() else { return Ok(Vec::new()) };
         let keys = read_keys(&*self.store, &self.layout).await?;
         if keys.is_empty() {
-            // An unmounted file system lists as empty.
+            // Rule out an unmounted file system, which also lists as empty.
             self.check_there().await?;
             return Ok(vec![(self.layout.keys(), no_key_object(&self.layout))]);
         }

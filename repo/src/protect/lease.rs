@@ -1,8 +1,8 @@
 //! Leases tell other clusters what a running backup or restore needs.
 //!
-//! A job writes its lease and then checks that the snapshots it reads still exist. A remover deletes an info and then reads
-//! the leases, so at least one sees the other. Leases only keep jobs from failing: committed snapshots are protected by
-//! [`crate::protect::intent`], which does not depend on time.
+//! A job writes its lease and then checks that the snapshots it reads still exist. A drop deletes the `__info_` object
+//! and then reads the leases, so at least one sees the other. Leases only keep jobs from failing: committed snapshots
+//! are protected by [`crate::protect::intent`], which does not depend on time.
 
 use crate::FORMAT_VERSION;
 use crate::format::info::{parse_json, to_json_within};
@@ -34,10 +34,10 @@ pub struct Lease {
     pub reads: Vec<SnapshotId>,
 }
 
-/// The objects of a running backup.
+/// Identifies the objects that a running backup writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSnapshot {
-    /// The snapshot's id, which locates its manifest parts and meta.
+    /// The snapshot's id, which locates its manifest parts and `__meta_` object.
     pub snapshot: SnapshotId,
     /// The prefix of its packs.
     pub pack_prefix: PackPrefix,
@@ -58,7 +58,7 @@ pub(crate) struct FoundLease {
     pub(crate) remaining_ms: u64,
 }
 
-/// The cluster that is about to delete something.
+/// The state of the cluster that runs a drop or prune, used to decide which leases have expired.
 #[derive(Debug, Clone, Default)]
 pub struct Remover {
     /// The cluster's clock. Used for lease expiry only in a dry run, because reading the store's clock takes a write.
@@ -116,8 +116,8 @@ impl Repository {
         Ok(found)
     }
 
-    /// The store's current time, read from the modification time of a probe object. The probe is an expired lease, so
-    /// PRUNE removes one that a crash leaves.
+    /// The store's current time, read from the modification time of a probe object. The probe is written as an expired
+    /// lease, so that PRUNE removes it if a crash leaves it behind.
     pub(crate) async fn store_time(&self, cache: &mut Option<u64>) -> Result<u64> {
         if let Some(now_ms) = *cache {
             return Ok(now_ms);

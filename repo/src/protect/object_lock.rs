@@ -1,13 +1,13 @@
 //! S3 Object Lock for snapshots.
 //!
 //! A backup locks its objects when it commits, so a failed upload leaves nothing locked. It extends the locks of the
-//! packs that it reuses, and locks its info last: a locked info implies that everything it needs is locked at least as
-//! long.
+//! packs that it reuses, and locks `__info_` last: a locked `__info_` implies that all the snapshot's objects are
+//! locked at least as long.
 //!
 //! `__repo_info` is locked with every snapshot. Drops and prunes read its lock to learn that the repository uses Object
-//! Lock, so that even a cluster that attached without the property does not hide locked objects behind delete markers.
-//! S3 hides locks from credentials that may not read them, so an ordinary object, the lock probe, also records the use
-//! of Object Lock. If the probe exists and locks are hidden, nothing is removed.
+//! Lock, so that even a cluster that attached without Object Lock settings does not hide locked objects behind delete
+//! markers. S3 hides locks from credentials that may not read them, so an ordinary object, `__probe_locks`, also
+//! records the use of Object Lock. If that object exists and locks are hidden, nothing is removed.
 
 use crate::crypto::MAX_KEY_OBJECT_BYTES;
 use crate::crypto::unlock::read_keys;
@@ -73,7 +73,7 @@ impl Repository {
         self.object_lock
     }
 
-    /// If this handle locks snapshots, records that in the repository for clusters that cannot see locks. Idempotent.
+    /// If this handle locks snapshots, writes `__probe_locks` to tell clusters that cannot see locks. Idempotent.
     pub async fn record_object_lock(&self) -> Result<()> {
         let path = self.layout.lock_probe();
         if self.object_lock.is_none() || self.exists(&path).await? {
@@ -82,14 +82,14 @@ impl Repository {
         self.put_small(&path, b"This repository uses S3 Object Lock. Do not delete this object.\n".to_vec()).await
     }
 
-    /// A handle that respects locks, and deletes object versions if the repository has ever been locked. `Denied` if it uses
-    /// Object Lock and these credentials cannot see locks.
+    /// Returns a handle that respects locks, and deletes object versions if the repository has ever been locked.
+    /// `Denied` if the repository uses Object Lock and these credentials cannot see locks.
     pub(crate) async fn lock_aware(&self) -> Result<Repository> {
         let (info, probe) = (self.layout.repo_info(), self.layout.lock_probe());
         let state = self.lock_state(&info).await?;
         let lock_support = match state.retention {
             Some(_) => LockSupport::Visible,
-            // Check the probe first: unlike the probe, `__repo_info` may predate the bucket's versioning.
+            // Check `__probe_locks` first, because `__repo_info` may predate the bucket's versioning.
             None => match self.lock_support_of(&probe).await? {
                 Some(support) => support,
                 None => self.lock_support_of(&info).await?.unwrap_or(LockSupport::Absent),
@@ -121,7 +121,7 @@ impl Repository {
         }
     }
 
-    /// A warning if these credentials could not see a lock that was set outside Coffer.
+    /// A warning that locks set outside Coffer were not checked, if these credentials cannot see locks.
     pub(crate) fn hidden_locks_warning(&self) -> Option<String> {
         (self.lock_support == LockSupport::Hidden).then(|| {
             "The bucket is versioned and these credentials lack s3:GetObjectRetention, so locks were not checked. A locked \
@@ -136,7 +136,7 @@ impl Repository {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         match if_present(self.store.lock_state(path).await) {
-            // The broker predates Object Lock support.
+            // A broker that predates Object Lock support cannot report locks, so assume that there is none.
             Err(error) if error.kind() == ErrorKind::NotSupported && !self.purges => Ok(LockState::default()),
             state => Ok(state.context(|| format!("read the lock of '{path}'"))?.unwrap_or_default()),
         }
@@ -193,8 +193,8 @@ impl Repository {
         self.lock_shared(&self.layout.repo_info(), retention).await?;
         if self.is_encrypted() {
             for (path, _) in read_keys(&*self.store, &self.layout).await? {
-                // A passphrase change may remove the key object meanwhile. That change gives the new key object the
-                // same lock as `__repo_info`.
+                // Ignore a key object that a concurrent passphrase change removed. That change gives the new key object
+                // the same lock as `__repo_info`.
                 if_present(self.lock_shared(&path, retention).await)?;
             }
         }
@@ -234,7 +234,7 @@ impl Repository {
         self.lock_object(path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock(path)))
     }
 
-    /// The packs that a compliance snapshot must not reuse, because they are locked in governance mode.
+    /// Which of `packs` a backup in compliance mode must not reuse, because they are locked only in governance mode.
     pub(crate) async fn weakly_locked(&self, packs: Vec<PackId>) -> Result<BTreeSet<PackId>> {
         if self.object_lock.is_none_or(|lock| lock.mode != LockMode::Compliance) {
             return Ok(BTreeSet::new());

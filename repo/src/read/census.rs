@@ -10,7 +10,7 @@ use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 
-/// Maximum entries of an unknown folder to search for snapshots. A larger folder counts as a stray.
+/// Maximum entries of an unknown folder to search for snapshots. A larger folder is reported as a [`Stray`].
 const MAX_SEARCHED_ENTRIES: usize = 100_000;
 const SNAPSHOT: &str = "a snapshot";
 
@@ -18,7 +18,7 @@ const SNAPSHOT: &str = "a snapshot";
 pub(crate) struct TopLevel {
     /// The labels that have a folder, sorted.
     pub(crate) labels: Vec<String>,
-    /// Entries that Coffer did not write, except OS and tool litter such as `.DS_Store`.
+    /// Entries that Coffer did not write, except files that an OS or tool leaves behind, such as `.DS_Store`.
     pub(crate) foreign: Vec<Entry>,
 }
 
@@ -70,7 +70,7 @@ impl Repository {
         Ok(LabelFolder { label: label.to_owned(), objects, stray })
     }
 
-    /// The folders and strays whose label or name starts with `prefix`.
+    /// Lists the snapshot folders and the [`Stray`] entries whose label or name starts with `prefix`.
     pub(crate) async fn census(&self, top: &TopLevel, prefix: &str) -> Result<Census> {
         let labels = top.labels.iter().filter(|label| label.starts_with(prefix)).cloned().collect();
         let folders = concurrently(labels, |label| self.folder_or_stray(label).boxed()).await?;
@@ -80,7 +80,7 @@ impl Repository {
         Ok(Census { folders, strays })
     }
 
-    /// Lists all snapshot folders and strays of the repository, including strays among the holds.
+    /// Lists all snapshot folders and [`Stray`] entries of the repository, including entries that may be holds.
     pub(crate) async fn full_census(&self) -> Result<Census> {
         let top = self.top_level().await?;
         let mut census = self.census(&top, "").await?;
@@ -91,7 +91,7 @@ impl Repository {
         Ok(census)
     }
 
-    /// Lists the folder and strays of one label. The top level is listed only if the label's folder is empty.
+    /// Lists the folder and [`Stray`] entries of one label. The top level is listed only if that folder is empty.
     pub(crate) async fn census_of(&self, label: &str) -> Result<Census> {
         let folder = self.label_folder(label).await?;
         let mut strays = Vec::from_iter(folder.stray.clone());
@@ -108,7 +108,7 @@ impl Repository {
         Ok(self.full_census().await?.strays)
     }
 
-    /// Removes the links to the folders of these labels that a sweep has just emptied. They would count as strays.
+    /// Removes symbolic links to just-emptied folders of `labels`, which would otherwise be reported as [`Stray`].
     pub(crate) async fn remove_emptied_links(&self, labels: BTreeSet<&str>) -> Result<()> {
         if labels.is_empty() || !self.raw.may_be_mount_point() {
             return Ok(());
@@ -134,7 +134,7 @@ impl Repository {
         let mut strays = Vec::new();
         for entry in foreign {
             match entry {
-                // A repository inside this one has its own packs.
+                // Skip a nested repository: its snapshots reference only its own packs.
                 Entry::Folder(path) if repository_of(self.layout.below_root(path)).is_some() => {}
                 _ if stray::may_be_snapshot(self.layout.root(), entry) => {
                     strays.push(Stray::of(&self.layout, entry, SNAPSHOT));

@@ -1,6 +1,6 @@
 //! The health record, which stores verification results for SHOW SNAPSHOT and for backups on every cluster.
 //!
-//! A writer merges all records, stores the result under a new name, and then deletes the ones it merged. Concurrent
+//! A writer merges all records, stores the result under a new name, and then deletes the records it merged. Concurrent
 //! writers leave one record each, and readers take the union, so known damage is never lost.
 
 use crate::FORMAT_VERSION;
@@ -38,7 +38,7 @@ impl PackDamage {
     }
 }
 
-/// What is known about one snapshot. Times are milliseconds since 1970 UTC, or 0 for never.
+/// The verification results of one snapshot. Times are milliseconds since 1970 UTC, or 0 for never.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SnapshotHealth {
@@ -46,10 +46,10 @@ pub struct SnapshotHealth {
     pub checked_ms: u64,
     /// Every byte of the snapshot has been read since this time.
     pub verified_ms: u64,
-    /// Describes damage to its info, meta or manifests.
+    /// Describes damage to the snapshot's `__info_`, `__meta_` or manifest parts.
     #[serde(skip_serializing_if = "is_default")]
     pub metadata_damage: Option<String>,
-    /// Describes damage to its packs.
+    /// Describes damage to the snapshot's packs.
     #[serde(skip_serializing_if = "is_default")]
     pub data_damage: Option<String>,
 }
@@ -68,21 +68,21 @@ impl SnapshotHealth {
     }
 }
 
-/// The union of the stored records.
+/// The verification results of a repository, merged from all its stored health records.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) packs: BTreeMap<PackId, PackDamage>,
     pub(crate) snapshots: BTreeMap<SnapshotId, SnapshotHealth>,
     /// The records that the next write replaces.
     sources: BTreeSet<Checksum>,
-    /// Records that are corrupt. They stay as evidence that damage may have been forgotten.
+    /// The corrupt records. They are not deleted, because they show that earlier findings may have been lost.
     pub(crate) corrupt: BTreeSet<Checksum>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Record {
     format: u32,
-    /// Gives identical records from two writers different names.
+    /// A random value that gives identical records from two writers different file names.
     nonce: PackPrefix,
     replaces: BTreeSet<Checksum>,
     packs: Vec<PackDamage>,

@@ -1,7 +1,7 @@
 //! Decides which objects under one label and timestamp belong to a backup job. Pure.
 //!
-//! Two clusters can use the same label in the same second, so an object's name does not identify its job. Its content does:
-//! each records the job's random pack prefix, except older manifest parts, which reference packs only under it. An object
+//! Two clusters can use the same label in the same second, so only an object's content identifies its job. Each object
+//! records the job's random pack prefix, except older manifest parts, which reference only their job's packs. An object
 //! is deleted only on such evidence. Cleanup after a cancelled job and DROP SNAPSHOT both call [`decide`].
 
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotObject};
@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 pub(crate) struct Evidence {
     /// Pack prefixes of the job that wrote the object.
     pub(crate) jobs: BTreeSet<PackPrefix>,
-    /// For an info: the other jobs whose packs the snapshot uses.
+    /// For an `__info_` object: the other jobs whose packs the snapshot uses.
     pub(crate) shared: BTreeSet<PackPrefix>,
-    /// File names that an info or a drop marker lists.
+    /// File names that an `__info_` object or a `__drop_` marker lists.
     pub(crate) names: BTreeSet<String>,
-    /// Tablets that a meta or a manifest part lists.
+    /// Tablets that a `__meta_` object or a manifest part lists.
     pub(crate) tablets: BTreeSet<u64>,
     /// Packs that a manifest part references.
     pub(crate) packs: BTreeSet<PackId>,
@@ -40,7 +40,7 @@ pub(crate) enum Owner {
     Snapshot { expired: bool },
 }
 
-/// The objects that belong to the owner and may be deleted.
+/// The objects that belong to an [`Owner`] and may be deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Owned<'a> {
     /// Jobs whose pack folders belong to the owner.
@@ -55,7 +55,7 @@ impl Owned<'_> {
 }
 
 impl Surveyed {
-    /// Whether the object is an info or a drop marker, each of which represents a whole job.
+    /// Whether this is an `__info_` object or a `__drop_` marker, either of which identifies all objects of a job.
     pub(crate) fn is_root(&self) -> bool {
         matches!(self.object.kind, ObjectKind::Info | ObjectKind::Drop)
     }
@@ -84,7 +84,7 @@ pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
         Owner::Snapshot { expired } => claim_of_snapshot(folder, expired),
     };
     let mut others = Evidence::default();
-    // Process infos and drop markers first, because they reference metas.
+    // Process `__info_` and `__drop_` objects first, because they reference the `__meta_` objects.
     for found in folder.iter().filter(|found| found.is_root()).chain(folder.iter().filter(|found| found.is_meta())) {
         if found.matches(&claim) { claim.include(found) } else { others.include(found) }
     }
@@ -96,7 +96,7 @@ pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
         if found.is_meta() || !jobs.is_empty() {
             return found.matches(&claim);
         }
-        // An older part without files is the same object for every job that has the same tablet ids.
+        // An older manifest part without files has no pack prefix, so attribute it to a job by its tablet ids.
         let lists = |job: &Evidence| !tablets.is_empty() && tablets.is_subset(&job.tablets);
         (found.matches(&claim) || lists(&claim)) && !lists(&others)
     };
@@ -106,7 +106,7 @@ pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
 /// Collects the evidence that identifies the job whose snapshot DROP SNAPSHOT targets.
 fn claim_of_snapshot(folder: &[Surveyed], expired: bool) -> Evidence {
     let roots = || folder.iter().filter(|found| found.is_root());
-    // An intact info next to a damaged or half-dropped snapshot may be another cluster's backup.
+    // If a snapshot here is damaged or half dropped, spare any intact `__info_`: it may be another cluster's backup.
     let is_broken = |found: &Surveyed| found.damaged || found.object.kind == ObjectKind::Drop;
     let any_broken = roots().any(is_broken);
     let takes_all = match roots().next() {
@@ -119,8 +119,8 @@ fn claim_of_snapshot(folder: &[Surveyed], expired: bool) -> Evidence {
     claim
 }
 
-/// Whether nothing indicates a second job. A committed job has written a meta, so without a readable one the remaining
-/// parts could all belong to a job that is still running.
+/// Whether all objects in `folder` appear to come from one job. Without an intact `__meta_` object, the manifest parts
+/// could belong to a job that is still running, so the snapshot must be `expired`.
 fn has_one_writer(folder: &[Surveyed], expired: bool) -> bool {
     let jobs: BTreeSet<&PackPrefix> = folder.iter().flat_map(|found| &found.evidence.jobs).collect();
     let metas: Vec<&Surveyed> = folder.iter().filter(|found| found.is_meta()).collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Maximum entries of a location to scan. A location with more needs an explicit repository name.
 const MAX_ENTRIES: usize = 100_000;
 
-/// The names of all repositories directly at the location of `store`, in order. One listing of one level.
+/// The sorted names of all repositories directly at the location of `store`. Costs one non-recursive listing.
 pub async fn repositories_at(store: &dyn Store) -> Result<Vec<String>> {
     let mut entries = store.entries("", false).await.context(|| "list the location")?;
     let (mut names, mut seen) = (Vec::new(), 0);
@@ -44,8 +44,8 @@ pub async fn misplaced(store: &dyn Store, location: &str) -> Result<Option<Strin
             segments[..at].join("/")
         )));
     }
-    // Also check the content, because a link or mount point may have any name. Other errors surface when the location
-    // is used.
+    // Also look for `__repo_info`, because a link or mount point may have any name. Permanent errors are ignored here;
+    // they surface when the location is used.
     Ok(unless_transient(store.stat(REPO_INFO).await).context(|| "look at the location")?.ok().map(|_| {
         format!(
             "the location is a repository's own folder, because it holds {REPO_INFO}; give the folder that contains \

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// Maximum snapshots, including unfinished ones, in a listing.
 pub const MAX_SNAPSHOTS: usize = 1_000_000;
-/// Maximum concurrent label listings and info reads.
+/// Maximum concurrent label listings and reads of `__info_` objects.
 const MAX_CONCURRENT_READS: usize = 32;
 
 /// A snapshot in a listing.
@@ -34,20 +34,20 @@ pub struct SnapshotEntry {
 /// Whether a snapshot can be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SnapshotStatus {
-    /// The snapshot's info exists.
+    /// The snapshot's `__info_` object exists.
     Complete,
     /// A job is still writing the snapshot, or abandoned it.
     Incomplete,
-    /// More than one info: two clusters used the same label in the same second, and one is withdrawing.
+    /// Several `__info_` objects exist: two clusters used the label in the same second, and one is undoing its backup.
     Contested,
 }
 
-/// A listed snapshot, with the result of reading its info.
+/// A listed snapshot, with the result of reading its `__info_` object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspected {
     /// The snapshot.
     pub entry: SnapshotEntry,
-    /// Why a complete snapshot's info is unusable.
+    /// Why the `__info_` object of a complete snapshot is unusable.
     pub damage: Option<Error>,
 }
 
@@ -55,9 +55,9 @@ pub struct Inspected {
 pub(crate) type Folder = Vec<(SnapshotObject, u64)>;
 
 impl Repository {
-    /// All snapshots by label and timestamp, unfinished ones too.
+    /// All snapshots, including unfinished ones, ordered by label and timestamp.
     ///
-    /// One listing of the root folder, which does not walk the packs, and one of the folder of each label.
+    /// Costs one listing of the root folder, which does not walk the packs, and one listing per label.
     pub async fn snapshots(&self) -> Result<Vec<SnapshotEntry>> {
         let repository = self.clone();
         let of_label = move |label: String| {
@@ -67,7 +67,7 @@ impl Repository {
         self.gather(self.labels().await?.into_iter().map(of_label)).await
     }
 
-    /// All snapshots with this label. One listing of its folder.
+    /// All snapshots with this label. Costs one listing.
     pub async fn snapshots_of(&self, label: &str) -> Result<Vec<SnapshotEntry>> {
         check_label(label)?;
         let infos = infos(self.folder(label).await?);
@@ -90,7 +90,7 @@ impl Repository {
         Ok(together)
     }
 
-    /// Every info of the repository. One listing for each label, none of packs.
+    /// Every `__info_` object of the repository. Costs one listing per label, and does not walk the packs.
     pub(crate) async fn all_infos(&self) -> Result<Vec<(SnapshotId, SnapshotObject)>> {
         let repository = self.clone();
         let of_label = move |label: String| {
@@ -105,7 +105,7 @@ impl Repository {
         self.gather(self.labels().await?.into_iter().map(of_label)).await
     }
 
-    /// The labels that have a folder, in order. One listing, which does not walk the packs.
+    /// The sorted labels that have a folder. Costs one listing, which does not walk the packs.
     pub async fn labels(&self) -> Result<Vec<String>> {
         Ok(self.top_level().await?.labels)
     }
@@ -122,7 +122,7 @@ impl Repository {
         Ok(self.snapshots_of(label).await?.iter().any(|entry| entry.status != SnapshotStatus::Incomplete))
     }
 
-    /// The info of a complete snapshot.
+    /// Reads the `__info_` object of a complete snapshot.
     pub async fn read_info(&self, snapshot: &SnapshotId) -> Result<SnapshotInfo> {
         let mut infos = self.objects_of(snapshot).await?;
         infos.retain(|object| object.kind == ObjectKind::Info);
@@ -182,7 +182,7 @@ impl Repository {
         Ok(stored)
     }
 
-    /// Reads an info found by a listing. Returns `NotFound` only if a new listing confirms that it is gone.
+    /// Reads an `__info_` object found by a listing. `NotFound` only if a new listing confirms that it is gone.
     pub(crate) async fn read_listed(&self, id: &SnapshotId, info: &SnapshotObject) -> Result<StoredInfo<SnapshotInfo>> {
         if let Some(stored) = if_present(self.read_stored_info(id, info).await)? {
             return Ok(stored);
@@ -211,13 +211,13 @@ impl Repository {
         Ok((path, bytes))
     }
 
-    /// The objects with a snapshot's label and timestamp, except its guard.
+    /// The objects with a snapshot's label and timestamp, except the dummy manifest part of `protect::guard`.
     pub(crate) async fn objects_of(&self, snapshot: &SnapshotId) -> Result<Vec<SnapshotObject>> {
         let objects = self.folder(snapshot.label()).await?.into_iter().map(|(object, _)| object);
         Ok(objects.filter(|object| object.timestamp == snapshot.timestamp()).collect())
     }
 
-    /// The objects in the folder of a label, except guards.
+    /// The objects in the folder of a label, except the dummy manifest parts of `protect::guard`.
     pub(crate) async fn folder(&self, label: &str) -> Result<Folder> {
         self.listing(label).await.map(without_guards)
     }
@@ -231,7 +231,7 @@ pub(crate) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
     listing.into_iter().filter(|(object, _)| !object.is_guard()).map(|(object, stat)| (object, stat.bytes)).collect()
 }
 
-/// A label's infos by timestamp. A timestamp without any is an incomplete snapshot.
+/// Groups a label's `__info_` objects by timestamp. An empty list means an incomplete snapshot.
 pub(crate) fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
     let mut infos: BTreeMap<String, Vec<SnapshotObject>> = BTreeMap::new();
     for (object, _) in folder {

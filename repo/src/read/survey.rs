@@ -25,7 +25,7 @@ impl Repository {
             }
         }
         let mut folder: Vec<Surveyed> = self.gather(reads.into_iter()).await?;
-        // A salvaged prefix may itself be damaged, so it counts only when an intact object confirms it.
+        // A pack prefix recovered from a damaged object may be wrong, so keep it only if an intact object confirms it.
         let intact = folder.iter().filter(|found| !found.damaged);
         let confirmed: BTreeSet<PackPrefix> = intact.flat_map(|found| found.evidence.jobs.clone()).collect();
         for found in &mut folder {
@@ -78,7 +78,7 @@ impl Repository {
     }
 }
 
-/// Extracts ownership evidence from a JSON object; `None` for an info that was copied here from another snapshot.
+/// Extracts ownership evidence from a JSON object; `None` for an `__info_` object copied here from another snapshot.
 fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path: &str) -> Result<Option<Evidence>> {
     let mut shared = BTreeSet::new();
     let (prefixes, names) = match kind {

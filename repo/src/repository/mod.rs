@@ -39,7 +39,7 @@ pub enum Opened {
 /// How long new snapshots are locked with S3 Object Lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectLock {
-    /// Who can lift a lock early.
+    /// The lock mode, which decides whether a lock can be lifted early.
     pub mode: LockMode,
     /// The lock duration, counted from the commit.
     pub period_ms: u64,
@@ -59,9 +59,9 @@ pub struct Repository {
     info_is_stored: bool,
     pub(crate) lists_by_folder: bool,
     pub(crate) object_lock: Option<ObjectLock>,
-    /// Whether deletes remove object versions and respect locks; see `object_lock`.
+    /// Whether deletes remove object versions and respect locks; see `protect::object_lock`.
     pub(crate) purges: bool,
-    /// Whether the bucket supports object locks, even if the repository never used them; see `object_lock`.
+    /// Whether the bucket supports locks and these credentials can see them; see `protect::object_lock`.
     pub(crate) lock_support: LockSupport,
 }
 
@@ -82,7 +82,7 @@ impl Repository {
         Repository::create_with(store, name, now_ms, &Credential::None).await
     }
 
-    /// Like [`Repository::create`]. With a passphrase a new repository is encrypted, and an existing one must be.
+    /// Like [`Repository::create`]. With a passphrase, encrypts a new repository and rejects an existing plain one.
     pub async fn create_with(
         store: Arc<dyn Store>,
         name: &str,
@@ -213,7 +213,7 @@ impl Repository {
         self.master.is_some()
     }
 
-    /// The key that opens this repository again without Argon2; `None` if it is plain.
+    /// The master key, which reopens this repository without an Argon2 run; `None` if it is not encrypted.
     pub fn master_key(&self) -> Option<&MasterKey> {
         self.master.as_ref()
     }
@@ -254,7 +254,7 @@ impl Repository {
         }
     }
 
-    /// The same repository through another connection to its storage. Makes no request.
+    /// A handle to the same repository that uses `store` as its connection. Makes no request.
     pub fn through(&self, store: Arc<dyn Store>) -> Result<Repository> {
         let plain = Repository { raw: Arc::clone(&store), store, ..self.clone() };
         match self.master.clone() {
@@ -341,7 +341,7 @@ pub(crate) async fn put_key(store: &dyn Store, layout: &Layout, key: &KeyObject)
 
 enum Stored {
     Info(RepositoryInfo),
-    /// The object exists but cannot be read.
+    /// `__repo_info` exists but cannot be read, as in an archive storage class.
     Archived,
     Missing,
 }

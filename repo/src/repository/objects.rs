@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const PARALLEL: usize = 16;
 /// Maximum entries in any folder except the pack folders.
 pub(crate) const MAX_SMALL_OBJECTS: usize = 1_000_000;
-/// Listing all packs at once is preferred to one listing per job, up to this many packs per wanted job.
+/// One listing of all packs replaces one listing per job if there are at most this many packs per requested job.
 const PACKS_PER_LISTING: usize = 500;
 
 #[derive(Debug, Clone, Copy)]
@@ -64,10 +64,10 @@ impl Repository {
         Ok(if_present(self.store.stat(path).await).context(|| format!("look for '{path}'"))?.is_some())
     }
 
-    /// All entries below `folder`, except OS and tool litter.
+    /// All entries below `folder`, except files that an OS or tool left behind.
     pub(crate) async fn small_entries(&self, folder: &str) -> Result<Vec<Entry>> {
         let mut entries = self.entries_in(folder, true).await?;
-        // Keep holds, whose label may look like litter.
+        // Always keep holds, because a valid label may look like the name of such an OS or tool file.
         entries.retain(|entry| {
             self.layout.parse_hold(entry.path()).is_some() || !is_litter(self.layout.below_root(entry.path()))
         });
@@ -124,7 +124,7 @@ impl Repository {
         if !self.purges {
             return self.store.delete(&path, recursive).await.context(doing);
         }
-        // Callers check a folder's visible objects for locks, so any locked versions that remain are already hidden.
+        // A recursive delete may leave locked versions: callers check visible objects for locks, so these are hidden.
         if self.store.purge(&path, recursive).await.context(doing)? == 0 || recursive {
             return Ok(());
         }

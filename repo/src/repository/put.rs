@@ -12,8 +12,8 @@ impl Repository {
         self.put(path, from_bytes(bytes), options, || None).await
     }
 
-    /// Writes an object whose body records read errors in `failure`. The returned error says whether the source or the
-    /// storage failed; a source error keeps its kind.
+    /// Writes an object. `failure` returns the error, if any, from reading the source of `body`. The returned error
+    /// says whether the source or the storage failed; a source error keeps its kind.
     pub(crate) async fn put(
         &self,
         path: &str,
@@ -41,7 +41,7 @@ impl Repository {
             None => put.map_err(as_storage_error).context(|| format!("write '{path}'"))?.bytes,
         };
         match options.length_hint.filter(|bytes| *bytes != stored) {
-            // The sender's bytes are intact, so another attempt may succeed.
+            // Return a transient error: the source bytes are intact, so another attempt may succeed.
             Some(bytes) => Err(Error::unavailable(format!(
                 "'{path}' has {stored} bytes in the storage after {bytes} were written"
             ))),

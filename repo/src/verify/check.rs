@@ -18,10 +18,10 @@ use std::ops::Range;
 const FULL_READS: usize = 4;
 /// Bytes read first from the end of a pack: enough for a trailer of 5,000 blobs, or all of a small pack.
 const TAIL_BYTES: u64 = 256 << 10;
-/// Maximum lost ranges per pack. Further ones extend the last range.
+/// Maximum lost byte ranges recorded per pack. Further lost blobs extend the last range.
 const MAX_LOST_RANGES: usize = 256;
 
-/// Receives the number of bytes checked since its last call.
+/// A callback that receives the number of bytes checked since the previous call.
 type Progress<'a> = &'a (dyn Fn(u64) + Sync);
 
 /// What the manifests expect of a pack.
@@ -29,7 +29,7 @@ type Progress<'a> = &'a (dyn Fn(u64) + Sync);
 pub struct PackContents {
     /// The pack.
     pub id: PackId,
-    /// Its size in the listing; 0 if it is not listed.
+    /// The pack's size according to the listing; 0 if the pack is not listed.
     pub bytes: u64,
     /// The referenced blobs, by offset.
     pub blobs: Vec<BlobEntry>,
@@ -68,7 +68,7 @@ impl Repository {
         };
         let Err(problem) = damage_of(checked.await)? else { return Ok(None) };
         let lost = if problem == MISSING { pack.blobs.clone() } else { self.lost_blobs(&path, pack).await? };
-        // An unmounted file system would make every pack look missing.
+        // Check that the repository is still mounted; otherwise every pack would look missing.
         self.check_there().await?;
         Ok(Some(PackDamage { pack: pack.id, problem, lost: ranges_of(&lost) }))
     }
@@ -104,7 +104,7 @@ impl Repository {
 
     async fn lost_blobs(&self, path: &str, pack: &PackContents) -> Result<Vec<BlobEntry>> {
         let mut hasher = RangeHasher::new(pack.blobs.clone());
-        // A damaged chunk of an encrypted pack ends the stream. The blobs that it did not reach may be intact.
+        // A damaged chunk of an encrypted pack ends the stream, so the blobs after it are reread one by one.
         let interrupted = damage_of(self.hash_range(path, 0..pack.end(), &mut hasher, &|_| ()).await)?.is_err();
         let doubtful = hasher.results().filter(|(_, matches)| *matches != Some(true)).collect();
         let retry = |(blob, matches): (BlobEntry, Option<bool>)| {
@@ -152,7 +152,7 @@ pub(super) fn footer_in(tail: &[u8], pack: &PackContents, path: &str) -> Result<
     Ok(footer)
 }
 
-/// Joins adjacent blobs, which must be sorted by offset.
+/// Merges adjacent blobs into at most `MAX_LOST_RANGES` byte ranges. `blobs` must be sorted by offset.
 fn ranges_of(blobs: &[BlobEntry]) -> Vec<(u64, u64)> {
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for blob in blobs {

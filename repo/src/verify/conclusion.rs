@@ -1,4 +1,4 @@
-//! The last step of a verification: confirms the suspects, describes the damage and records the result.
+//! The last step of a verification: rechecks the packs that failed, describes the damage and records the result.
 
 use super::check::PackContents;
 use super::impact::Impact;
@@ -38,16 +38,16 @@ impl Examiner for Repository {
 pub struct Stamp {
     /// When the verification began.
     pub checked_ms: u64,
-    /// Present if the verification completes a read of every pack.
+    /// `Some` if every pack has been read in full once this verification ends.
     pub verified: Option<Verified>,
 }
 
 /// Every byte of the snapshots committed up to `committed_ms` has been read since `since_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verified {
-    /// When the first of the reads began.
+    /// When the earliest of the pack reads began.
     pub since_ms: u64,
-    /// [`Inventory::newest_ms`] at that time.
+    /// The value of [`Inventory::newest_ms`] at `since_ms`.
     pub committed_ms: u64,
 }
 
@@ -68,15 +68,15 @@ impl Repository {
         let confirmed: BTreeSet<PackId> = examined.values().flatten().map(|damage| damage.pack).collect();
         health.packs.extend(examined.into_values().flatten().map(|damage| (damage.pack, damage)));
         if stamp.is_some() && !confirmed.is_empty() {
-            // Write the health record before assessing the impact. A backup commits and then reads the record, so
-            // either the backup sees the damage or the assessment sees the backup. A permanent error recurs in the
-            // write below.
+            // Write the health record before looking for affected snapshots. A backup commits and then reads the
+            // record, so either the backup sees the damage or `impact` sees the backup. A permanent error is ignored
+            // here, because the final write reports it.
             unless_transient(self.write_health(&mut health).await)?.ok();
         }
         let mut impact = self.impact(&health.packs, &confirmed).await?;
         let top = self.top_level().await?;
         if !self.strays_among(&top.foreign).await?.is_empty() {
-            // A stray may be a snapshot with known damage. Keep that record for when it is readable again.
+            // An unrecognized entry may be a renamed snapshot, so keep the health records of unlisted labels.
             let is_unlisted =
                 |id: &&SnapshotId| top.labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_err();
             impact.unreadable.extend(health.snapshots.keys().filter(is_unlisted).cloned());
@@ -118,8 +118,8 @@ impl Repository {
         Ok(report)
     }
 
-    /// Checks each suspect pack against the blobs that any snapshot expects in it. Skips packs that no readable
-    /// manifest names.
+    /// Rechecks each pack in `suspects` against the blobs that any snapshot expects in it. Skips packs that no readable
+    /// manifest references.
     async fn examine_suspects(
         &self,
         suspects: &BTreeSet<PackId>,
@@ -161,7 +161,7 @@ fn update(health: &mut Health, inventory: &Inventory, impact: &Impact, labels: &
             known.verified_ms = known.verified_ms.max(verified.since_ms);
         }
     }
-    // A label in scope may have been dropped and used again.
+    // Forget dropped snapshots. A verified label may have been dropped and reused, so compare its full ids.
     let in_scope: BTreeSet<&str> = inventory.snapshots.keys().map(SnapshotId::label).collect();
     health.snapshots.retain(|id, _| match in_scope.contains(id.label()) {
         true => inventory.snapshots.contains_key(id),

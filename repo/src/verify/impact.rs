@@ -19,7 +19,7 @@ pub(super) struct Impact {
     pub(super) referenced: BTreeSet<PackId>,
     /// A finding for each referenced pack that is included in the report.
     pub(super) findings: BTreeMap<PackId, Finding>,
-    /// A summary for each affected snapshot.
+    /// A one-line description of the damage for each affected snapshot.
     pub(super) snapshots: BTreeMap<SnapshotId, String>,
     /// Snapshots that may use a damaged pack, but whose references cannot all be read.
     pub(super) unreadable: BTreeSet<SnapshotId>,
@@ -41,7 +41,7 @@ impl Repository {
         Ok(heads)
     }
 
-    /// Assesses all of `damage`, and describes the packs in `reported`.
+    /// Finds the snapshots that the packs in `damage` affect, and builds a finding for each pack in `reported`.
     pub(super) async fn impact(
         &self,
         damage: &BTreeMap<PackId, PackDamage>,

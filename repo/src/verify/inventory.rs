@@ -21,7 +21,7 @@ const MAX_BLOBS: usize = 1_000_000;
 pub struct Inventory {
     /// The selected packs from the requested position on, in order.
     pub packs: Vec<SelectedPack>,
-    /// Where the next inventory starts, if packs remain.
+    /// The `from` position of the next inventory, if packs remain.
     pub next: Option<u64>,
     /// The size of all selected packs.
     pub selected_bytes: u64,
@@ -39,7 +39,7 @@ pub struct Inventory {
     pub(super) findings: Vec<Finding>,
     /// A summary of the first metadata finding for each affected snapshot.
     pub(super) metadata_damage: BTreeMap<SnapshotId, String>,
-    /// Packs that are missing, too short, or were damaged before.
+    /// Packs to recheck in full: they are missing or too short, or an earlier verification found them damaged.
     pub(super) suspects: BTreeSet<PackId>,
 }
 
@@ -55,7 +55,7 @@ pub struct SelectedPack {
 /// A blob's offset, length and hash, which sort in that order.
 type BlobKey = (u64, u64, Checksum);
 
-/// Collects the distinct blobs of the lowest-positioned packs in a range, up to a blob limit.
+/// Collects the distinct blobs of the packs with positions in `first..=last`. Lowers `last` to stay within `limit`.
 pub(super) struct Window {
     first: u64,
     /// The highest position accepted. Lowered when the blob limit evicts a pack.
@@ -130,10 +130,10 @@ impl Repository {
             let PackContents { id, bytes, blobs } = &mut pack.contents;
             *bytes = size(id);
             if request.depth == Depth::Quick {
-                // Only the end of the last blob is compared with the footer.
+                // Keep only the last blob, because a quick check just compares its end with the footer.
                 *blobs = blobs.last().copied().into_iter().collect();
             }
-            // Skip suspect packs here: `conclude` reads them anyway.
+            // Skip packs that already look damaged: `conclude` reads them anyway.
             if !inventory.suspects.contains(id) {
                 inventory.packs.push(pack);
             }
@@ -184,7 +184,7 @@ impl Repository {
         let of_stray = |stray: Stray| Finding { snapshots: [stray.name].into(), ..finding(stray.path, stray.problem) };
         inventory.findings.extend(strays.into_iter().map(of_stray));
         for (path, error) in self.check_keys().await? {
-            // With this key damage the passphrase opens no snapshot, so all snapshots are affected.
+            // A damaged key object may keep the passphrase from opening any snapshot, so mark all as affected.
             let found = finding(path, error.message().to_owned());
             for id in inventory.snapshots.keys() {
                 inventory.metadata_damage.entry(id.clone()).or_insert_with(|| found.summary());
@@ -194,7 +194,7 @@ impl Repository {
         if !self.exists(&self.layout.repo_info()).await? {
             inventory.findings.push(finding(self.layout.repo_info(), MISSING.to_owned()));
         }
-        // An unmounted file system lists as empty.
+        // Check that the repository is still mounted: an unmounted file system lists as empty.
         self.check_there().await?;
         match scope {
             Scope::Label { label, .. } if inventory.snapshots.is_empty() && !has_strays => {

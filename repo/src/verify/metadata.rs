@@ -19,18 +19,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of manifest parts held in memory at once.
 const MAX_CONCURRENT_PARTS: usize = 4;
 
-/// Verification state of a snapshot that was committed, even if its info has since been lost.
+/// Verification state of a snapshot that was committed, even if its `__info_` object has since been lost.
 #[derive(Debug)]
 pub(super) struct SnapshotHead {
     pub(super) id: SnapshotId,
-    /// The snapshot's info object; `None` if it is missing.
+    /// The snapshot's `__info_` object; `None` if it is missing.
     pub(super) info: Option<SnapshotObject>,
     /// The commit time, by the store's clock.
     pub(super) committed_ms: u64,
     pub(super) parts: Vec<String>,
-    /// Pack prefixes of the jobs whose packs the snapshot uses, if the info records them.
+    /// Pack prefixes of the jobs whose packs the snapshot uses, if `__info_` records them.
     jobs: Option<BTreeSet<PackPrefix>>,
-    /// The snapshot's meta and guard objects.
+    /// The snapshot's `__meta_` object and the dummy manifest part of `protect::guard`.
     others: Vec<SnapshotObject>,
     /// The path and problem of each damaged object found so far.
     pub(super) damage: Vec<(String, String)>,
@@ -69,7 +69,7 @@ impl SnapshotHead {
     }
 }
 
-/// `database.table.partition` by partition id.
+/// Maps each partition id of the snapshot to its name, as `database.table.partition`.
 pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
     let all = info.tables.iter().flat_map(|table| table.partitions.iter().map(move |partition| (table, partition)));
     all.map(|(table, partition)| (partition.id, format!("{}.{}.{}", info.database, table.name, partition.name)))
@@ -77,7 +77,7 @@ pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
 }
 
 impl Repository {
-    /// The snapshots and strays in `scope`. Snapshots that are still being written or are already dropped are left out.
+    /// The snapshots and [`Stray`] entries in `scope`, without snapshots that are still being written or were dropped.
     pub(super) async fn heads(&self, scope: &Scope) -> Result<(Vec<SnapshotHead>, Vec<Stray>)> {
         let census = match scope {
             Scope::Repository => self.full_census().await?,
@@ -137,16 +137,16 @@ impl Repository {
         self.read_stored_info(id, object).await
     }
 
-    /// Distinguishes a lost info from an unfinished job. A job writes its meta just before it commits, and leaves its
-    /// lease behind if it fails in between.
+    /// Whether a missing `__info_` object was lost, as opposed to not written yet. A job writes `__meta_` just before
+    /// it commits, and leaves its lease behind if it fails in between.
     async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
         let leases = self.leases(&Remover::default(), &mut Some(0)).await?;
         let mut writes = leases.iter().filter_map(|found| found.content.as_ref().ok()?.writes.as_ref());
-        // The job may have committed and released its lease since the first listing.
+        // List again: the job may have committed and released its lease since the first listing.
         Ok(!writes.any(|new| new.snapshot == *id) && lacks_info(&self.listing(id.label()).await?, id))
     }
 
-    /// Checks each snapshot's meta and guard against the hashes in their names.
+    /// Checks the objects in each snapshot's `others` against the hashes in their names, and records any damage.
     pub(super) async fn check_metas(&self, heads: &mut [SnapshotHead]) -> Result<()> {
         let objects = heads.iter().enumerate().flat_map(|(index, head)| {
             head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
@@ -201,7 +201,7 @@ impl Repository {
         Ok(part)
     }
 
-    /// Re-reads a snapshot's info. `None` if it is missing or unreadable.
+    /// Rereads a snapshot's `__info_` object; `None` if it is missing or unreadable.
     pub(super) async fn info_of(&self, head: &SnapshotHead) -> Result<Option<SnapshotInfo>> {
         let Some(object) = head.info.as_ref().filter(|_| !head.others.iter().all(SnapshotObject::is_guard)) else {
             return Ok(None);
@@ -209,7 +209,7 @@ impl Repository {
         Ok(damage_of(self.read_info_object(&head.id, object).await)?.ok())
     }
 
-    /// Whether the snapshot was dropped since it was listed. A drop deletes the info before anything else.
+    /// Whether the snapshot was dropped since it was listed. A drop deletes the `__info_` object first.
     pub(super) async fn was_dropped(&self, head: &SnapshotHead) -> Result<bool> {
         let Some(info) = &head.info else { return Ok(false) };
         Ok(!self.objects_of(&head.id).await?.contains(info))
@@ -252,7 +252,7 @@ fn includes(scope: &Scope, stored: &StoredInfo<SnapshotInfo>) -> bool {
     }
 }
 
-/// Whether the snapshot has a meta, but neither an info nor a drop marker.
+/// Whether the snapshot has a `__meta_` object, but neither an `__info_` object nor a `__drop_` marker.
 fn lacks_info(listing: &[(SnapshotObject, Stat)], id: &SnapshotId) -> bool {
     let has = |kind| listing.iter().any(|(object, _)| object.timestamp == id.timestamp() && object.kind == kind);
     has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)

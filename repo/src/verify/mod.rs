@@ -1,13 +1,14 @@
 //! Verifies snapshots and repairs packs.
 //!
 //! 1. [`Repository::inventory`] checks the metadata and lists the packs to read, a bounded number at a time.
-//! 2. [`Repository::check_packs`] reads them, on any machine, and names the suspects.
-//! 3. [`Repository::conclude`] examines the suspects again, finds what they affect, and records the result.
+//! 2. [`Repository::check_packs`] reads the packs, on any machine, and returns those that fail their check.
+//! 3. [`Repository::conclude`] rechecks the failed packs, finds the affected snapshots, and records the result.
 //!
-//! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent drop
-//! raises no alarm.
+//! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent
+//! drop is not mistaken for damage.
 //!
-//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `inventory`, `impact`, `rebuild` | `conclusion`.
+//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `inventory`, `impact`, `rebuild` |
+//! `conclusion`.
 
 mod check;
 mod conclusion;

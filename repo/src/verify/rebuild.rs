@@ -61,7 +61,7 @@ impl Repository {
         let Some((spool, bytes)) = assembled.map_err(|error| Error::bug(format!("repair '{path}': {error}")))?? else {
             return Ok(false);
         };
-        // A pack that reappeared, for example after a remount, must not be overwritten with zeros.
+        // If the pack was missing, do not overwrite one that has reappeared, for example after a remount.
         let options = PutOptions { create_new: old_bytes.is_none(), length_hint: Some(bytes) };
         self.check_there().await?;
         self.store.put(&path, body_of(spool), options).await?;
@@ -75,7 +75,7 @@ struct Salvage<'a> {
     repository: &'a Repository,
     path: &'a str,
     spool: &'a mut tokio::fs::File,
-    /// The ranges that were skipped.
+    /// The byte ranges that were skipped because they are corrupt.
     gaps: Vec<Range<u64>>,
     /// Whether any gap is in a missing HDFS block that a DataNode may bring back.
     may_return: bool,
@@ -86,7 +86,7 @@ impl Salvage<'_> {
     async fn copy(&mut self, pack: &PackContents, damage: &PackDamage) -> Result<u64> {
         let tail = self.repository.slice(self.path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await;
         let footer = damage_of(tail.and_then(|tail| footer_in(&tail, pack, self.path)))?;
-        // Without a valid footer any byte may belong to a blob, and a truncated encrypted pack does not even have a size.
+        // Without a valid footer, copy to the end: any byte may be in a blob, and an encrypted pack's size may be 0.
         let (mut end, limit) = match footer {
             Ok(footer) => (footer.trailer_offset, footer.trailer_offset),
             Err(_) => (pack.bytes.max(pack.end()), u64::MAX),
@@ -94,7 +94,7 @@ impl Salvage<'_> {
         let mut start = HEADER_BYTES;
         loop {
             let (reached, is_corrupt) = self.copy_readable(start..limit).await?;
-            // A damaged chunk of an encrypted pack ends the stream, but the next chunk is independent of it.
+            // A damaged chunk of an encrypted pack ends the stream, so resume at the next chunk, which is independent.
             start = (reached / CHUNK_PLAIN_BYTES + 1) * CHUNK_PLAIN_BYTES;
             self.gaps.extend(is_corrupt.then_some(reached..start));
             if !is_corrupt || start >= end {
@@ -102,7 +102,7 @@ impl Salvage<'_> {
                 break;
             }
         }
-        // HDFS withholds a whole packet for one bad byte, but delivers the intact blobs in it when they are read alone.
+        // Reread intact blobs that overlap a gap: HDFS withholds a whole packet because of one bad byte.
         for blob in pack.blobs.iter().filter(|blob| !damage.loses(blob)) {
             let range = blob.offset..blob.offset.saturating_add(blob.length);
             if self.gaps.iter().any(|gap| gap.start < range.end && range.start < gap.end) {
@@ -113,7 +113,7 @@ impl Salvage<'_> {
         Ok(end)
     }
 
-    /// Returns the offset that the copy reached, and whether corruption stopped it.
+    /// Copies `range` to `spool`. Returns the offset that the copy reached, and whether corruption stopped it.
     async fn copy_readable(&mut self, range: Range<u64>) -> Result<(u64, bool)> {
         let mut position = self.spool.seek(SeekFrom::Start(range.start)).await?;
         let mut body = stream::once(self.repository.store.get(self.path, Some(range))).try_flatten();
@@ -149,7 +149,7 @@ fn segments(pack: &PackContents, end: u64) -> Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// Completes the spool as a pack, and returns it with its size. `None` if no lost blob was recovered. Blocking.
+/// Patches `spool` into a complete pack and returns it with its size. `None` if all lost blobs stay lost. Blocking.
 fn assemble(
     mut spool: File,
     segments: &[Segment],

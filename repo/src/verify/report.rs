@@ -56,7 +56,7 @@ pub(super) fn damage_of<T>(result: Result<T>) -> Result<std::result::Result<T, S
         Ok(value) => Ok(Ok(value)),
         Err(error) => match error.kind() {
             ErrorKind::NotFound => Ok(Err(MISSING.to_owned())),
-            // An archived object is `Invalid`, and a damaged version number is `NotSupported`.
+            // Also count an archived object (`Invalid`) and a damaged version number (`NotSupported`) as damage.
             ErrorKind::Corrupt | ErrorKind::Invalid | ErrorKind::NotSupported => {
                 Ok(Err(error.message().chars().take(MAX_PROBLEM_CHARS).collect()))
             }

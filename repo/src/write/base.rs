@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// A pack is sparse if less than 1/`SPARSE_RATIO` of it is referenced.
 const SPARSE_RATIO: u64 = 3;
-/// Sparse packs are left alone until they waste this much in total. A per-pack threshold would let small ones pile up.
+/// Sparse packs are reused until they waste this many bytes in total. A per-pack limit would let small ones pile up.
 const MIN_SPARSE_WASTE: u64 = 8 << 20;
 
 /// The reusable content of a backup's bases.

@@ -36,7 +36,7 @@ pub struct PackFile {
     pub checksum: Checksum,
 }
 
-/// The position of each file in the pack, in order.
+/// The location of each of `files` in their pack, in order.
 pub fn entries(files: &[PackFile]) -> Vec<BlobEntry> {
     let mut offset = HEADER_BYTES;
     let place = |file: &PackFile| {
@@ -117,7 +117,7 @@ impl Stream for PackBody {
 }
 
 enum Stop {
-    /// The body was dropped.
+    /// The receiver of the body was dropped.
     Abandoned,
     Failed(Error),
 }
@@ -128,7 +128,7 @@ impl From<Error> for Stop {
     }
 }
 
-/// Fills each chunk completely, so that many small files produce few chunks.
+/// Reads files into chunks and sends them. Fills each chunk completely, so that many small files produce few chunks.
 struct Producer<F> {
     sender: mpsc::Sender<Result<Bytes>>,
     on_file_bytes: F,

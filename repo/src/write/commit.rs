@@ -16,8 +16,8 @@ const ADVICE: &str = "This happens when a job is paused for longer than reposito
                       changed from outside. Run the backup again";
 
 impl Repository {
-    /// Writes the info, with `totals` and `shared_prefixes` taken from the manifests. Idempotent. Only after it succeeds may
-    /// the backup be reported as finished. After a failure the info may exist: retry, or call [`Repository::withdraw`].
+    /// Writes `__info_`, with `totals` and `shared_prefixes` taken from the manifests. Idempotent. The backup is
+    /// finished only once this succeeds. After a failure `__info_` may exist: retry, or call [`Repository::withdraw`].
     pub async fn commit(&self, mut info: SnapshotInfo, origin: Origin, bases: &[SnapshotId]) -> Result<()> {
         let (id, own) = (info.id()?, info.pack_prefix.parse::<PackPrefix>()?);
         let names = info.manifests.iter().map(|part| part.name.clone()).collect();
@@ -31,8 +31,8 @@ impl Repository {
             references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
         let reused_bytes =
             references.packs.iter().filter(|(pack, _)| pack.prefix() != own).map(|(_, usage)| usage.bytes).sum();
-        // Checking before the info is written keeps a broken snapshot from appearing. Only the later check is
-        // race-free.
+        // This early check keeps a broken snapshot from appearing. Only the second check, after `__info_` is written,
+        // is free of races.
         self.check_references(&info, &references, &unusable?).await?;
         if !shared.is_empty() || origin.incremental || origin.schedule.is_some() {
             self.put_guard(&id).await?;
@@ -78,8 +78,8 @@ impl Repository {
         )))
     }
 
-    /// Fails if Coffer 0.1.0 is dropping the base. That version writes no intent, so a drop that began before the base
-    /// got its guard is visible only by its drop marker.
+    /// Fails if Coffer 0.1.0 is dropping `base`. That version writes no deletion intent, so a drop that began before
+    /// `put_guard` protected the base is visible only by its `__drop_` marker, which has no nonce.
     async fn check_no_unannounced_drop(&self, base: SnapshotId) -> Result<()> {
         let markers = self.drop_markers(&base, &self.folder(base.label()).await?).await?;
         if markers.iter().all(|marker| marker.nonce.is_some()) {

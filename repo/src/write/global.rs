@@ -37,7 +37,7 @@ struct GlobalMeta<T> {
 }
 
 impl SnapshotInfo {
-    /// Whether it describes a global snapshot.
+    /// Whether this is a global snapshot, which holds accounts and definitions instead of a database.
     pub fn is_global(&self) -> bool {
         self.database.is_empty()
     }

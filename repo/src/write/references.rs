@@ -10,7 +10,7 @@ use crate::repository::objects::Packs;
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The referenced part of one pack.
+/// How much of one pack is referenced.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
@@ -37,7 +37,7 @@ impl References {
         *usage = Usage { bytes: usage.bytes.saturating_add(more.bytes), end: usage.end.max(more.end) };
     }
 
-    /// Adds the packs and totals of another part.
+    /// Adds the packs and totals of another manifest part.
     pub(crate) fn include(&mut self, part: &References) {
         part.packs.iter().for_each(|(pack, usage)| self.add(*pack, *usage));
         self.totals.bytes += part.totals.bytes;

@@ -9,9 +9,9 @@ use crate::format::layout::PackId;
 use crate::format::manifest::{DeleteRecord, FileRecord, RowsetRecord, TabletRecord};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// The first version that can have rows.
+/// The first version that can have rows; version 1 is the empty tablet.
 const FIRST_LOAD: u64 = 2;
-/// Maximum files that a tablet's backup may have beyond the replica's. A larger excess is cut to
+/// Maximum number of files by which a tablet's backup may exceed the replica. A larger excess is cut to
 /// [`REDUCED_EXTRA_FILES`].
 const MAX_EXTRA_FILES: usize = 256;
 const REDUCED_EXTRA_FILES: usize = 192;
@@ -20,12 +20,12 @@ pub const MIN_WASTE_BYTES: u64 = 64 << 10;
 /// Each tablet may be re-uploaded to remove overwritten rows once per this many backups (its turn). Turns are staggered
 /// so that retention never holds two copies of a whole table.
 const TURNS: u64 = 16;
-/// A span is uploaded again once its stored rows reach this percentage of the replica's: the first limit on the
-/// tablet's turn, the second at any time.
+/// A version range is uploaded again once the base stores this percentage of the replica's row count. `BLOAT_ON_TURN`
+/// applies in the backup given by [`turn_of`], and `BLOAT_ANY_TIME` in all others.
 const BLOAT_ON_TURN: u128 = 125;
 const BLOAT_ANY_TIME: u128 = 300;
 
-/// The settings of one backup.
+/// The inputs that decide which files of its base an incremental backup may reuse.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
     /// Packs that must not be referenced.
@@ -36,8 +36,8 @@ pub struct Rules {
     pub round: Option<u64>,
 }
 
-/// The round, modulo the number of turns, in which a tablet may be re-uploaded to remove overwritten rows. Fibonacci
-/// hashing spreads consecutive ids evenly.
+/// The value of `Rules::round` modulo `TURNS` at which a tablet may be re-uploaded to remove overwritten rows.
+/// Fibonacci hashing spreads consecutive ids evenly.
 pub fn turn_of(tablet_id: u64) -> u64 {
     tablet_id.wrapping_mul(0x9E37_79B9_7F4A_7C15) / (u64::MAX / TURNS + 1)
 }
@@ -150,7 +150,7 @@ fn spans(local: Vec<RowsetRecord>, base: Vec<RowsetRecord>) -> Vec<Span> {
     spans
 }
 
-/// Switches to the replica's compacted files, starting where that costs the fewest bytes per file saved.
+/// Above `MAX_EXTRA_FILES`, switches spans to the replica's compacted files, fewest bytes per saved file first.
 fn limit_files(spans: &mut [Span]) {
     let mut fragmented: Vec<&mut Span> =
         spans.iter_mut().filter(|span| span.from_base && span.extra_files() > 0).collect();

@@ -1,8 +1,8 @@
-//! Writes a snapshot in order: packs, manifest parts, meta, info. Each write can be repeated: names are derived from
-//! content, so a repeat replaces an object with an identical one.
+//! Writes a snapshot in order: packs, manifest parts, `__meta_`, `__info_`. The last three are named after their
+//! content, so repeating such a write replaces an object with an identical one.
 //!
-//! A crash before [`Repository::write_info`] leaves an incomplete snapshot, which holds no label, cannot be restored
-//! and is removed by [`Repository::delete_leftovers`]. A crash after it leaves a complete snapshot.
+//! A crash before [`Repository::write_info`] leaves an incomplete snapshot, which does not reserve its label, cannot be
+//! restored and is removed by [`Repository::delete_leftovers`]. A later crash leaves a complete snapshot.
 
 use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_INFO_BYTES, MetaRef, Origin, SnapshotInfo, StoredInfo, to_json, to_json_within};
@@ -68,7 +68,7 @@ impl Repository {
         }
     }
 
-    /// Writes the snapshot's meta object, which holds its catalog definitions.
+    /// Writes the snapshot's `__meta_` object, which holds its catalog definitions.
     pub async fn write_meta(&self, snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<MetaRef> {
         let bytes = meta.encode()?;
         let object = object(snapshot, ObjectKind::Meta, &bytes);
@@ -81,8 +81,8 @@ impl Repository {
     /// snapshot has the label. Succeeds if this job has already committed, e.g. before a crash.
     ///
     /// Two clusters may commit the same label concurrently. Each lists the folder again after writing, and deletes its
-    /// own info if it sees another, so at most one remains. That listing also detects a concurrent unmount or deletion.
-    /// Both cases return `Unavailable`; a retry shows whether the failure is permanent.
+    /// own `__info_` object if it sees another, so at most one remains. That listing also detects a concurrent unmount
+    /// or deletion. Both cases return `Unavailable`; a retry shows whether the failure is permanent.
     pub async fn write_info(&self, info: &SnapshotInfo) -> Result<String> {
         self.write_info_as(info, None).await
     }
@@ -118,7 +118,7 @@ impl Repository {
         Ok(object.name())
     }
 
-    /// Returns the info's name if this job has already committed. Fails if another job holds the label.
+    /// The file name of this job's `__info_` object, if it has already committed. Fails if another job has the label.
     async fn committed(&self, snapshot: &SnapshotId, info: &SnapshotInfo, folder: &Folder) -> Result<Option<String>> {
         let mut ours = None;
         for (object, _) in folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info) {
@@ -150,7 +150,7 @@ fn object(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8]) -> SnapshotObje
     SnapshotObject { timestamp: snapshot.timestamp().to_owned(), kind, checksum: Checksum::of(bytes) }
 }
 
-/// The object that a snapshot's catalog objects are written to.
+/// The `__meta_` object that `meta` is stored as.
 pub(crate) fn meta_object(snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<SnapshotObject> {
     Ok(object(snapshot, ObjectKind::Meta, &to_json(meta)?))
 }
@@ -162,7 +162,7 @@ fn label_taken_error(info: &SnapshotInfo) -> Error {
     ))
 }
 
-/// Checks that the meta and all manifest parts named by `info` exist with the right sizes.
+/// Checks that the `__meta_` object and all manifest parts named by `info` exist with the right sizes.
 pub(crate) fn check_complete(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
     let sizes: HashMap<String, u64> = folder.iter().map(|(object, bytes)| (object.name(), *bytes)).collect();
     let parts = info.manifests.iter().map(|part| (&part.name, part.bytes));

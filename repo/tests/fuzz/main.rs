@@ -1,7 +1,7 @@
 //! Seeded mutation fuzzing of the parsers of stored objects: no input may cause a panic or a large allocation.
 //!
-//! `COFFER_FUZZ_INPUTS=0..1000000` selects the inputs of each parser, and `COFFER_FUZZ_TARGET=manifest` one parser. An input
-//! depends only on its number, so a failure names the two values that repeat it. Add `--nocapture` to see the counts.
+//! `COFFER_FUZZ_INPUTS=0..1000000` selects the inputs, and `COFFER_FUZZ_TARGET=manifest` one parser. An input depends
+//! only on its number, so a failure prints the two settings that reproduce it. Add `--nocapture` to see the counts.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by panicking, and reports its counts")]
 
@@ -17,7 +17,7 @@ use std::time::Instant;
 use targets::{Corpus, TARGETS};
 
 const DEFAULT_INPUTS: Range<u64> = 0..3_000;
-/// How far the peak address space may grow. It counts allocations that are never touched, unlike resident memory.
+/// How far the peak address space may grow. Unlike resident memory, it includes allocations that are never touched.
 const MAX_GROWTH_KIB: u64 = 32 << 10;
 
 fn inputs() -> Range<u64> {

@@ -52,7 +52,7 @@ impl Random {
         &all[self.below(all.len())]
     }
 
-    /// A number at which bounds checks tend to go wrong.
+    /// A random boundary value, such as 0 or `u32::MAX`.
     pub(crate) fn number(&mut self) -> u64 {
         *self.pick(&NUMBERS)
     }
@@ -63,7 +63,7 @@ impl Random {
     }
 }
 
-/// One to three byte-level mutations.
+/// Applies one to three byte-level mutations to `input`.
 pub(crate) fn bytes(random: &mut Random, input: &mut Vec<u8>) {
     for _ in 0..=random.below(3) {
         let at = random.below(input.len());

@@ -37,7 +37,7 @@ pub(crate) const TARGETS: [(&str, Target); 6] = [
 /// The first byte of a manifest record that holds a tablet: field 2, length-delimited.
 const TABLET_TAG: u8 = 0x12;
 
-/// The seeds, and a repository in memory through which inputs are read.
+/// The golden objects to mutate, and an in-memory repository through which the mutated inputs are read.
 pub(crate) struct Corpus {
     files: Vec<(PathBuf, Vec<u8>)>,
     /// Indices into `files`, by target.
@@ -119,7 +119,7 @@ impl Corpus {
     async fn info(&self, name: &str, input: Vec<u8>) -> Result<()> {
         let path = self.repository.layout().snapshot_object(self.id.label(), name);
         let info = self.stored(&path, input, self.repository.read_info(&self.id)).await?;
-        // Real readers also parse the names inside the info.
+        // Also parse the object names inside `__info_`, as real readers do.
         for name in info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]) {
             SnapshotObject::parse(name);
         }

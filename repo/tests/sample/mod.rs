@@ -84,12 +84,12 @@ pub(crate) fn pack_id() -> PackId {
     id
 }
 
-/// Write packs, parts and meta, but not the info, which is returned.
+/// Writes the packs, manifest parts and `__meta_`. Returns the `SnapshotInfo` without writing it.
 pub(crate) async fn write_all_but_info(repository: &Repository, dir: &Path, pack: PackId) -> SnapshotInfo {
     write_with(repository, dir, pack, &meta(), &[]).await
 }
 
-/// Like `write_all_but_info`, with the given meta and with DELETEs in the last tablet.
+/// Like `write_all_but_info`, with the given `meta`, and with `deletes` in the last tablet.
 pub(crate) async fn write_with(
     repository: &Repository,
     dir: &Path,

@@ -17,7 +17,7 @@ use std::cell::Cell;
 
 pub(crate) const LEASE_MS: u64 = 90_000;
 
-/// A backup. All its names derive from its number, so that runs are reproducible.
+/// A simulated backup job. Its label, pack prefix and lease name derive from `number`, so that runs are reproducible.
 pub(crate) struct Job {
     pub(crate) number: usize,
     pub(crate) cluster: usize,
@@ -111,7 +111,7 @@ impl Job {
         Ok(BaseIndex::default())
     }
 
-    /// Writes the packs, one manifest part and the meta.
+    /// Writes the packs, one manifest part and the `__meta_` object.
     pub(crate) async fn upload(&self, client: &Client, index: BaseIndex) -> Result<Upload> {
         let repository = &client.repository;
         self.attempts.set(self.attempts.get() + 1);
@@ -160,7 +160,7 @@ impl Job {
         Ok(Upload { info, reused_by_hash, reused_by_range })
     }
 
-    /// Uploads the new files of `record` and fills in their locations. `PackBody` would need real files and threads.
+    /// Uploads the new files of `record` and fills in their locations. Avoids `PackBody`, which needs real files.
     async fn put_pack(&self, client: &Client, tablet: &Tablet, record: &mut TabletRecord) -> Result<()> {
         let (id, mut bytes, mut entries) = (self.pack(tablet.id), pack::header().to_vec(), Vec::new());
         for rowset in &mut record.rowsets {
@@ -183,7 +183,7 @@ impl Job {
         let origin = Origin { incremental: self.base.is_some(), ..Origin::default() };
         let committed = repository.commit(info.clone(), origin, self.base.as_slice()).await;
         if committed.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
-            // The leader rewrites a meta that may be missing before it retries.
+            // Like the real leader, rewrite `__meta_` in case it is missing, so that a retry can commit.
             repository.write_meta(&self.id, &self.meta()).await?;
         }
         committed

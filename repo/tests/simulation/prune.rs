@@ -166,7 +166,7 @@ fn a_dry_run_writes_nothing_and_matches_the_real_run() {
     assert_eq!(fixture.client.bucket().writes, writes);
     assert_eq!(fixture.prune(), planned);
     assert!(planned.problems.is_empty(), "{planned:?}");
-    // Three snapshot folders and two pack folders are deleted. The running job keeps one of each.
+    // The plan deletes three snapshot folders and two pack folders, and keeps one of each for the running job.
     assert_eq!(planned.items.len(), 7, "{planned:?}");
     assert_eq!(planned.items.iter().filter(|item| item.deleted).count(), 5, "{planned:?}");
     for item in &planned.items {
@@ -277,7 +277,7 @@ fn a_prune_that_crashes_before_any_request_is_completed_by_the_next() {
         let kept = fixture.add_garbage();
         assert_eq!(fixture.prune_until(requests), requests == total);
         fixture.prune();
-        // An intent that covers an uncommitted job stays for a week, because both could still resume.
+        // Ignore intents: one that covers an uncommitted job stays for a week, as the job and prune could resume.
         let mut paths = fixture.client.paths();
         paths.retain(|path| !path.starts_with("deleting/"));
         assert_eq!(paths, expected, "crash after {requests} requests");
@@ -367,7 +367,7 @@ fn a_sparse_pack_ages_out_if_it_wastes_enough() {
     }
 }
 
-/// Returns the request counts of one more incremental backup, and of the PRUNE that frees it.
+/// The request counts of one more incremental backup after `snapshots` backups, and of the PRUNE that frees its packs.
 fn requests_with(snapshots: usize) -> (u64, u64) {
     let mut fixture = Fixture::new();
     let mut base = fixture.backup(None);

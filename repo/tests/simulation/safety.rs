@@ -1,10 +1,10 @@
-//! No interleaving loses a finished snapshot, and the simulation finds such a loss when the protection is removed.
+//! Checks that no interleaving loses a finished snapshot, and that one does if deletion intents are disabled.
 
 use crate::scheduler::{self, Step};
 use crate::world::{Event, Violation, World};
 use std::collections::BTreeMap;
 
-/// Minimum number of seeds for requiring that every event occurs. A replay may run fewer.
+/// Every `Event` must occur if at least this many seeds run. A replay may run fewer.
 const SEEDS_FOR_COVERAGE: u64 = 100;
 const EVENTS: [Event; 14] = [
     Event::ReusedByHash,
@@ -82,7 +82,7 @@ fn a_seed_replays_exactly() {
     }
 }
 
-/// Describes the first loss of a snapshot. The same seed must be safe when nothing is hidden.
+/// Describes the first seed that loses a snapshot if the `hidden` folders list as empty, and passes otherwise.
 fn first_loss(hidden: &'static [&'static str]) -> String {
     for seed in 0..1_000 {
         for (violation, detail) in Run::of(seed, hidden).violations {

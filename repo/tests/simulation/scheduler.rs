@@ -10,7 +10,7 @@ use std::fmt;
 
 const ACTORS: usize = 2 * CLUSTERS;
 const OPERATIONS_PER_ACTOR: usize = 2;
-/// A lease survives a pause of one round, but not of two.
+/// Simulated time per scheduler round, chosen so that a lease survives a pause of one round, but not of two.
 const ROUND_MS: u64 = LEASE_MS * 2 / 3;
 const MAX_PAUSE_ROUNDS: usize = 4;
 /// Step limit that detects endless loops. A seed normally takes a few hundred requests.
@@ -31,8 +31,8 @@ impl fmt::Display for Step {
     }
 }
 
-/// Returns n such that 1 in n of these requests is preceded by a pause. Pauses favour requests that act on a check that
-/// may have become stale.
+/// Returns n such that 1 in n requests of this kind is preceded by a pause. Pauses are most likely before requests that
+/// act on an earlier check, which the pause can make stale.
 fn pause_odds(request: &Request) -> usize {
     match (request.verb, request.target) {
         (Verb::Put, Target::Info) | (Verb::Delete, Target::Pack) => 2,
@@ -52,7 +52,7 @@ fn choose_outcome(world: &World, request: &Request) -> Outcome {
     if !world.one_in(fault_odds) {
         return Outcome::Succeed;
     }
-    // Concurrent requests report errors in the order of their paths, which is random for markers and would break replay.
+    // Always crash on a `__drop_` marker: errors are reported in path order, and its random name would break replay.
     let crashes = request.target == Target::Marker || !world.one_in(3);
     match (crashes, world.one_in(2)) {
         (true, true) => Outcome::CrashBefore,
@@ -62,7 +62,7 @@ fn choose_outcome(world: &World, request: &Request) -> Outcome {
     }
 }
 
-/// Runs one operation at a time for its cluster.
+/// A simulated client that runs one operation at a time for its cluster.
 struct Actor<'a> {
     number: usize,
     world: &'a World,
@@ -134,7 +134,7 @@ pub(crate) fn run(world: &World) -> Vec<Step> {
     let clients: Vec<Client> = (0..ACTORS).map(|_| world.observer.scheduled()).collect();
     let mut actors: Vec<Actor<'_>> =
         clients.iter().enumerate().map(|(number, client)| Actor::new(number, world, client)).collect();
-    // Some races need frequent switches, and others need one actor to get far ahead.
+    // Vary the burst length by seed: some races need frequent switches, others need one actor to get far ahead.
     let longest_burst = [2, 8, 40][world.pick(3)];
     let (mut trace, mut round) = (Vec::new(), 0);
     while actors.iter().any(Actor::has_work) {

@@ -16,7 +16,7 @@ const ROOT: &str = "__coffer_repository_r";
 pub(crate) const START_MS: u64 = 1_700_000_000_000;
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
-/// Completes a future that uses an unscheduled client, and therefore never waits.
+/// Runs a future that never waits, because its client's requests bypass the scheduler.
 pub(crate) fn complete<T>(future: impl Future<Output = T>) -> T {
     future.now_or_never().expect("an unscheduled client never waits")
 }
@@ -74,7 +74,7 @@ pub(crate) struct Request {
     pub(crate) verb: Verb,
     pub(crate) target: Target,
     path: String,
-    /// For a drop marker, its position in creation order.
+    /// For a `__drop_` marker, its position in creation order.
     marker: Option<usize>,
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct Waiting {
 pub(crate) struct Bucket {
     /// Objects in creation order, which does not depend on random names.
     objects: Vec<(ObjectInfo, Bytes)>,
-    /// Every drop marker so far, including deleted ones.
+    /// The path of every `__drop_` marker so far, including deleted ones.
     markers: Vec<String>,
     /// Folders of the repository that always list as empty.
     pub(crate) hidden: &'static [&'static str],
@@ -266,7 +266,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// An unscheduled client of a new repository.
+    /// Creates a repository and returns a client whose requests succeed at once, bypassing the scheduler.
     pub(crate) fn create() -> Client {
         let bucket = Arc::new(Mutex::new(Bucket { now_ms: START_MS, ..Bucket::default() }));
         let store = Arc::new(Connection { bucket, queue: Mutex::new(None) });
@@ -275,7 +275,7 @@ impl Client {
         Client { store, repository }
     }
 
-    /// Another client of the same repository. Each of its requests waits for an outcome.
+    /// Another client of the same repository, whose requests each wait for the scheduler to choose an `Outcome`.
     pub(crate) fn scheduled(&self) -> Client {
         let store = Arc::new(Connection { bucket: Arc::clone(&self.store.bucket), queue: Mutex::new(None) });
         let repository = complete(Repository::open(store.clone(), NAME)).unwrap();
@@ -283,13 +283,13 @@ impl Client {
         Client { store, repository }
     }
 
-    /// Dequeues one of the waiting requests. `choose` maps their count to an index.
+    /// Dequeues one of the waiting requests. `choose` maps the number of waiting requests to an index.
     pub(crate) fn next_request(&self, choose: impl FnOnce(usize) -> usize) -> Waiting {
         let mut guard = self.store.queue.lock().unwrap();
         let queue = guard.as_mut().unwrap();
         queue.retain(|waiting| !waiting.reply.is_canceled());
         assert!(!queue.is_empty(), "the task waits for something other than the store");
-        // PRUNE visits drop markers in the order of their random names.
+        // Sort `__drop_` markers by creation, for replay: PRUNE visits them in the order of their random names.
         queue.sort_by_key(|waiting| waiting.request.marker);
         let chosen = choose(queue.len());
         queue.remove(chosen)

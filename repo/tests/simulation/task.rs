@@ -26,14 +26,14 @@ impl<'a> Task<'a> {
         Task { future: Box::pin(future), waker: Waker::from(Arc::clone(&woken)), woken }
     }
 
-    /// Runs until every branch waits for the store. Returns whether the task has finished.
+    /// Polls until the task finishes or all its futures wait for the store. Returns whether the task has finished.
     pub(crate) fn advance(&mut self) -> bool {
         loop {
             self.woken.0.store(false, Ordering::Relaxed);
             if self.future.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready() {
                 return true;
             }
-            // `FuturesUnordered` can yield before it has polled all its futures. It then wakes the task.
+            // Poll again if woken: `FuturesUnordered` can yield before it has polled all its futures.
             if !self.woken.0.load(Ordering::Relaxed) {
                 return false;
             }

@@ -66,7 +66,7 @@ struct Progress {
     finished: Cell<bool>,
     cancelled: Cell<bool>,
     held: Cell<bool>,
-    /// A drop has passed its last check. Atomic because the repository takes a `Sync` callback.
+    /// Whether a drop has passed its last check. Atomic because the repository takes a `Sync` callback.
     dropped: AtomicBool,
 }
 
@@ -80,7 +80,7 @@ impl Backup {
         self.progress.finished.get() || self.progress.cancelled.get()
     }
 
-    /// Whether the backup's info may exist, even if the job has not reported FINISHED.
+    /// Whether the backup's `__info_` object may exist, even if the job has not reported FINISHED.
     fn may_be_visible(&self) -> bool {
         self.progress.uploaded.get().is_some()
     }
@@ -91,7 +91,7 @@ impl Backup {
 }
 
 pub(crate) struct World {
-    /// An unscheduled client, for setup and checks.
+    /// A client that bypasses the scheduler, for setup and checks.
     pub(crate) observer: Client,
     pub(crate) events: RefCell<BTreeMap<Event, u64>>,
     pub(crate) violations: RefCell<Vec<(Violation, String)>>,
@@ -250,7 +250,7 @@ impl World {
             progress.uploaded.set(upload.info).unwrap();
         }
         for attempt in 1..=COMMIT_ATTEMPTS {
-            // After a pause, the renewal may or may not run before the job continues.
+            // After a pause, the lease renewal may or may not run before the job continues.
             if client.now_ms() > leased_ms && self.one_in(2) && job.put_lease(repository).await.is_ok() {
                 leased_ms = client.now_ms();
             }
@@ -262,7 +262,7 @@ impl World {
                 return Err(error);
             }
         }
-        // A lease that cannot be released expires.
+        // Ignore a failure: the lease then expires by itself.
         let _ = repository.release_lease(&job.lease_name()).await;
         progress.finished.set(true);
         Ok(())
@@ -355,7 +355,7 @@ impl World {
     async fn remove_everything(&self) -> Result<()> {
         let repository = &self.observer.repository;
         let remover = Remover { now_ms: self.observer.now_ms(), ..Remover::default() };
-        // A refused hold can outlive its snapshot, so the listing does not show all of them.
+        // Release the holds of all backups, not only listed ones: a failed `set_hold` can leave one after a drop.
         let backups: Vec<Rc<Backup>> = self.backups.borrow().clone();
         for backup in backups {
             repository.set_hold(&backup.job.id, false).await?;

@@ -1,4 +1,4 @@
-//! Seeded damage to every kind of object: a full verification names it and what it affects, and a repair heals packs.
+//! Seeded damage to every kind of object: a full verification reports it and its impact, and packs are repaired.
 
 use crate::fixture::{Fixture, Objects, Replica, everything, run_job, store_of};
 use coffer_repo::verify::Report;
@@ -26,7 +26,7 @@ fn mutate(intact: &Objects, random: &mut StdRng) -> (Objects, &'static str, Vec<
     };
     let (mut objects, mut changed) = (intact.clone(), vec![path.clone()]);
     let way = match random.random_range(0..4) {
-        // A guard is optional, and no reader needs it.
+        // Never remove the dummy part of `protect::guard`: it is optional, so its absence is not damage.
         0 if kind != GUARD => objects.remove(path).map(|_| "removal"),
         1 => objects.insert(path.clone(), bytes.slice(..at)).map(|_| "truncation"),
         2 => {
@@ -46,7 +46,7 @@ fn mutate(intact: &Objects, random: &mut StdRng) -> (Objects, &'static str, Vec<
     (objects, way.unwrap(), changed)
 }
 
-/// Whether the report names `path`. A removed info or key is matched without its hash, which is lost with it.
+/// Whether the report names `path`. A removed `__info_` or key object matches by prefix, because its hash is unknown.
 fn names(report: &Report, path: &str) -> bool {
     report.findings.iter().any(|finding| path.starts_with(finding.object.trim_end_matches('*')))
 }
@@ -71,7 +71,7 @@ async fn try_seed(fixture: &Fixture, seed: u64, tried: &mut BTreeMap<(&'static s
 
     let lost = fixture.unrestorable(&repository).await;
     for (label, partition) in &lost {
-        // Without its info, the partitions of a snapshot are not known.
+        // If `__info_` is damaged, the finding cannot name the snapshot's partitions.
         let covers = |finding: &&coffer_repo::verify::Finding| {
             finding.snapshots.contains(label)
                 && (finding.partitions.contains(partition) || finding.object.contains("__info_"))

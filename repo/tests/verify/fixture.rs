@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub(crate) const LABELS: [&str; 3] = ["s0", "s1", "s2"];
 /// Table `t<n>` has one partition `p` with one tablet, and all three have the id n. Each is in its own manifest part.
 const TABLES: u64 = 2;
-/// File sizes per snapshot and table. The first pack is larger than the tail that a check reads first.
+/// File sizes per snapshot and table. The first pack exceeds `TAIL_BYTES`, so a check reads it in two ranges.
 const SIZES: [[usize; TABLES as usize]; 3] = [[150_000, 140_000], [3_000, 70_000], [10, 500]];
 
 pub(crate) type Objects = BTreeMap<String, Bytes>;
@@ -31,7 +31,7 @@ pub(crate) type Objects = BTreeMap<String, Bytes>;
 pub(crate) struct Fixture {
     pub(crate) objects: Objects,
     credential: Credential,
-    /// The files of each table, oldest first. Snapshot n has the first n + 1.
+    /// The files of each table, oldest first. Snapshot n contains the first n + 1 files.
     files: Vec<Vec<FileRecord>>,
     /// The source files that the replicas still have, by hash.
     pub(crate) sources: HashMap<Checksum, Vec<PathBuf>>,
@@ -104,7 +104,7 @@ impl Fixture {
         (pack, coffer_repo::Layout::new("r").unwrap().pack(&pack))
     }
 
-    /// Commits another snapshot with the files of the newest.
+    /// Commits another snapshot that reuses all files of the newest one.
     pub(crate) async fn reuse_all(&self, repository: &Repository) -> Result<()> {
         commit(repository, "again", PackPrefix::random(), &self.files).await
     }
@@ -184,7 +184,7 @@ async fn restore(repository: &Repository, label: &str, table: usize) -> Result<V
     Ok(files)
 }
 
-/// Repairs from `sources`, as a backend does.
+/// An `Examiner` that repairs packs from the files in `sources`, as a backend does.
 pub(crate) struct Replica<'a> {
     pub(crate) repository: &'a Repository,
     pub(crate) sources: &'a HashMap<Checksum, Vec<PathBuf>>,

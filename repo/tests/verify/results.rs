@@ -1,4 +1,4 @@
-//! Modes, samples, the health record, and repairs that are partial or interrupted.
+//! Tests verification depths, sampling, stored results, and repairs that are partial or interrupted.
 
 use crate::fixture::{Fixture, LABELS, Objects, Replica, everything, id, objects_of, run_job, store_of};
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
@@ -82,7 +82,7 @@ async fn a_shared_pack_is_read_once_and_selections_cover_their_share() {
         repository.verify(&Request { selection, ..everything() }, &()).await.unwrap();
         std::mem::take(&mut *reads.lock().unwrap())
     };
-    // The large pack is read in two ranges.
+    // Three packs take four reads, because the large pack is read in two ranges.
     assert_eq!(read(Selection::All).await.len(), 4);
     let halves =
         [(0, u64::MAX / 2), (u64::MAX / 2 + 1, u64::MAX)].map(|(first, last)| Selection::Range { first, last });
@@ -232,7 +232,7 @@ async fn a_lost_key_marks_the_snapshots_and_lost_results_are_reported_until_a_fu
     }
 }
 
-/// A global snapshot and a health record, as they were first written.
+/// Golden files for a global snapshot and stored verification results, which later releases must still read.
 mod golden {
     use super::*;
     use coffer_repo::{NewGlobalSnapshot, Origin};

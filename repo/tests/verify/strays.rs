@@ -1,4 +1,4 @@
-//! A repository in a directory that people and copy tools have rearranged.
+//! Tests on a local repository whose files were renamed, moved or linked, as people and copy tools do.
 
 use crate::fixture::{Fixture, everything, id, run_job};
 use coffer_repo::{Remover, Repository};
@@ -33,7 +33,7 @@ impl Disk {
         Disk { root: dir.path().join(repository.layout().root()), repository, dir }
     }
 
-    /// Fails this operation on every path that contains `part`.
+    /// Makes `operation` fail with `error` on every path that contains `part`.
     fn failing(self, operation: &'static str, part: String, error: Error) -> Disk {
         let access = LocalAccess { roots: vec![self.dir.path().to_owned()], ..LocalAccess::default() };
         let store = Faulty::new(Arc::new(LocalStore::open(self.dir.path(), &access).unwrap()), move |call| {
@@ -48,7 +48,7 @@ impl Disk {
         fs::rename(self.root.join(from), to).unwrap();
     }
 
-    /// The path of a snapshot's info below the root.
+    /// The path of a snapshot's `__info_` object, relative to the repository's root.
     fn info(&self, label: &str) -> String {
         let names =
             fs::read_dir(self.root.join(format!("__ss_{label}"))).unwrap().map(|entry| entry.unwrap().file_name());

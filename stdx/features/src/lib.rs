@@ -1,1 +1,1 @@
-//! Has no code. Every crate depends on it, so `cargo test -p X` selects the features of a workspace build.
+//! An empty crate. Every crate depends on it, so `cargo test -p X` enables the same features as a workspace build.

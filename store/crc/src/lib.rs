@@ -1,7 +1,7 @@
 //! Hardware-accelerated CRC32 and CRC32C behind the API of the `crc` crate.
 //!
-//! hdfs-native checksums every byte with that crate, whose table-based code took a quarter of an upload's CPU time.
-//! Only the API that hdfs-native uses is provided; anything else fails to compile.
+//! hdfs-native checksums every byte with `crc`, whose table-based code took a quarter of an upload's CPU time. Only the
+//! API that hdfs-native uses is provided; anything else fails to compile.
 
 use std::marker::PhantomData;
 

@@ -2,8 +2,8 @@
 //!
 //! hdfs-native reports "All DataNodes failed" for a wrong checksum, a missing replica and a refused connection alike. A
 //! block counts as damaged only with evidence about every replica; anything else stays a transient error. With simple
-//! authentication each DataNode is queried directly. Those queries do not support Kerberos, so there a block counts as
-//! damaged if its DataNodes respond, another read succeeds, and this read keeps failing.
+//! authentication each DataNode is queried directly. Direct queries do not support Kerberos, so with Kerberos a block
+//! counts as damaged if its DataNodes respond, another read succeeds, and the failed read keeps failing.
 
 use super::pool::{CALL_TIMEOUT, Cluster};
 use super::replica::{self, DatanodeId, Replica};
@@ -15,7 +15,7 @@ use hdfs_native::HdfsError;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Bytes to re-read from the offset of the failure. This covers a DataNode's largest packet.
+/// Bytes to re-read from the offset of the failure, enough to cover a DataNode's largest packet.
 const PROBE_BYTES: u64 = 1 << 20;
 /// With Kerberos, the number of times a re-read must fail before the block counts as damaged.
 const CONFIRMATIONS: u32 = 2;

@@ -38,8 +38,8 @@ const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
 const PREAMBLE: &[u8] = b"hrpc\x09\x00\x00";
 const CONTEXT_CALL: i32 = -3;
 
-/// Adds the responsible DataNodes to `error`, if they can be identified. `path` is the file that was being written, and
-/// `block_bytes` its block size.
+/// Adds the DataNodes that caused a failed write to `error`, if they can be identified. `path` is the file that was
+/// being written, and `block_bytes` its block size.
 pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u64>, error: Error) -> Error {
     let settings = &cluster.settings;
     if settings.kerberos.is_some() {
@@ -73,7 +73,7 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
     {
         return no_room(settings.name(), room);
     }
-    // The NameNode has just responded, so drop any earlier guess that it caused the failed connection.
+    // If a DataNode is unreachable, drop the original message, which may wrongly blame the NameNode.
     let head = if said.iter().all(|node| node.answers) { format!("{};", error.message()) } else { format!("{doing}:") };
     let said: Vec<String> = said.into_iter().map(|node| node.description).collect();
     if said.is_empty() { error } else { Error::new(error.kind(), format!("{head} {}", said.join("; "))) }
@@ -153,8 +153,8 @@ async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<Strin
     (used, Some(said))
 }
 
-/// Checks that a DataNode accepts a connection and closes it after we do. Accepting alone proves nothing, because the
-/// kernel accepts connections for a hung process.
+/// Checks that a DataNode accepts a connection and closes it after this side does. Accepting alone proves nothing,
+/// because the kernel accepts connections for a hung process.
 pub(super) async fn connects(address: &str) -> Result<(), String> {
     let ended = async {
         let mut connection = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
@@ -205,7 +205,7 @@ async fn call_namenode(settings: &ClusterSettings, address: &str, method: &str, 
     }
     let mut answer = vec![0; length];
     connection.read_exact(&mut answer).await.ok()?;
-    // A standby NameNode rejects the call.
+    // Treat a non-zero status as no answer; for example, a standby NameNode rejects the call.
     let head = ResponseHeader::decode_length_delimited(answer.as_slice()).ok()?;
     (head.status == 0).then_some(answer)
 }
@@ -252,7 +252,7 @@ fn frame(sent: &mut Vec<u8>, parts: &[&[u8]]) {
 struct RequestHead {
     #[prost(int32, required, tag = "1")]
     kind: i32,
-    // The NameNode requires this field even when it is 0.
+    // `required` encodes the field even when it is 0, which the NameNode needs.
     #[prost(int32, required, tag = "2")]
     operation: i32,
     #[prost(sint32, required, tag = "3")]

@@ -16,7 +16,7 @@ const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and chec
 
 pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
     let (kind, cause) = classify(cluster, error);
-    // The NameNode reports this as a plain IOException.
+    // Detect a failed block placement by its text, because the NameNode reports it as a plain IOException.
     let not_placed = kind == ErrorKind::NoSpace && cause.contains("minReplication");
     Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced))
 }
@@ -97,7 +97,7 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
             "; nothing listens there: is this the RPC port of a running NameNode \
                                              (that of fs.defaultFS, not the one of its web page)?"
         }
-        // hdfs-native hides the rejection from a cluster that requires Kerberos.
+        // Suggest Kerberos too: hdfs-native reports a rejection by a Kerberos cluster as an aborted connection.
         io::ErrorKind::ConnectionAborted if cluster.kerberos.is_none() => {
             "; it closed the connection: it is stopping, it requires Kerberos (set hadoop.security.authentication = \
              kerberos, kerberos_principal and kerberos_keytab), or this is not the RPC port of a NameNode (that of \
@@ -149,7 +149,7 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
         | "QuotaExceededException" => {
             (ErrorKind::NoSpace, format!("quota exceeded at {name}: {text}; free space or raise the quota"))
         }
-        // hdfs-native does not retry this exception.
+        // Report this exception as transient, because hdfs-native does not retry it.
         "NotReplicatedYetException" => {
             let busy = "DataNodes are late to report a block; are they, or the NameNode, overloaded?";
             (ErrorKind::Unavailable, format!("{name}: {busy} ({text})"))

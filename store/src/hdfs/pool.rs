@@ -36,7 +36,7 @@ const SINGLE_NAMENODE_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 const DEAD_DATANODE_WINDOW: Duration = Duration::from_secs(16 * 60);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// A dummy configuration folder for hdfs-native, because we have already read the site files.
+/// A dummy configuration folder for hdfs-native, because Coffer has already read Hadoop's `*-site.xml` files.
 const DUMMY_CONF_DIR: &str = "/dev/null";
 
 pub(super) fn io() -> Result<Handle> {
@@ -65,7 +65,7 @@ impl<T> Drop for AbortOnDrop<T> {
     }
 }
 
-/// Spawns `work` on the HDFS runtime. Errors from its retries are still reported to the waiting caller.
+/// Spawns `work` on the HDFS runtime. Errors that `work` passes to `retry::note` still reach the waiting caller.
 pub(super) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<AbortOnDrop<T>> {
     Ok(AbortOnDrop(io()?.spawn(retry::carried(work))))
 }
@@ -122,7 +122,7 @@ pub(super) fn cluster(settings: &ClusterSettings) -> Result<Arc<Cluster>> {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks.
+    // Ignore poisoning: no code panics while it holds one of these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -145,7 +145,7 @@ impl Cluster {
         })
     }
 
-    /// The temporary file sweep schedule for this cluster's locations.
+    /// The schedule for removing old temporary files from this cluster's locations.
     pub(super) fn rounds(&self) -> MutexGuard<'_, SweepSchedule> {
         locked(&self.rounds)
     }

@@ -3,11 +3,11 @@
 //! A crash leaves the old object or the new one, and possibly a `.coffer-tmp-<random>` file. Listings hide that file,
 //! HDFS closes it when its lease expires, and `sweep` removes it a week later. A failed or cancelled put removes it.
 //!
-//! hdfs-native drops a DataNode that dies during a write if another one has the block. It fails if none is left, or if
-//! a new block is assigned to a dead DataNode. The whole file is then rewritten, provided its bytes are still buffered.
+//! hdfs-native drops a DataNode that dies during a write if another one has the block. The write fails if none is left,
+//! or if a new block is assigned to a dead DataNode. If the file's bytes are still buffered, it is then rewritten.
 //! Later attempts write a single replica, so that one dead DataNode cannot break a pipeline of several, and the
-//! NameNode adds the other replicas. Otherwise the error is transient and the caller retries. To help that retry
-//! succeed, files are written as a single block until the NameNode must have noticed the dead DataNode.
+//! NameNode adds the other replicas. If the bytes are gone, the error is transient and the caller retries. To help that
+//! retry succeed, files are written as a single block until the NameNode must have noticed the dead DataNode.
 
 use super::failure;
 use super::pool::{CALL_TIMEOUT, Cluster, io};
@@ -30,7 +30,7 @@ use uuid::Uuid;
 /// Retry policy for rewriting a file whose bytes are still buffered.
 const WRITE_RETRY: Policy = Policy { attempts: 5, first_ms: 200, max_ms: 1_600 };
 /// After this delay, a put reports unresponsive DataNodes to a caller that has a deadline. hdfs-native's own timeout
-/// would fire after such deadlines.
+/// would fire too late for that caller.
 const SLOW_PUT_DELAY: Duration = Duration::from_secs(4);
 /// Number of initial attempts that write with full replication.
 const FULL_REPLICATION_ATTEMPTS: u32 = 2;
@@ -41,7 +41,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Initial interval for polling the temporary file's length during a close. Doubles after each poll.
 const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(4);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Largest file that is polled during a close. Polling is expensive for files with many blocks.
+/// Largest file whose length is polled during a close. Polling is expensive for files with many blocks.
 const MAX_EARLY_CLOSE_BYTES: u64 = 2 << 30;
 /// Largest block size used to fit a whole file in one block.
 const LARGEST_BLOCK_BYTES: u64 = 4 << 30;
@@ -79,9 +79,9 @@ impl Temporary {
 
 async fn remove(place: &HdfsLocation, path: &str) {
     match place.remove_file(path).await {
-        // Also remove the empty folders above the location that the first put created.
+        // Also remove parent folders that are now empty, including any that the first put created above the location.
         Ok(()) => place.prune(path, place.made.get().and_then(Option::as_deref)).await,
-        // Do not prune here: a parent of the path may be a file, which is an object and must not be removed.
+        // Keep the parents: one of them may be a file, which is an object and must not be removed.
         Err(error) => tracing::warn!(path, %error, "temporary file stays behind"),
     }
 }
@@ -137,7 +137,7 @@ impl Put {
         let created = cluster.call_once(&doing, CALL_TIMEOUT, |client| {
             let (path, options) = (temporary.to_owned(), options.clone());
             async move {
-                // A directory that is created implicitly inherits its parent's mode, whatever the umask.
+                // Create the parent explicitly: an implicitly created directory inherits a mode and ignores the umask.
                 if umask != Umask::DEFAULT && !parent(&path).is_empty() {
                     client.mkdirs(parent(&path), umask.directory_mode(), true).await?;
                 }
@@ -145,7 +145,7 @@ impl Put {
             }
         });
         let writer = created.await.map_err(|error| match error.kind() {
-            // A parent component of the path is a file.
+            // `NotFound` on a create means that a parent component of the path is a file.
             ErrorKind::NotFound => Error::invalid(error.message()),
             _ => error,
         })?;
@@ -313,8 +313,8 @@ impl OpenFile<'_> {
     }
 
     /// Closes the file without the 0.5 s sleep that hdfs-native adds when the last block has not been reported yet,
-    /// which would dominate small files. Polls the NameNode during the close; once it knows all bytes, a second close
-    /// finds the file complete.
+    /// which would dominate the time for small files. Polls the NameNode during the close; once the NameNode reports
+    /// the full length, a second close returns at once.
     async fn close_early(&mut self, temporary: &str) -> Result<(), WriteError> {
         let (cluster, window, bytes) = (self.cluster, &self.window, self.bytes);
         let known = async {
@@ -325,7 +325,7 @@ impl OpenFile<'_> {
                 look = (look * 2).min(MAX_POLL_INTERVAL);
             }
         };
-        // Keep polling both futures: a suspended close may hold a lock that the length query needs.
+        // Drive both futures together: a suspended close may hold a lock that the length query needs.
         let outcome = tokio::select! {
             outcome = self.writer.close() => Some(outcome),
             () = known => None,

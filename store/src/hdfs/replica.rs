@@ -43,7 +43,7 @@ pub(super) async fn check(address: &str, block: &LocatedBlock, range: Range<u64>
     let attempt = || async { tokio::time::timeout(READ_TIMEOUT, read(address, block, &range)).await.ok()?.ok() };
     match attempt().await {
         Some(Outcome::Known(replica)) => replica,
-        // A DataNode closes the connection at the end of a truncated file. A crash would not recur at one offset.
+        // Closing twice at the same offset means a truncated block file; a DataNode crash would not repeat so exactly.
         Some(Outcome::Closed(first)) if matches!(attempt().await, Some(Outcome::Closed(at)) if at == first) => {
             Replica::Corrupt
         }
@@ -128,7 +128,7 @@ pub(super) struct LocatedBlock {
     pub(super) offset: u64,
     #[prost(message, repeated, tag = "3")]
     pub(super) nodes: Vec<DatanodeInfo>,
-    /// The NameNode knows that every replica is corrupt.
+    /// Whether the NameNode knows that every replica is corrupt.
     #[prost(bool, tag = "4")]
     pub(super) corrupt: bool,
     /// An encoded TokenProto.

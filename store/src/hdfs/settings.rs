@@ -57,7 +57,7 @@ pub(super) struct ClusterSettings {
 
 impl fmt::Debug for ClusterSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Properties may hold secrets.
+        // Leave out the properties, because they may hold secrets.
         write!(f, "{} as {:?} {:?}", self.name(), self.user, self.kerberos)
     }
 }
@@ -80,7 +80,7 @@ pub(super) struct Kerberos {
     pub(super) cache: Option<String>,
 }
 
-/// A secret that is never printed but can be ordered, for use in the pool key.
+/// A secret that is never printed but implements `Ord`, so that it can be part of the client pool's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hidden(pub(super) Secret);
 
@@ -250,7 +250,7 @@ impl RepositoryProperties {
     }
 }
 
-/// The authority and the folder of a location; `hdfs:///folder` takes the authority of `fs.defaultFS`.
+/// Splits a location into its URL authority and folder. `hdfs:///folder` takes the authority of `fs.defaultFS`.
 fn split(location: &str, merged: &BTreeMap<String, String>) -> Result<(String, String)> {
     let malformed = |cause: &str| {
         Error::invalid(format!(
@@ -302,7 +302,7 @@ fn host_and_port(authority: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Finds the NameNodes of an authority.
+/// Finds the NameNodes for a location's URL authority, which is a host or a nameservice.
 struct NamenodeResolver<'a> {
     location: &'a str,
     given: &'a BTreeMap<String, String>,
@@ -417,7 +417,7 @@ fn add_client_properties(
         ("dfs.client.failover.sleep.base.millis", "200"),
         ("dfs.client.failover.sleep.max.millis", "1000"),
         ("dfs.client.socket-timeout", DATANODE_TIMEOUT_MS),
-        // Otherwise a dying DataNode fails the write when no replacement exists, e.g. in a three-node cluster.
+        // Without this, a dying DataNode fails the write when no replacement exists, e.g. in a three-node cluster.
         ("dfs.client.block.write.replace-datanode-on-failure.best-effort", "true"),
     ] {
         properties.entry(key.to_owned()).or_insert_with(|| value.to_owned());

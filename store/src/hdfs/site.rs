@@ -21,7 +21,7 @@ const MAX_VALUE_BYTES: usize = 64 << 10;
 /// Modification time and size of each file, to detect changes. `None` if a file is missing or inaccessible.
 pub type Stamp = [Option<(SystemTime, u64)>; FILES.len()];
 
-/// Returns the stamp of the files in `folder`. An unchanged stamp means unchanged properties.
+/// Returns the modification times and sizes of the configuration files in `folder`, to detect edits.
 pub fn stamp(folder: &Path) -> Stamp {
     FILES.map(|name| {
         let meta = std::fs::metadata(folder.join(name)).ok()?;
@@ -57,7 +57,7 @@ fn decode(bytes: &[u8]) -> std::result::Result<String, String> {
             .ok_or_else(|| format!("declares the unknown encoding '{label}'; save it as UTF-8"))?,
         None => UTF_8,
     };
-    // A declaration that is readable as ASCII is not in UTF-16, whatever it says.
+    // `output_encoding` maps UTF-16 to UTF-8: a file whose declaration is readable as ASCII cannot be UTF-16.
     match declared.output_encoding().decode(bytes) {
         (text, _, false) => Ok(text.into_owned()),
         (_, used, true) => Err(format!("is not valid {}; correct the encoding in its XML declaration", used.name())),
@@ -71,7 +71,7 @@ fn declared_encoding(bytes: &[u8]) -> Option<&str> {
 }
 
 fn parse(text: &str) -> std::result::Result<Vec<(String, String)>, String> {
-    // Without a resolver, external DTDs and entities are never fetched.
+    // Allowing DTDs is safe: without a resolver, external DTDs and entities are never fetched.
     let options = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
     let tree = Document::parse_with_options(text, options).map_err(|error| format!("is no XML: {error}"))?;
     let root = tree.root_element();
@@ -83,7 +83,7 @@ fn parse(text: &str) -> std::result::Result<Vec<(String, String)>, String> {
     Ok(properties.filter_map(|property| Some((field(property, "name")?, field(property, "value")?))).collect())
 }
 
-/// The text of a child element without its comments, or the attribute that Hadoop accepts in its place.
+/// The text of the child element `name` without XML comments, or else the attribute `name`, as Hadoop allows.
 fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
     let text: String = match property.children().find(|node| node.has_tag_name(name)) {
         Some(element) => element.children().filter(|node| node.is_text()).filter_map(|node| node.text()).collect(),

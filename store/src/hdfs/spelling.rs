@@ -1,6 +1,6 @@
 //! Detects misspelt property names. All Hadoop names are accepted, so a typo would otherwise be silently ignored.
 
-/// Names that have an effect, as `HDFS.md` lists them.
+/// The property names that have an effect, as listed in `HDFS.md`.
 const KNOWN_NAMES: [&str; 14] = [
     "dfs.block.size",
     "dfs.blocksize",
@@ -17,7 +17,7 @@ const KNOWN_NAMES: [&str; 14] = [
     "hadoop.security.kerberos.ticket.cache.path",
     "hadoop.username",
 ];
-/// Prefixes of effective property names, followed by a nameservice, a NameNode id or a sub-setting.
+/// Prefixes of property names that have an effect. A nameservice, a NameNode id or a sub-setting follows the prefix.
 const KNOWN_PREFIXES: [&str; 4] = [
     "dfs.client.block.write.replace-datanode-on-failure",
     "dfs.client.failover.proxy.provider",

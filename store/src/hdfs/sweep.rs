@@ -1,7 +1,7 @@
 //! Removes temporary files left by crashed puts. They are hidden from listings but use space.
 //!
-//! The first successful put into a location starts a sweep, and then one put a day does. A sweep removes old temporary
-//! files, examining a bounded number of entries at a time (see `sweep_schedule`). Entries that cannot be listed or removed are
+//! A successful put starts a sweep of its location if none ran in the last day. A sweep removes old temporary files,
+//! examining a bounded number of entries at a time (see `sweep_schedule`). Entries that cannot be listed or removed are
 //! skipped and logged. Sweep errors never affect the put.
 
 use super::walk::Walk;
@@ -12,8 +12,8 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Age at which a temporary file counts as abandoned. An open file keeps its creation time as its modification time,
-/// and the largest puts may take days.
+/// Age at which a temporary file counts as abandoned. It is long because the largest puts may take days, and HDFS does
+/// not update the modification time of an open file.
 const ABANDONED_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Entries examined per sweep step, about 100 NameNode calls.
 const ENTRIES_PER_STEP: u64 = 100_000;
@@ -73,8 +73,8 @@ impl HdfsLocation {
         });
     }
 
-    /// Removes temporary files older than `older` by this host's clock, starting at the folder `from`. Stops at the
-    /// first folder after examining `entries` entries.
+    /// Removes temporary files older than `older` by this host's clock, starting at the folder `from`. Once `entries`
+    /// entries have been examined, stops before the next folder.
     pub(super) async fn sweep(self: &Arc<Self>, older: Duration, from: String, entries: u64) -> Result<SweepResult> {
         let before = now_ms().saturating_sub(older.as_millis() as u64);
         let mut walk = Walk::of_temporary(Arc::clone(self), from, entries);

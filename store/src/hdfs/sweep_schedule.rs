@@ -1,6 +1,6 @@
 //! Schedules the temporary file sweeps of each location and tracks their progress. No I/O.
 //!
-//! A location may have millions of files, so a sweep stops after a fixed number and the next one resumes there.
+//! A location may have millions of files, so a sweep stops after a fixed number of entries and resumes there later.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -8,7 +8,7 @@ pub(super) struct Umask(u32);
 
 impl Umask {
     pub(super) const PROPERTY: &str = "fs.permissions.umask-mode";
-    /// Hadoop's default.
+    /// Hadoop's default umask.
     pub(super) const DEFAULT: Umask = Umask(0o022);
 
     /// Parse the octal form, `027`, or the symbolic one, `u=rwx,g=rx,o=`. An empty value means the default.
@@ -33,7 +33,7 @@ impl Umask {
     }
 }
 
-/// The allowed permissions after a clause such as `go=rx`.
+/// Applies a symbolic clause such as `go=rx` to the permission bits `allowed`; `None` if the clause is malformed.
 fn apply_clause(allowed: u32, clause: &str) -> Option<u32> {
     let (who, what) = clause.trim().split_once(['=', '+', '-'])?;
     let who = if who.is_empty() { "a" } else { who };

@@ -57,8 +57,8 @@ impl Walk {
         walk
     }
 
-    /// Walks the location's temporary files, starting at the folder `from`. Stops at the first folder after `entries`
-    /// entries.
+    /// Walks the location's temporary files, starting at the folder `from`. Once `entries` entries have been examined,
+    /// stops before the next folder.
     pub(super) fn of_temporary(place: Arc<HdfsLocation>, from: String, entries: u64) -> Walk {
         let folder = place.folder.clone();
         Walk { from, entries, ..Walk::start(place, folder, Depth::Temporary) }

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(super) const WINDOW_BYTES: usize = 3 << 20;
 /// Maximum bytes passed to hdfs-native in one write.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
-/// Size of a probe, which is sent even though the window is full: one HDFS packet.
+/// Size of a write that is sent despite a full window, to detect a dead DataNode: one HDFS packet.
 pub(super) const PROBE_BYTES: usize = 64 << 10;
 /// Initial wait for acknowledgements before a probe is sent. Doubles after each probe.
 const INITIAL_PROBE_DELAY: Duration = Duration::from_millis(250);
@@ -48,19 +48,19 @@ impl Window {
         Window { free: Arc::new(Semaphore::new(WINDOW_BYTES)) }
     }
 
-    /// Splits the next piece off `rest` once the window has room, or a probe after a timeout. `probes` is the number of
-    /// preceding probes.
+    /// Splits the next piece off `rest` once the window has room, or an `Admitted::Probe` after a timeout. `probes` is
+    /// the number of consecutive probes so far.
     pub(super) async fn admit(&self, rest: &mut Bytes, probes: u32) -> Admitted {
         let size = rest.len().min(PIECE_BYTES);
         let free = Arc::clone(&self.free).acquire_many_owned(size as u32);
         match tokio::time::timeout(INITIAL_PROBE_DELAY * (1 << probes.min(8)), free).await {
-            // The semaphore is never closed.
+            // `part` is always `Ok`, because the semaphore is never closed.
             Ok(part) => Admitted::Piece(Bytes::from_owner(Tracked { bytes: rest.split_to(size), _part: part.ok() })),
             Err(_) => Admitted::Probe(rest.split_to(size.min(PROBE_BYTES))),
         }
     }
 
-    /// Whether everything was acknowledged.
+    /// Whether all bytes sent within the window have been acknowledged.
     pub(super) fn is_empty(&self) -> bool {
         self.free.available_permits() == WINDOW_BYTES
     }

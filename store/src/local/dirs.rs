@@ -1,4 +1,4 @@
-//! Manages a local store's directories: synced before their first object is written, removed with their last.
+//! Manages a local store's directories: each is synced before its first put and removed with its last object.
 //!
 //! The first put into a directory, and any attempt to remove it, also deletes temporary files left by a crash.
 //!
@@ -58,7 +58,7 @@ pub(super) struct Dirs {
 }
 
 impl Dirs {
-    /// `base` exists and is never created; `root`, the location, lies below it.
+    /// `base` is an existing directory that is never created here. `root` is the store's location, at or below `base`.
     pub(super) fn new(base: PathBuf, root: PathBuf) -> Dirs {
         Dirs { base, root, durable: Mutex::default() }
     }
@@ -129,7 +129,7 @@ impl Dirs {
         // Sync the nearest remaining ancestor; the ones below it were pruned.
         for dir in file.ancestors().skip(1) {
             match fsx::sync_dir(dir) {
-                // Another process may prune it at any moment.
+                // Another process may have just removed this directory, so try its parent.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 synced => return synced,
             }

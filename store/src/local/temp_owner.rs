@@ -103,7 +103,7 @@ pub(super) mod tests {
         assert!(is_abandoned(&dead, None));
         let writer = Writer::parse(&dead).unwrap();
         let young = Some(ABANDONED_AFTER);
-        // The same pid on another machine, after a reboot, or in another container.
+        // Only age counts for the same pid on another machine or boot, or in another container, and for a live pid.
         let elsewhere = Writer { boot: "0".repeat(32), ..writer.clone() };
         let container = Writer { namespace: own.namespace + 1, ..writer.clone() };
         for other in [elsewhere, container, Writer { pid: 1, ..writer.clone() }] {

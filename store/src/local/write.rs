@@ -19,7 +19,7 @@ const SYNC_INTERVAL_BYTES: u64 = 256 << 20;
 #[derive(Debug)]
 pub(super) struct Pending {
     file: File,
-    // Dropped after the file is closed.
+    // Declared after `file`, so that the file is closed before it is removed.
     temporary: Temporary,
     target: PathBuf,
     create_new: bool,

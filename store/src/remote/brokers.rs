@@ -6,8 +6,8 @@
 //!
 //! A slow storage may delay a call, but a broker that accepts connections and never responds (stopped, swapping,
 //! partitioned) must not. So the client pings the broker while it waits, on a separate connection that a body's flow
-//! control cannot block. A broker that misses a ping counts as unreachable. Once a body is being sent it takes several
-//! missed pings, because the body would have to be read and sent again.
+//! control cannot block. A broker that misses a ping counts as unreachable. An upload in progress is abandoned only
+//! after several missed pings, because its body would have to be read and sent again.
 
 use super::recent_failures;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_bulk};
@@ -37,7 +37,7 @@ pub(super) struct Client {
     pub(super) channel: Channel,
 }
 
-/// The brokers of one location, best first.
+/// The brokers that serve one location, and which of them to try first.
 pub(super) struct Brokers {
     location: String,
     all: Vec<Broker>,
@@ -45,7 +45,7 @@ pub(super) struct Brokers {
 }
 
 pub(super) struct Broker {
-    /// "broker host:port".
+    /// The broker's name in messages: "broker host:port".
     pub(super) name: String,
     client: Client,
     pings: BrokerClient<Channel>,
@@ -106,8 +106,8 @@ impl Brokers {
                 if outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
                     recent_failures::record_failure(&self.location, &broker.name);
                 }
-                // `NotFound` also marks the broker as working, so that the next call does not retry an unresponsive
-                // one.
+                // Prefer this broker after `NotFound` too, so that the next call does not start with an unresponsive
+                // broker.
                 if outcome.as_ref().map_or_else(|error| error.kind() == ErrorKind::NotFound, Result::is_ok) {
                     self.preferred.store(at, Ordering::Relaxed);
                 }
@@ -151,8 +151,8 @@ impl Broker {
         Ok(Broker { name: format!("broker {address}"), client: Client { calls, channel }, pings })
     }
 
-    /// Runs a call. Returns the response, an inner error that calls for fail-over, or an outer error that any broker
-    /// would return.
+    /// Runs a call on this broker. Returns the response, an inner error that calls for fail-over, or an outer error
+    /// that is passed on to the caller.
     async fn outcome<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
@@ -182,8 +182,8 @@ impl Broker {
             tokio::time::sleep(PING_INTERVAL).await;
             let mut pings = self.pings.clone();
             let status = match tokio::time::timeout(PING_TIMEOUT, pings.ping(PingRequest::default())).await {
-                // A refused ping is not a miss: a stopping broker refuses new connections but finishes its calls, and a
-                // dead one has already failed the call.
+                // A refused connection does not count as a missed ping: a stopping broker refuses new connections but
+                // finishes its calls, and a dead one has already failed the call.
                 Ok(Err(status)) if is_transport(&status) && !is_refused(&status) => Some(status),
                 Ok(_) => None,
                 Err(_) => Some(Status::unavailable(format!(

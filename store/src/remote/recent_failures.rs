@@ -27,6 +27,6 @@ pub(super) fn last_failure(location: &str, broker: &str) -> Option<Instant> {
 
 fn all() -> MutexGuard<'static, RecentFailures> {
     static ALL: Mutex<RecentFailures> = Mutex::new(BTreeMap::new());
-    // Nothing panics while it holds the lock.
+    // Ignore poisoning: no code panics while it holds the lock.
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }

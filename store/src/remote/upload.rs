@@ -1,8 +1,8 @@
-//! The client's message stream for one put: an open message; once the broker is ready, chunks with offset and CRC32C;
-//! then a finish message with the length and a CRC32C of the chunk CRCs, which covers all bytes without a second pass.
+//! The client's message stream for one put. It sends `OpenWrite`, waits for the broker, sends chunks with offset and
+//! CRC32C, and ends with `FinishWrite`: the length and a CRC32C of the chunk CRCs, which avoids a second pass.
 //!
-//! A gRPC client cannot end its stream with an error. If the body fails, the stream ends without a finish message, so
-//! the broker discards the bytes. The cause is kept here for the caller.
+//! A gRPC client cannot end its stream with an error. If the body fails, the stream ends without `FinishWrite`, so the
+//! broker discards the bytes. `Upload` keeps the body's error for the caller.
 
 use crate::{ByteStream, body};
 use bytes::Bytes;
@@ -42,7 +42,7 @@ impl Upload {
         Upload { shared, given_up: CancellationToken::new().drop_guard() }
     }
 
-    /// Number of messages requested by the transport after the open message.
+    /// Number of messages that the transport has requested after `OpenWrite`.
     pub(super) fn sent(&self) -> u64 {
         with(&self.shared, |shared| shared.sent)
     }
@@ -52,7 +52,7 @@ impl Upload {
         with(&self.shared, |shared| shared.fault.take())
     }
 
-    /// The message stream: `open` at once, the rest after `ready` fires. Repeatable while the body is unread.
+    /// The message stream: `open` at once, the rest after `ready` fires. May be called again while the body is unread.
     pub(super) fn messages(
         &self,
         open: OpenWrite,
@@ -65,7 +65,7 @@ impl Upload {
     }
 }
 
-/// The sending half, owned by the transport.
+/// The state of the message stream, which the transport owns and polls.
 struct Messages {
     shared: Arc<Mutex<Shared>>,
     given_up: CancellationToken,

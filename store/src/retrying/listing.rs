@@ -1,7 +1,7 @@
 //! A listing that resumes after a failure, such as the death of its broker.
 //!
-//! The listing is restarted, possibly on another broker, and entries already yielded are skipped. Stores share no
-//! listing order, so yielded entries are tracked by hash, up to a limit. A longer listing cannot resume.
+//! The listing is restarted, possibly on another broker, and entries already yielded are skipped. The listing order is
+//! not guaranteed, so yielded entries are tracked by hash, up to a limit. A longer listing cannot resume.
 
 use coffer_stdx::{Result, retry};
 use futures::future::BoxFuture;

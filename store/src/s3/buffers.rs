@@ -14,13 +14,13 @@ fn idle() -> MutexGuard<'static, Vec<Vec<u8>>> {
     IDLE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// An empty buffer for `capacity` bytes.
+/// Returns an empty buffer for `capacity` bytes, from the pool if possible.
 pub(super) fn take(capacity: usize) -> Vec<u8> {
     let reused = if capacity == MIN_PART_BYTES { idle().pop() } else { None };
     reused.unwrap_or_else(|| Vec::with_capacity(capacity))
 }
 
-/// Converts a buffer to `Bytes`. It returns to the pool when the last reference is dropped.
+/// Converts a buffer to `Bytes`. The buffer may return to the pool when the last reference is dropped.
 pub(super) fn freeze(buffer: Vec<u8>) -> Bytes {
     Bytes::from_owner(Reusable(buffer))
 }

@@ -1,4 +1,4 @@
-//! The SDK's client for one location: credentials, checksums, timeouts.
+//! Builds the AWS SDK client for one location, with its credentials, checksum settings and timeouts.
 
 use super::settings::Settings;
 use super::{CONNECT_TIMEOUT, transport};
@@ -42,7 +42,7 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
         .response_checksum_validation(expect)
         .retry_config(RetryConfig::disabled())
         .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).build())
-        // `moving` detects stalled uploads more accurately than the SDK does.
+        // Leave uploads to the `progress` module, which detects stalls more accurately than the SDK does.
         .stalled_stream_protection(
             StalledStreamProtectionConfig::enabled().upload_enabled(false).grace_period(stall).build(),
         );
@@ -52,8 +52,8 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
     Client::from_conf(config.build())
 }
 
-/// Caches the resolved endpoint. The SDK's own cache is keyed by object name, so it resolves again for each request. A
-/// client serves one bucket, so the first result applies to all; only AWS directory buckets use several endpoints.
+/// Caches the resolved endpoint, because the SDK's cache is keyed by object name and so misses on each request. A
+/// client serves one bucket, so one endpoint fits all requests. AWS directory buckets use several and are not cached.
 #[derive(Debug, Default)]
 struct CachedEndpoint {
     rules: DefaultResolver,
@@ -76,7 +76,7 @@ impl ResolveEndpoint for CachedEndpoint {
     }
 }
 
-/// The credentials that sign requests: the role's if one is set. The client's identity cache renews them.
+/// The credentials that sign requests: those of the assumed role, if one is set. The SDK's identity cache renews them.
 async fn credentials(settings: &Settings, http: &SharedHttpClient) -> SharedCredentialsProvider {
     let base = base_credentials(settings).await;
     let Some(role) = &settings.role else { return base };

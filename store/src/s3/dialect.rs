@@ -4,9 +4,9 @@
 //! either reason is sent again with other headers. The change is remembered only if that request succeeds, so an
 //! unrelated `NotImplemented` cannot turn conditional writes off.
 //!
-//! Without TLS, the service must be able to verify the bytes of a request. One digest is enough for that: either the
-//! signature covers their SHA-256, or it covers a `Content-MD5` header. The service computes MD5 anyway for the ETag, so
-//! that is cheaper unless the CPU has SHA instructions.
+//! Without TLS, the service must be able to verify a request's body. One digest is enough: the signature covers either
+//! the body's SHA-256 or a `Content-MD5` header. The service computes MD5 anyway for the ETag, so MD5 is cheaper unless
+//! the CPU has SHA instructions.
 
 use super::failure::Failure;
 use super::settings::Settings;
@@ -40,12 +40,12 @@ impl Headers {
         self.md5.then(|| md5_of(body))
     }
 
-    /// Whether the signature has to cover the body, because nothing else protects it.
+    /// Whether the signature must cover the body, because neither TLS nor `Content-MD5` protects it.
     pub(super) fn signs_payload(self) -> bool {
         !self.tls && !self.md5
     }
 
-    /// The headers to try next, if these may have caused the failure. Each header changes at most once.
+    /// The headers to retry with, if the current headers may have caused `failure`. Each header changes at most once.
     fn after(self, failure: &Failure) -> Option<Headers> {
         let (kind, message) = (failure.error.kind(), failure.error.message().to_ascii_lowercase().replace('-', ""));
         let blames = |header: &str| kind == ErrorKind::Invalid && message.contains(header);
@@ -60,7 +60,7 @@ fn md5_of(body: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(Md5::digest(body))
 }
 
-/// Adds `Content-MD5` to a request with an XML body. Some services accept no other digest there.
+/// Adds `Content-MD5` to a request with an XML body, because some services accept no other digest for such requests.
 pub(super) fn add_md5(request: &mut HttpRequest) {
     if let Some(digest) = request.body().bytes().map(md5_of) {
         request.headers_mut().insert("content-md5", digest);
@@ -71,7 +71,7 @@ pub(super) fn add_md5(request: &mut HttpRequest) {
 #[derive(Debug)]
 pub(super) struct Dialect {
     conditional_puts: AtomicBool,
-    /// Separate, because a service may support the condition on single puts only.
+    /// Whether multipart completions accept `If-None-Match`. A service may support it on single puts only.
     conditional_completions: AtomicBool,
     md5: AtomicBool,
     tls: bool,

@@ -1,4 +1,4 @@
-//! Converts SDK errors to Coffer errors. This is the only module that knows S3's error codes.
+//! Converts SDK errors and S3 error codes to Coffer errors.
 //!
 //! Each message names the operation, the object, the endpoint and the root cause, because the SDK's top-level "dispatch
 //! failure" is useless on its own.
@@ -33,7 +33,7 @@ pub(super) struct Request {
     pub(super) bucket: String,
     /// Whether the keys came from properties rather than from the default credential chain.
     pub(super) has_keys: bool,
-    /// Whether the keys are exchanged for those of `s3.role_arn`.
+    /// Whether the request uses the credentials of the assumed role `s3.role_arn`.
     pub(super) has_role: bool,
     /// Whether virtual-hosted addressing is used with a custom endpoint.
     pub(super) bucket_in_host: bool,
@@ -115,7 +115,7 @@ impl Request {
         }
         let lacks_credentials = (self.has_role || !self.has_keys) && is_about_credentials(&chain);
         let (kind, what) = match error {
-            // The SDK looks for credentials before it sends anything.
+            // Check for credential failures first: the SDK loads credentials before it sends anything.
             _ if lacks_credentials && self.has_role => (
                 without_credentials(&chain).0,
                 "no credentials: s3.role_arn cannot be assumed (check its trust policy, s3.external_id, s3.sts_endpoint and \
@@ -242,8 +242,8 @@ fn is_about_credentials(chain: &str) -> bool {
     chain.contains("credential") || chain.contains("identity")
 }
 
-/// Classifies a credential failure: permanent if none are configured, transient if a provider failed (an overloaded
-/// metadata service, a failed refresh). The SDK reports an unresponsive metadata service as having none.
+/// Classifies a credential failure: permanent if credentials are absent or misconfigured, transient if a provider
+/// failed. The SDK reports an unresponsive metadata service as "no credentials found", which counts as transient.
 fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
     if PERMANENT_CREDENTIAL_ERRORS.iter().any(|text| chain.contains(*text)) {
         return (

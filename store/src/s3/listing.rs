@@ -1,4 +1,4 @@
-//! Paged listings. A listing is complete or fails, because deletion relies on it.
+//! Paged listings. A listing either is complete or fails, because garbage collection must not miss an object.
 //!
 //! A service that supports only ListObjects V1 answers a V2 request without a continuation token. The listing then
 //! continues with V1 markers.
@@ -97,7 +97,7 @@ impl Inner {
             .iter()
             .filter_map(|folder| Some(Child::Folder(self.path_of(folder.prefix()?.strip_suffix('/')?)?)));
         let objects = page.objects.iter().filter_map(|object| {
-            // Some tools store "folder/" as an object.
+            // Skip keys that end in a slash, which some tools store to mark a folder.
             let path = self.path_of(object.key().filter(|key| !key.ends_with('/'))?)?;
             let bytes = object.size().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
             Some(Child::Object(ObjectInfo { path, bytes, modified_ms: milliseconds(object.last_modified()) }))

@@ -15,7 +15,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 
-/// Versions and delete markers that one purge holds in memory, about 200 bytes each.
+/// Maximum versions and delete markers that one purge holds in memory, at about 200 bytes each.
 const MAX_VERSIONS: usize = 1_000_000;
 /// The error codes of AWS and Ceph for an object without retention in a bucket with Object Lock.
 const NO_RETENTION: [&str; 2] = ["NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError"];
@@ -25,7 +25,7 @@ const CLOCK_SKEW_MS: u64 = 60_000;
 /// The version ids of one key.
 #[derive(Default)]
 struct History {
-    /// Newest first.
+    /// The ids of the object's versions, newest first.
     versions: Vec<String>,
     markers: Vec<String>,
 }
@@ -38,7 +38,7 @@ fn state_of(head: &HeadObjectOutput) -> LockState {
     LockState { retention, legal_hold: head.object_lock_legal_hold_status() == Some(&ObjectLockLegalHoldStatus::On) }
 }
 
-/// AWS and Ceph answer 403 to a request that a lock forbids, MinIO 400.
+/// Whether a lock may have caused `error`. AWS and Ceph answer 403 to a request that a lock forbids, MinIO 400.
 fn is_refusal(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Denied | ErrorKind::Invalid)
 }
@@ -57,7 +57,7 @@ impl Inner {
         Ok(state_of(&self.head(&self.key(path)?).await?))
     }
 
-    /// HEAD silently omits a retention that the credentials may not read, whereas GetObjectRetention is refused.
+    /// Whether locks are supported and visible. Uses GetObjectRetention, as HEAD omits a retention it may not read.
     pub(super) async fn lock_support(&self, path: &str) -> Result<LockSupport> {
         let key = self.key(path)?;
         // Object Lock requires versioning.
@@ -80,13 +80,13 @@ impl Inner {
             return Ok(());
         }
         let mut outcome = self.put_retention(path, wanted).await;
-        // An existing lock can always be extended, but services restrict changes of its mode.
+        // Retry in the existing mode: a lock can always be extended, but services restrict changes of its mode.
         if let Some(current) = current.filter(|current| current.mode != wanted.mode)
             && outcome.as_ref().is_err_and(is_refusal)
         {
             outcome = self.put_retention(path, Retention { mode: current.mode, ..wanted }).await;
         }
-        // Another backup may have extended it further in the meantime.
+        // Another backup may have extended the lock further in the meantime, which counts as success.
         if outcome.as_ref().is_err_and(is_refusal)
             && self.lock_state(path).await?.retention.is_some_and(|now| now.until_ms >= wanted.until_ms)
         {
@@ -116,7 +116,7 @@ impl Inner {
         Ok(kept.into_iter().map(u64::from).sum())
     }
 
-    /// Lists all versions before anything is deleted, because a page marker must name a version that still exists.
+    /// Lists all versions of `key` up front, because a page marker must name a version that still exists.
     async fn histories(&self, key: &str, recursive: bool) -> Result<BTreeMap<String, History>> {
         let is_meant = |found: &str| {
             found.strip_prefix(key).is_some_and(|rest| rest.is_empty() || (recursive && rest.starts_with('/')))

@@ -77,7 +77,7 @@ pub(super) const SSL: Property =
 /// Asks for the default credential chain, which is used anyway when no keys are given.
 pub(super) const DEFAULT_CHAIN: Property =
     property("aws.s3.use_instance_profile", &["use_instance_profile", "use_aws_sdk_default_behavior"]);
-/// Never read: every provider is reached over the S3 protocol.
+/// Accepted but ignored, because every provider is reached over the S3 protocol.
 const PROVIDER: Property = property("provider", &["provider"]);
 pub(super) const ENCRYPTION: Property = property(
     "s3.server_side_encryption",
@@ -197,7 +197,7 @@ mod tests {
         }
     }
 
-    /// Masking and encryption at rest both depend on `is_secret_key`.
+    /// Checks `is_secret_key`, which decides which properties are masked in output and encrypted at rest.
     #[test]
     fn every_spelling_of_a_credential_is_secret() {
         for name in [ACCESS_KEY, SECRET_KEY, TOKEN].into_iter().flat_map(spellings) {

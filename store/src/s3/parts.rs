@@ -2,8 +2,8 @@
 //!
 //! S3 allows 5 MiB to 5 GiB per part, 10,000 parts and 5 TiB per object. Parts start small, so that small objects and
 //! many streams need little memory. With a length hint all parts have one size; without one the size doubles
-//! periodically, so that 5 TiB fit. A part stays in memory until it is stored, so none may exceed half the part budget;
-//! the other half is for other objects. An object that would need more than 10,000 such parts is rejected up front.
+//! periodically, so that 5 TiB fit. A part stays in memory until it is stored, so none may exceed half the memory
+//! budget; the rest is for other objects. An object that would need more than 10,000 such parts is rejected up front.
 
 /// S3's maximum object size.
 pub(super) const MAX_OBJECT_BYTES: u64 = 5 << 40;
@@ -27,7 +27,7 @@ pub(super) struct Sizes {
 
 impl Sizes {
     /// Part sizes for an object of about `hint` bytes. `smallest` is the initial size, usually [`MIN_PART_BYTES`], and
-    /// `memory` is the part budget shared by all objects.
+    /// `memory` is the memory budget for the parts of all objects.
     pub(super) fn new(hint: Option<u64>, smallest: usize, memory: u64) -> Sizes {
         let half = usize::try_from(memory / 2).unwrap_or(MAX_PART_BYTES);
         Sizes { announced: hint.unwrap_or(0), smallest, largest: half.min(MAX_PART_BYTES).max(smallest) }
@@ -45,7 +45,7 @@ impl Sizes {
 
     /// The size of part `number`, counted from 1.
     pub(super) fn of(&self, number: u32) -> usize {
-        // A tenth more than needed, because a hint may be a little short.
+        // Plan for only 90% of the maximum part count, because the hint may be a little short.
         let needed = self.announced.div_ceil(MAX_PARTS * 9 / 10).next_multiple_of(MIB);
         let even = self.smallest.max(usize::try_from(needed).unwrap_or(MAX_PART_BYTES)).min(self.largest);
         if u64::from(number) <= self.announced.div_ceil(even as u64) {

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 /// Bytes passed to the connection at a time.
 const PIECE_BYTES: usize = 64 << 10;
-/// Bodies of at least this size get the full stall timeout. Smaller ones get proportionally less, so they fail about as
-/// fast as requests without a body.
+/// Bodies of at least this size get the full stall timeout. Smaller ones get proportionally less, so that tiny ones
+/// fail about as fast as requests without a body.
 const FULL_TIMEOUT_BYTES: usize = 1 << 20;
 
 /// An interceptor that tracks the progress of one request's body.
@@ -37,7 +37,7 @@ pub(super) struct UploadProgress {
 /// Omits the bytes, because the SDK may log interceptors.
 impl fmt::Debug for UploadProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Moving").field("bytes", &self.bytes.len()).finish_non_exhaustive()
+        f.debug_struct("UploadProgress").field("bytes", &self.bytes.len()).finish_non_exhaustive()
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) fn stall_timeout(bytes: usize, stall: Duration) -> Duration {
 
 impl Intercept for UploadProgress {
     fn name(&self) -> &'static str {
-        "Moving"
+        "UploadProgress"
     }
 
     fn modify_before_transmit(

@@ -33,15 +33,15 @@ pub(super) struct Settings {
     pub(super) encryption: Option<ServerSideEncryption>,
     pub(super) kms_key: Option<String>,
     pub(super) storage_class: Option<StorageClass>,
-    /// Send and check the newer checksums of S3 (CRC32).
+    /// Whether to send and check S3's newer checksums (CRC32).
     pub(super) checksums: bool,
-    /// Send `Content-MD5` without waiting for the service to demand it; `None` leaves it to `dialect`.
+    /// Whether to send `Content-MD5` before the service demands it; `None` lets `Dialect::new` decide.
     pub(super) content_md5: Option<bool>,
-    /// Send `If-None-Match` unless the service rejects it.
+    /// Whether to send `If-None-Match`, unless the service rejects it.
     pub(super) conditional_writes: bool,
 }
 
-/// Keys given as properties.
+/// Static S3 credentials from the repository's properties.
 #[derive(Debug, Clone)]
 pub(super) struct Login {
     pub(super) access_key: String,
@@ -99,7 +99,7 @@ impl Settings {
             Some("never") => false,
             Some(other) => return Err(wrong(names::CHECKSUMS.name, other, "auto, always or never")),
         };
-        // MinIO and Ceph serve STS on their S3 endpoint, and AWS would not know their keys.
+        // Default to the S3 endpoint for STS: MinIO and Ceph serve both there, and AWS would not know their keys.
         let serves_sts = !settings.is_amazon() && variable("AWS_ENDPOINT_URL_STS").is_none();
         settings.role = role(spec, &settings.region, settings.endpoint.clone().filter(|_| serves_sts))?;
         Ok(settings)
@@ -137,7 +137,7 @@ fn endpoint(spec: &StorageSpec, scheme: &str) -> Result<Option<String>> {
 
 fn login(spec: &StorageSpec) -> Result<Option<Login>> {
     let token = find(spec, names::TOKEN)?.map(Secret::new);
-    // StarRocks has two such flags, and scripts often set one to true and the other to false.
+    // Check each default-chain flag separately: StarRocks has two, and scripts often set them to different values.
     for (name, value) in spec.properties.iter().filter(|(name, _)| names::DEFAULT_CHAIN.is_named(name)) {
         if boolean(name, value.trim())? == Some(true) && (find(spec, names::ACCESS_KEY)?.is_some() || token.is_some()) {
             return Err(Error::invalid(format!("{name} = 'true' and s3.access_key contradict each other: remove one")));
@@ -242,7 +242,7 @@ fn find(spec: &StorageSpec, property: Property) -> Result<Option<String>> {
         if !property.is_named(key) || value.is_empty() {
             continue;
         }
-        // Most values end up in HTTP headers.
+        // Reject control characters, because most values end up in HTTP headers.
         if value.contains(char::is_control) {
             return Err(Error::invalid(format!("property {key} has a line break or another control character in it")));
         }
@@ -254,7 +254,7 @@ fn find(spec: &StorageSpec, property: Property) -> Result<Option<String>> {
     Ok(found.map(str::to_owned))
 }
 
-/// Completes an endpoint to a full URL. BOS serves its S3 API on separate hosts, `s3.<region>.bcebos.com`.
+/// Completes an endpoint to a full URL. Maps a Baidu BOS host to the host of its S3 API, `s3.<region>.bcebos.com`.
 fn with_scheme(property: Property, endpoint: &str, ssl: Option<bool>) -> Result<String> {
     let given = endpoint.trim_end_matches('/');
     let unwritten = if ssl == Some(false) { "http" } else { "https" };

@@ -20,7 +20,7 @@ impl PartMemory {
         PartMemory { taken: vec![budget.take(bytes as u64).await], bytes }
     }
 
-    /// The largest part that fits.
+    /// The reserved size in bytes, which is the largest part that may be buffered.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -56,8 +56,8 @@ impl PartSplitter {
         Ok(false)
     }
 
-    /// Returns the next part, which is full unless the body ended. Preallocates `expected` bytes. A single chunk is not
-    /// copied.
+    /// Returns the next part, which has `bytes` bytes unless the body ended. A part that lies within one chunk is not
+    /// copied; otherwise `expected` bytes are preallocated.
     pub(super) async fn part(&mut self, bytes: usize, expected: usize) -> Result<Bytes> {
         let mut whole = self.rest.split_to(self.rest.len().min(bytes));
         while whole.len() < bytes {

@@ -31,7 +31,7 @@ impl Inner {
     }
 
     /// The folder to sweep: the location's prefix or, without one, the key's top-level folder. The rest of the bucket
-    /// is not ours.
+    /// may belong to other applications.
     fn own_folder(&self, key: &str) -> Option<String> {
         match self.settings.prefix.as_str() {
             "" => key.split_once('/').map(|(folder, _)| format!("{folder}/")),

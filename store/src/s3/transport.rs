@@ -24,7 +24,7 @@ pub(super) fn for_credentials() -> SharedHttpClient {
     http_client_fn(|settings, _| SharedHttpConnector::new(CredentialConnector(settings.clone())))
 }
 
-/// The name of the environment variable that sets a proxy for an endpoint. Its value may hold a password.
+/// The name of the variable that sets a proxy for `endpoint`. The value is not returned, as it may hold a password.
 pub(super) fn proxy_variable(endpoint: &str) -> Option<&'static str> {
     let names =
         if endpoint.starts_with("http://") { ["HTTP_PROXY", "http_proxy"] } else { ["HTTPS_PROXY", "https_proxy"] };
@@ -39,8 +39,8 @@ fn connector(settings: HttpConnectorSettings, proxy: ProxyConfig) -> Connector {
     builder.tls_provider(Provider::Rustls(CryptoMode::Ring)).build_with_resolver(Resolver)
 }
 
-/// Proxies HTTPS only (STS, SSO). Instance and container metadata use plain HTTP and are local to the host: a proxy would
-/// see the keys, or fetch those of its own host. Requests are rare, so connections are not pooled.
+/// Uses the proxy for HTTPS only (STS, SSO). Instance and container metadata use plain HTTP and are host-local: a proxy
+/// would see the keys, or fetch its own host's keys. Requests are rare, so connections are not pooled.
 #[derive(Debug)]
 struct CredentialConnector(HttpConnectorSettings);
 

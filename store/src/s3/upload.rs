@@ -37,11 +37,11 @@ use uuid::Uuid;
 const MAX_CONCURRENT_PARTS: usize = 4;
 /// Minimum memory reserved for a put, however small its length hint.
 const MIN_RESERVED_BYTES: u64 = 64 << 10;
-/// Puts up to this size use the retry policy of small requests. Larger ones have a stall timeout too long for a second
-/// attempt within [`RETRY_DEADLINE`].
+/// Puts up to this size use the retry policy of small requests. The stall timeout of a larger put is too long to allow
+/// a second attempt within [`RETRY_DEADLINE`].
 const SMALL_PUT_BYTES: usize = 8 << 10;
-/// A broker's memory budget must be this many times the part size: half the budget is for parts, and one part may use
-/// half of that.
+/// The minimum ratio of a broker's memory budget to the part size: half of the budget is reserved for parts, and a
+/// single part may use half of that reserve.
 const BROKER_BUDGET_PER_PART: u64 = 4;
 /// The object metadata key that holds the put's unique id.
 const PUT_ID_KEY: &str = "coffer-put";
@@ -80,7 +80,7 @@ impl Upload {
         let mut cut = PartSplitter::new(body);
         let first = cut.part(size, expected).await?;
         if first.len() > expected {
-            // A body longer than its hint must not wait for memory here. It overshoots by at most one part.
+            // The body is longer than its hint. Do not wait for memory; the budget is exceeded by at most one part.
             room.grow(&self.inner.parts, size);
         }
         let bytes = if first.len() < size {
@@ -248,8 +248,8 @@ impl Upload {
         Ok(wanted)
     }
 
-    /// Reserves memory for one more part in flight, waiting only for our own parts. `None` if no memory is free and
-    /// none of ours is in flight.
+    /// Reserves memory for one more part in flight, waiting only for this upload's parts. `None` if no memory is free
+    /// and this upload has no part in flight.
     async fn reserve_extra_part(
         &self,
         bytes: usize,
@@ -333,7 +333,7 @@ fn retry_policy(bytes: usize) -> (Policy, Duration) {
     }
 }
 
-/// Makes `NotFound` transient: something else, such as a lifecycle rule, removed the parts, and a new put may succeed.
+/// Makes `NotFound` transient: the parts were removed, e.g. by a lifecycle rule, so a new put may succeed.
 fn parts_gone(error: Error) -> Error {
     match error.kind() {
         ErrorKind::NotFound => Error::unavailable(error.message()),
@@ -348,7 +348,7 @@ async fn collect(under_way: &mut Parts, stored: &mut Vec<CompletedPart>) -> Resu
     Ok(true)
 }
 
-/// Waits for more of the body, but fails as soon as a part upload does, since the body may be slow.
+/// Awaits `more`, a read from the possibly slow body, but fails as soon as a part upload fails.
 async fn unless_a_part_fails<T>(
     more: impl Future<Output = Result<T>>,
     under_way: &mut Parts,

@@ -17,7 +17,7 @@ const CONCURRENT_PUTS: usize = 64;
 /// Number of writers that race to create the same object.
 const RACING_WRITERS: usize = 16;
 const FOLDERS: usize = 7;
-/// Block size of the big object. Each block starts with its own number.
+/// Block size of the `big` case's object. Each block starts with its index.
 const BLOCK: u64 = 1 << 20;
 const STREAM_BYTES: usize = 300_000;
 
@@ -40,7 +40,7 @@ pub(super) async fn long_listing(place: Fixture) -> Result<()> {
     place.expect_names("", &[]).await
 }
 
-/// Generates the big object's bytes on demand.
+/// Generates the content of the `big` case's object on demand.
 struct Big {
     base: Bytes,
     length: u64,

@@ -13,10 +13,10 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Fault offsets: in the middle of a large object, and inside its second part if it has parts.
+/// Byte offsets at which faults are injected: in a `LARGE` object's first upload part, and in its second part.
 const FAULT_OFFSETS: [u64; 2] = [3 << 20, (8 << 20) + 100_000];
 
-/// Offsets at which a put's final responses are cut: some inside the first response, some in later ones.
+/// Byte offsets at which the responses to a put are cut: some inside the first response, some in later ones.
 const RESPONSE_CUT_OFFSETS: [u64; 8] = [0, 40, 90, 180, 300, 500, 800, 1_200];
 /// A store that waits longer than this on a stalled connection counts as hung.
 const HANG_TIMEOUT: Duration = Duration::from_secs(180);
@@ -107,7 +107,7 @@ async fn silent_read(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     }
 }
 
-/// After a lost response, a put may retry or fail transiently, but must not mistake its own object for another's.
+/// After a lost response, a put may retry or fail transiently, but must not report its own object as a conflict.
 async fn lost_answer(place: Fixture, wire: Arc<Wire>) -> Result<()> {
     for (length, options) in [(1_000, NEW), (1_000, ANY), (LARGE, NEW), (LARGE, ANY)] {
         let bytes = Bytes::from(pattern(length));

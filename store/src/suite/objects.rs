@@ -19,7 +19,7 @@ pub(super) async fn put_and_get(place: Fixture) -> Result<()> {
     place.expect_names("a", &["a/b"]).await
 }
 
-/// A body that pauses at offset `at`, signals that it got there, and waits for a signal to continue.
+/// Returns a body that pauses at offset `at`, a receiver that fires when it pauses, and a sender that resumes it.
 fn pausing_body(bytes: &Bytes, at: usize) -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, halted) = oneshot::channel();
     let (go, gone) = oneshot::channel::<()>();

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// An object size larger than any buffer in the path, and not a multiple of any.
+/// An object size larger than any buffer between the caller and the storage, and not a multiple of any buffer size.
 pub(super) const LARGE: usize = (9 << 20) + 12_345;
 pub(super) const NEW: PutOptions = PutOptions { create_new: true, length_hint: None };
 pub(super) const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 
-/// Timeout for a cancelled put's data to be cleaned up.
+/// How long to wait for the store to clean up after a cancelled or failed put.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,7 +45,7 @@ impl Fixture {
         Ok(chunks.concat())
     }
 
-    /// The paths of a listing, relative to the folder of the case.
+    /// Lists the objects under `below`, and returns their paths relative to the case's folder.
     pub(super) async fn names(&self, below: &str) -> Result<BTreeSet<String>> {
         let listed: Vec<ObjectInfo> = self.store.list(&self.path(below)).await?.try_collect().await?;
         let inside = format!("{}/", self.folder);

@@ -27,11 +27,11 @@ pub enum Way {
 /// The fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Harm {
-    /// Cut the connection that carries the byte. Other and new connections keep working.
+    /// Cut the connection on which the fault fires. Other and new connections keep working.
     Cut,
     /// Break all connections and refuse new ones until healed.
     Down,
-    /// Corrupt the byte.
+    /// Corrupt one byte.
     Garble,
     /// Stop forwarding in this direction but keep the connection open. Other and new connections keep working.
     Silence,
@@ -127,7 +127,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies the armed fault to `bytes`. If it stops the stream, returns (bytes still to forward, fault).
+    /// Applies the armed fault to `bytes`. If the fault stops the stream, returns (length to forward first, fault).
     fn pass(&self, way: Way, bytes: &mut [u8]) -> Option<(usize, Harm)> {
         let mut state = self.state();
         let armed = state.armed.as_mut().filter(|armed| armed.way == way)?;

@@ -1,5 +1,5 @@
-//! An HDFS store behind a faulty network. Each test has its own cluster and mostly waits, so these run in parallel with
-//! the rest. The module name makes them start first.
+//! An HDFS store behind a faulty network. Each test has its own cluster and mostly waits, so it can run in parallel
+//! with the other HDFS tests. The module's name sorts first, so that its tests start first.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::Result;
@@ -17,8 +17,8 @@ fn store(namenode: &str) -> Result<Arc<dyn Store>> {
     open(&StorageSpec { location, properties, ..StorageSpec::default() }, &LocalAccess::default())
 }
 
-/// The DataNode's host name leads to the proxy, while its IP address bypasses it. A fault that fires therefore proves
-/// that the name is used.
+/// The DataNode's host name resolves to the proxy, while its IP address bypasses the proxy. An injected fault therefore
+/// also proves that the client connects by host name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn datanode_network_faults_lose_no_data() -> Result<()> {
     let test = "store hdfs::a_bad_network::datanode_network_faults_lose_no_data";

@@ -1,4 +1,4 @@
-//! A DataNode dies but the NameNode keeps listing it, which lasts ten minutes with Hadoop's defaults.
+//! A DataNode dies but the NameNode still lists it as alive, as it does for ten minutes with Hadoop's defaults.
 
 use super::*;
 
@@ -16,7 +16,7 @@ async fn statements_read_and_files_of_many_blocks_are_written() -> Result<()> {
     let location = format!("hdfs://{}/r", hdfs.fact("nn1"));
     let statement =
         open(&StorageSpec { location, patience_ms: 6_000, ..StorageSpec::default() }, &LocalAccess::default())?;
-    // Replicas are listed in any order. A job would wait 20 s for the unresponsive one.
+    // Replicas are listed in random order, so read 8 times. Without `patience_ms`, the paused one would cost 20 s.
     let reads = futures::future::try_join_all((0..8).map(|_| read_all(&*statement, "info", 1)));
     assert_eq!(
         tokio::time::timeout(Duration::from_secs(19), reads).await.expect("another replica is asked")?,

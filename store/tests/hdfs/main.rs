@@ -1,4 +1,4 @@
-//! A store in a real HDFS. Tests that stop processes, set quotas or need several DataNodes start their own.
+//! Tests of the HDFS store. Tests that stop processes, set quotas or need several DataNodes start their own cluster.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod a_bad_network;
@@ -73,7 +73,7 @@ async fn hdfs_passes_the_contract_suite() -> Result<()> {
     assert!(shown.contains("\"replication\":1") && shown.contains("\"blockSize\":16777216"), "{shown}");
     contract.delete("one", false).await?;
     Suite::new(contract, "suite").denied(stranger, false).run().await?;
-    // The location may be the root, too, and the configuration may come from a folder.
+    // The location may also be the HDFS root, and the Hadoop configuration may come from `conf_dir`.
     let access = LocalAccess { conf_dir: Some(hdfs.fact("conf").into()), ..LocalAccess::default() };
     let spec = StorageSpec { location: "hdfs:///".to_owned(), ..StorageSpec::default() };
     let root = open(&spec, &access)?;
@@ -109,8 +109,8 @@ async fn a_datanode_death_during_a_write_loses_no_data() -> Result<()> {
             });
             pieces.boxed()
         };
-        // With three replicas the put survives on its own. A single replica is lost with its DataNode, including bytes
-        // no longer buffered, so the caller must retry.
+        // With three replicas the put survives without a retry. With one, the DataNode's death loses bytes that the
+        // client no longer buffers, so the caller must retry.
         let put = async {
             match replication {
                 "3" => store.put("object", body(), ANY).await,
@@ -119,7 +119,7 @@ async fn a_datanode_death_during_a_write_loses_no_data() -> Result<()> {
         };
         let kill = async {
             asked.recv().await;
-            // With three replicas, kill one DataNode. With a single replica, kill two of the three that may hold it.
+            // With three replicas, kill one DataNode. With one, kill two of the three DataNodes that may hold it.
             hdfs.tell("kill dn1").unwrap();
             if replication == "3" {
                 assert!(names(&*store).await.unwrap().is_empty(), "nothing is visible before the end");

@@ -5,7 +5,7 @@ use super::*;
 const NEW: PutOptions = PutOptions { create_new: true, length_hint: None };
 const CONDITION: &str = "if-none-match: *";
 const MD5_ON_DEMAND: [(&str, &str); 1] = [("s3.content_md5", "false")];
-/// The MD5 of "abc" from RFC 1321, in base64 and lowercased by the server.
+/// The header with the MD5 of "abc" from RFC 1321, in base64. Lowercase, as the mock server records requests.
 const MD5: &str = "content-md5: kafqmdzst7dwlj99kof/cg==";
 
 fn absent() -> String {
@@ -21,7 +21,7 @@ fn md5_required() -> String {
     answer("400 Bad Request", "", body)
 }
 
-/// The positions of the requests that carried a header.
+/// The indexes of the recorded requests that contain `header`.
 fn with_header(requests: &Requests, header: &str) -> Vec<usize> {
     let requests = requests.lock().unwrap_or_else(PoisonError::into_inner);
     (0..requests.len()).filter(|at| requests[*at].contains(header)).collect()

@@ -5,7 +5,7 @@ use super::*;
 const KEYS: &str = "s3.access_key=source s3.secret_key=hunter2";
 const ROLE: &str = "s3.role_arn=arn:aws:iam::1:role/backup s3.external_id=tenant7";
 
-/// The URL of a scripted server, and the requests it receives.
+/// Starts a mock server that sends `answers` in order. Returns its URL and the requests that it records.
 async fn server(answers: Vec<String>) -> Result<(String, Requests)> {
     let (spec, requests) = served(answers, &[]).await?;
     Ok((spec.properties["s3.endpoint"].clone(), requests))
@@ -15,7 +15,7 @@ fn ok(body: &str) -> String {
     answer("200 OK", "", body)
 }
 
-/// Send one HEAD from a process that has only these variables. Returns the outcome that it prints.
+/// Sends one HEAD from a child process with a clean environment plus `variables`. Returns the child's output.
 async fn stat(endpoint: &str, properties: &str, variables: &[(&str, &str)]) -> Result<String> {
     let home = tempfile::tempdir()?;
     let mut command = tokio::process::Command::new(std::env::current_exe()?);

@@ -1,4 +1,4 @@
-//! Listings that are truncated without a token, and keys that are not valid object paths.
+//! S3 listings that are truncated without a continuation token, and keys that are not valid object paths.
 
 use super::*;
 use coffer_store::Entry;

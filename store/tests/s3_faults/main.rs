@@ -162,8 +162,8 @@ async fn a_completion_with_a_lost_response_is_recognised_by_its_put_id() -> Resu
     let (store, requests) = scripted(script).await?;
     store.put("a", body(), PutOptions::default()).await?;
     assert_eq!(requests.lock().unwrap().len(), 7);
-    // An older object with the same name and size is not accepted as ours. The missing upload must not be blamed on the
-    // caller's files.
+    // An older object with the same name and size is not mistaken for this put's. The lost upload is reported as
+    // `Unavailable`, because `NotFound` would suggest that the caller's files are missing.
     let older = answer("200 OK", "x-amz-meta-coffer-put: another\r\n", "");
     let (store, _) = scripted([&parts[..], &[older, answer("204 No Content", "", "")]].concat()).await?;
     let error = store.put("a", body(), PutOptions::default()).await.unwrap_err();
@@ -353,7 +353,7 @@ async fn keys_that_expire_during_an_upload_are_reported_and_abort_it() -> Result
 #[tokio::test]
 async fn no_memory_is_taken_for_a_part_that_never_comes() -> Result<()> {
     const PART: usize = 8 << 10;
-    // The part after these would be twice as large.
+    // The number of minimum-size parts after which the part size doubles.
     const PARTS: usize = 640;
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let script = [vec![answer("200 OK", "", BEGUN)], vec![stored; PARTS], vec![answer("200 OK", "", COMPLETED)]];
@@ -466,7 +466,7 @@ async fn archived_objects_missing_permissions_and_bad_regions_are_named() -> Res
         ("AccessDenied", "r", ErrorKind::Denied, "s3:ListBucket"),
         ("AccessDenied", "not_a_region", ErrorKind::Invalid, "set s3.region"),
     ] {
-        // The SDK accepts any region with path-style addressing.
+        // Use virtual-hosted addressing, because the SDK accepts any region with path-style addressing.
         let properties = [("s3.region", region), ("use_path_style", "false")];
         let (store, _) = scripted_with(vec![refusal("403 Forbidden", code)], &properties).await?;
         let error = read_all(&*store, "a", 10).await.unwrap_err();

@@ -44,7 +44,7 @@ pub struct PastColumn {
 /// The value of an added column in rows that predate it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Added {
-    /// The value as load file text; `None` is NULL.
+    /// The value, written as in a load file; `None` is NULL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
 }
@@ -55,7 +55,7 @@ impl Past {
         *self == Past::default()
     }
 
-    /// A fingerprint that differs after every change.
+    /// A fingerprint of the history that differs after every schema change.
     pub fn seen(&self) -> (u32, u64) {
         (self.changes, self.changed_ms)
     }
@@ -142,8 +142,8 @@ impl Schema {
         self.columns.iter().map(|column| column.name.as_str()).find(|name| differs(name))
     }
 
-    /// Merge the column history of `other`, so that this table can read its files. Both must have the same columns,
-    /// stored in the same way.
+    /// Merge the column history of `other` into this schema, so that this table can read the files of `other`. Both
+    /// schemas must have the same columns, stored in the same way.
     pub fn take_files_of(&mut self, other: &Schema) {
         if !other.past.is_in_files() {
             return;

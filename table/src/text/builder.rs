@@ -11,7 +11,7 @@ use arrow::error::ArrowError;
 use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 
-/// One column, or the elements, keys, values or one field of a nested column.
+/// Builds one column, or one member of a nested column: its elements, keys, values or a struct field.
 #[derive(Debug)]
 pub(crate) enum ValueBuilder {
     Scalar(ColumnBuilder),
@@ -20,7 +20,7 @@ pub(crate) enum ValueBuilder {
     Nested { container: &'static Container, rows: Rows, members: Vec<ValueBuilder> },
 }
 
-/// The validity of each row, and where its bytes or members end.
+/// The null mask of a column, and the offset at which each row's bytes or members end.
 #[derive(Debug)]
 pub(crate) struct Rows {
     nullable: bool,
@@ -113,7 +113,7 @@ impl ValueBuilder {
             return Err(Misfit::TooLong);
         }
         let mut reader = Reader::new(text);
-        // Report TooLong as an invalid value, because its message would show the length of the whole nested value.
+        // Report `TooLong` as `Value`, because the `TooLong` message would show the length of the whole nested value.
         self.read(&mut reader).map_err(|misfit| if misfit == Misfit::TooLong { Misfit::Value } else { misfit })?;
         if reader.at_end() { Ok(()) } else { Err(Misfit::Value) }
     }
@@ -168,7 +168,7 @@ impl ValueBuilder {
         }
     }
 
-    /// Approximate memory of the values.
+    /// Approximate memory use of the values, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             ValueBuilder::Scalar(values) | ValueBuilder::Json { texts: values, .. } => values.bytes(),
@@ -195,7 +195,7 @@ impl ValueBuilder {
     }
 }
 
-/// `{"a":1, "b":2}` by name, where missing fields are NULL, or `{1, 2}` with all fields in order.
+/// Parse a struct: `{"a":1, "b":2}` by name, where missing fields are NULL, or `{1, 2}` with all fields in order.
 fn read_struct(reader: &mut Reader<'_>, fields: &[StructField], members: &mut [ValueBuilder]) -> Result<(), Misfit> {
     let before = members[0].len();
     let position = |name: &[u8]| fields.iter().position(|field| field.name.as_bytes().eq_ignore_ascii_case(name));

@@ -5,7 +5,7 @@
 use super::Misfit;
 use crate::types::ColumnType;
 
-/// The text that a column stores. VARIANT stores non-JSON text as a JSON string, as Doris does.
+/// Validate and compact a JSON or VARIANT value. VARIANT stores non-JSON text as a JSON string, as Doris does.
 pub(crate) fn normalize(kind: ColumnType, text: &[u8]) -> Result<Vec<u8>, Misfit> {
     let string = std::str::from_utf8(text).map_err(|_| Misfit::Encoding)?;
     if serde_json::from_str::<serde::de::IgnoredAny>(string).is_ok() {

@@ -34,7 +34,7 @@ impl<'t> Reader<'t> {
         if self.eat(byte) { Ok(()) } else { Err(Misfit::Value) }
     }
 
-    /// Consumes an unquoted NULL.
+    /// Consumes an unquoted NULL if it comes next, and returns whether it did.
     pub(super) fn eat_null(&mut self) -> bool {
         let mut ahead = self.clone();
         let starts = matches!(ahead.peek(), Some(b'n' | b'N' | b'\\'));
@@ -64,7 +64,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// A map key or a field name, and the colon after it.
+    /// Consumes a map key or field name and the colon after it. Returns the key.
     pub(super) fn key(&mut self) -> Result<Cow<'t, [u8]>, Misfit> {
         if self.eat_null() || matches!(self.peek(), Some(b'[' | b'{')) {
             return Err(Misfit::Value);
@@ -78,7 +78,7 @@ impl<'t> Reader<'t> {
         self.need(b':').map(|()| key)
     }
 
-    /// The text of a scalar. A JSON array or object is returned as its raw text.
+    /// Consumes a scalar and returns its text. A JSON array or object is returned as its raw text.
     pub(super) fn scalar(&mut self) -> Result<Cow<'t, [u8]>, Misfit> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.quoted(quote),

@@ -159,7 +159,7 @@ impl Serialize for Nested {
     }
 }
 
-/// Stored types are exempt from `MAX_INTERNED`: they must always load.
+/// Deserialization ignores the `MAX_INTERNED` limit, because stored types must always load.
 impl<'de> Deserialize<'de> for Nested {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Nested, D::Error> {
         let container = Container::deserialize(deserializer)?;

@@ -1,5 +1,5 @@
-//! A real HDFS for tests, started by `tests/servers/hdfs`.
-//! A private one always ends with its test process: the script stops everything when its standard input closes.
+//! A real HDFS for tests, started by the script `tests/servers/hdfs`. An HDFS started for a single test always ends
+//! with the test process, because the script stops everything when its standard input closes.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Error, Write};
@@ -21,8 +21,8 @@ fn script() -> PathBuf {
 }
 
 impl Hdfs {
-    /// Start a private HDFS of a variant with its options, such as `"simple --datanodes 3"`.
-    /// If HDFS is not installed, reports the test as skipped and returns `None`.
+    /// Start an HDFS for this test alone. `variant` holds the script's arguments, such as `"simple --datanodes 3"`. If
+    /// HDFS is not installed, fails in CI; elsewhere reports the test as skipped and returns `None`.
     pub fn start(test: &str, variant: &str) -> std::io::Result<Option<Hdfs>> {
         if !Command::new(script()).arg("installed").status()?.success() {
             let reason = "HDFS is not installed (tests/servers/hdfs install)";
@@ -33,8 +33,8 @@ impl Hdfs {
         Hdfs::spawn(Command::new(script()).arg("run").args(variant.split(' '))).map(Some)
     }
 
-    /// The HDFS that `tests/run` started for all tests, or else a private one like it: one NameNode and one DataNode.
-    /// The test must keep to a folder of its own, and cannot stop or reconfigure processes.
+    /// Attach to the HDFS that `tests/run` started for all tests, or else start one with one NameNode and one DataNode.
+    /// The test must use only its own folder, and cannot stop or reconfigure processes.
     pub fn shared(test: &str) -> std::io::Result<Option<Hdfs>> {
         match std::env::var_os("COFFER_TEST_HDFS") {
             Some(dir) => Hdfs::spawn(Command::new(script()).args(["attach", "--dir"]).arg(dir)).map(Some),
@@ -82,7 +82,7 @@ impl Hdfs {
     pub fn block_files(&self, start: &[u8]) -> std::io::Result<Vec<PathBuf>> {
         let (mut open, mut found) = (vec![PathBuf::from(self.fact("dir")).join("data")], Vec::new());
         while let Some(path) = open.pop() {
-            // A DataNode deletes blocks and folders at any time.
+            // Ignore read errors, because a DataNode may delete blocks and folders at any time.
             open.extend(std::fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
             let is_block = path.extension().is_none() && path.to_string_lossy().contains("/blk_");
             if is_block && std::fs::read(&path).is_ok_and(|bytes| bytes.starts_with(start)) {

@@ -96,7 +96,7 @@ async fn a_backup_contains_the_named_objects() -> Outcome {
     let json: serde_json::Value = serde_json::from_str(row.get("Details"))?;
     assert_eq!(json["olap_table_list"][0]["partition_names"], serde_json::json!(["p1"]));
     assert_eq!((json["content"].as_str(), json["name"].as_str()), (Some("ALL"), Some("part")));
-    // The details list the repository objects, and all of them exist.
+    // The `Details` column lists the snapshot's repository objects, and all of them exist.
     let root = cluster.repos().join("r").join(json["directory"]["root"].as_str().unwrap_or_default());
     let objects = json["directory"]["objects"].as_array().expect("objects");
     let paths: Vec<PathBuf> = objects.iter().map(|one| root.join(one["path"].as_str().unwrap_or_default())).collect();
@@ -227,7 +227,7 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     let wrong = sql.error("DROP SNAPSHOT s1 FROM r WHERE TIMESTAMP = \"2001-01-01-00-00-00\"").await?;
     assert!(wrong.message.contains("Snapshot 's1' of 2001-01-01-00-00-00 does not exist"), "{}", wrong.message);
 
-    // A restore that waits for its backend still needs the snapshot, under any local name of the repository.
+    // A restore that waits for its frozen backend prevents dropping both the snapshot and the repository.
     cluster.node("be-1").pause()?;
     let restore = format!("RESTORE SNAPSHOT d.s1 FROM r ON (b AS c) PROPERTIES (\"backup_timestamp\" = \"{t1}\")");
     sql.run(&restore).await?;
@@ -251,7 +251,7 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(sql.scalar("SELECT sum(v) FROM d.a2").await?, "14");
     sql.run("DROP SNAPSHOT s1 FROM r").await?;
-    // Simulate an unfinished backup with the same label. SHOW SNAPSHOT omits it, and a job may still be writing it.
+    // Simulate an unfinished backup with the same label. DROP SNAPSHOT must keep it: a job may still be writing it.
     let meta = files(&cluster.repos()).into_iter().find(|path| path.display().to_string().contains("__meta_"));
     let meta = meta.expect("the meta of s2");
     let another_second = format!("{}{}", &t2[..18], if t2.ends_with('0') { 1 } else { 0 });

@@ -43,7 +43,7 @@ async fn metric(node: &Node, line: &str) -> anyhow::Result<u64> {
     Ok(page.lines().find_map(|found| found.strip_prefix(line)?.trim().parse().ok()).unwrap_or(0))
 }
 
-/// Wait for a broker with an open stream of this operation, and return it.
+/// Wait until a broker has a request of type `operation` in flight, and return that broker.
 async fn busy<'a>(cluster: &'a Cluster, operation: &str) -> anyhow::Result<&'a Node> {
     let line = format!("coffer_broker_requests_in_flight{{operation=\"{operation}\"}} ");
     eventually(&format!("a broker is busy with a {operation}"), LIMIT, || async {
@@ -116,7 +116,7 @@ async fn a_job_continues_when_its_broker_is_killed() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_broker_finishes_its_running_transfers() -> Outcome {
     let (cluster, mut sql, before) = loaded().await?;
-    // Make the upload take a few seconds. Use the broker's own limit, because a stopping broker receives no others.
+    // Slow the upload with the broker's own limit, because a stopping broker no longer receives repository limits.
     sql.run("ADMIN SET BROKER CONFIG (\"max_upload_bytes_per_second\" = \"524288\")").await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     let stopping = busy(&cluster, "write").await?;
@@ -204,8 +204,8 @@ async fn limits_hold_and_can_be_changed_for_a_running_job() -> Outcome {
         let row = sql.job_finished("SHOW BACKUP FROM d").await?;
         Ok((row.get("BytesDone").parse()?, begun.elapsed().as_secs_f64()))
     };
-    // The single stream uses one of the two brokers, which gets nearly the whole limit. The last message is sent before
-    // the limiter's delay for it.
+    // The single upload stream uses one of the two brokers, which gets nearly the whole rate limit. `credit` allows for
+    // the last message, which is sent before the rate limiter waits for it.
     sql.run(&limit("1M")).await?;
     let (bytes, took) = backup(&mut sql, "slow").await?;
     println!("{bytes} bytes at 1 MiB/s for both brokers took {took:.2} s");
@@ -245,8 +245,8 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
     let location = cluster.location("r");
     sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION \"{location}\"")).await?;
 
-    // At this limit the upload would take minutes. Test it first: a low limit would be slow to repay an earlier job's
-    // token debt.
+    // At this limit the upload would take minutes. Test the low limit first, because bytes that an earlier job sent
+    // beyond its limit would delay this job for a long time.
     sql.run(&limit("16K")).await?;
     sql.run("BACKUP SNAPSHOT d.stuck TO r ON (t)").await?;
     eventually("the limit holds up the job", LIMIT, || async {
@@ -264,7 +264,7 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
     let bytes: f64 = sql.job_finished("SHOW BACKUP FROM d").await?.get("BytesDone").parse()?;
     let took = begun.elapsed().as_secs_f64();
     println!("{bytes} bytes at 2 MiB/s for both backends took {took:.2} s");
-    // Exclude each backend's last message, which is sent before the limiter's delay for it.
+    // Subtract 1 MiB per backend: its last message is sent before the rate limiter waits for it.
     let paid = bytes / 1_048_576.0 - 2.0;
     assert!(paid > 2.0, "{bytes} bytes are too few to tell");
     assert!(took > paid / 2.0 * 0.9, "{bytes} bytes took {took} s: the limit was not kept");
@@ -275,7 +275,7 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
 async fn a_wrong_broker_port_is_reported_with_the_correct_one() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let mut sql = cluster.sql();
-    // Use a frontend's gRPC port and a broker's HTTP port.
+    // Register a frontend's gRPC port and a broker's HTTP port as brokers.
     let wrong = [&cluster.frontend().grpc, &cluster.node("broker-1").http];
     sql.run(&format!("ALTER SYSTEM ADD BROKER wrong \"{}\", \"{}\"", wrong[0], wrong[1])).await?;
     eventually("SHOW BROKER says which port to give", LIMIT, || async {

@@ -67,7 +67,7 @@ async fn an_hdfs_folder_that_fills_up_ends_the_job_with_the_cause() -> Outcome {
     hdfs.tell("admin -setSpaceQuota 2m /few")?;
     let (_cluster, mut sql) = loaded().await?;
     let location = format!("hdfs://{}/few/r", hdfs.fact("nn1"));
-    // HDFS counts whole blocks while they are written.
+    // Use small blocks, because HDFS charges a whole block against the quota while the block is being written.
     let properties = "\"username\" = \"alice\", \"dfs.replication\" = \"1\", \"dfs.blocksize\" = \"1048576\"";
     sql.run(&format!(
         "CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\" PROPERTIES ({properties})"

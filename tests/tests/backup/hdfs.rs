@@ -53,7 +53,7 @@ async fn a_table_survives_in_hdfs() -> Outcome {
     files_are_loaded(&hdfs, &mut sql, &before).await
 }
 
-/// Broker Load of the rows of `d.t`, with and without the broker.
+/// Check that a Broker Load from HDFS reproduces the rows of `d.t`, with and without the broker.
 async fn files_are_loaded(hdfs: &Hdfs, sql: &mut Sql, expected: &[String]) -> Outcome {
     let created = hdfs.tell("web PUT /export/rows.csv op=CREATE&noredirect=true&replication=1")?;
     let url = created.split('"').find(|part| part.starts_with("http://")).with_context(|| created.clone())?;

@@ -1,4 +1,5 @@
-//! Incremental backups on one cluster: what they reuse as tables and the repository change, and what they restore.
+//! Incremental backups on one cluster: which data they reuse as tables and the repository change, and what they
+//! restore.
 
 use crate::incremental_support::{COMPACTION_ROWSETS, Database, INCREMENTAL, Site, Sizes, TIMEOUT, contents};
 use anyhow::{Context, ensure};
@@ -89,7 +90,7 @@ async fn back_up_a_changing_table(db: &mut Database<'_>, model: &str) -> Outcome
     db.load("t", COMPACTION_ROWSETS / 2).await?;
     db.back_up_new_rows("s1").await?;
 
-    // The next load brings some of these keys back.
+    // The next load inserts some of the deleted keys again.
     db.run("DELETE FROM t WHERE k >= 35 AND k < 1005").await?;
     let aggregation = if model == "AGGREGATE" { "MAX" } else { "" };
     db.run(&format!("ALTER TABLE t DROP COLUMN b, RENAME COLUMN c d, ADD COLUMN b INT {aggregation} DEFAULT '7'"))
@@ -98,8 +99,8 @@ async fn back_up_a_changing_table(db: &mut Database<'_>, model: &str) -> Outcome
     db.load("t", COMPACTION_ROWSETS / 2).await?;
     db.back_up_new_rows("s3").await?;
 
-    // Compaction merges the rowsets before and after s3. It applies the first DELETE on the replica, but the reused
-    // files still need that DELETE.
+    // Compaction merges the rowsets from before and after s3, and applies the first DELETE to the replica. The files
+    // that s4 reuses still contain the deleted rows, so s4 must record that DELETE.
     db.run("DELETE FROM t WHERE k IN (3, 15, 85, 1015, 1085)").await?;
     db.load("t", COMPACTION_ROWSETS + 1).await?;
     db.wait_for_compaction().await?;

@@ -31,7 +31,7 @@ async fn show_backend(cluster: &Cluster, backend: &Node) -> Result<Option<Row>> 
     Ok(rows.into_iter().find(|row| format!("{}:{}", row.get("Host"), row.get("HeartbeatPort")) == backend.grpc))
 }
 
-/// Waits for a backend's `Alive` column, or with `None` until it has left the cluster.
+/// Waits until the backend's `Alive` column equals `alive`, or, if `alive` is `None`, until it has left the cluster.
 async fn wait_for_backend(cluster: &Cluster, backend: &Node, alive: Option<bool>) -> Outcome {
     eventually(&format!("Alive of {} is {alive:?}", backend.name), TIMEOUT, || async {
         let row = show_backend(cluster, backend).await?;

@@ -1,4 +1,4 @@
-//! The fixture of the incremental backup tests: a database with its own repository, which records the rows of each snapshot.
+//! Fixture for incremental backup tests: a database with its own repository, and the expected rows of each snapshot.
 
 use anyhow::{Context, Result, ensure};
 use coffer_tests::cluster::Builder;
@@ -44,7 +44,7 @@ impl Site {
         Site::start(Cluster::builder().brokers(0).config("", &roots)).await
     }
 
-    /// Jobs stop at this failpoint until [`Site::resume`].
+    /// Makes jobs pause at `failpoint`, a job state with an optional `.begun` suffix, until [`Site::resume`].
     pub(crate) fn pause_at(&self, failpoint: &str) -> Outcome {
         Ok(std::fs::write(self.failpoints.path().join(failpoint), "")?)
     }
@@ -61,7 +61,7 @@ impl Site {
         Ok(db)
     }
 
-    /// Like [`Site::database`], for any storage. The repository's files are not inspected.
+    /// Like [`Site::database`], for any storage. `root` stays unset, so tests cannot inspect the repository's files.
     pub(crate) async fn database_with(&self, name: &str, create_repository: String) -> Result<Database<'_>> {
         let db = Database {
             site: self,
@@ -179,8 +179,8 @@ impl<'a> Database<'a> {
         .await
     }
 
-    /// Takes two backups, loads once more, and waits until compaction has replaced all files of those backups. From then on,
-    /// matching hashes is not enough to reuse them.
+    /// Takes two backups, loads once more, and waits until compaction has replaced all the backed-up files on the
+    /// replicas. A later backup then cannot reuse those files merely by matching their hashes.
     pub(crate) async fn back_up_and_compact(&mut self) -> Outcome {
         self.load("t", COMPACTION_ROWSETS - 1).await?;
         self.incremental("base1").await?;
@@ -196,7 +196,7 @@ impl<'a> Database<'a> {
         self.run(&format!("BACKUP SNAPSHOT {label} TO {} {clauses}", self.repository)).await
     }
 
-    /// Submits an incremental backup and waits until it reaches the state of a failpoint.
+    /// Submits an incremental backup and waits until it pauses in the job state that `failpoint` names.
     pub(crate) async fn start_paused(&mut self, label: &str, failpoint: &str) -> Outcome {
         self.site.pause_at(failpoint)?;
         self.start_backup(label, INCREMENTAL).await?;
@@ -296,7 +296,7 @@ impl<'a> Database<'a> {
         Ok(())
     }
 
-    /// Runs PRUNE, whose rows before TOTAL must have exactly these distinct actions.
+    /// Runs PRUNE and returns its rows. Asserts that the set of actions before the TOTAL row equals `expected`.
     pub(crate) async fn prune(&self, expected: &[&str]) -> Result<Vec<Row>> {
         let rows = self.sql().query(&format!("PRUNE REPOSITORY {}", self.repository)).await?;
         let (total, items) = rows.split_last().context("PRUNE returned no row")?;
@@ -316,8 +316,8 @@ impl<'a> Database<'a> {
         files(&self.root().join(folder))
     }
 
-    /// Waits for this number of leases. A restore acquires its lease in the background, and a cancelled job releases
-    /// its lease after cleanup.
+    /// Waits until the repository has `count` leases. Leases change asynchronously: a restore acquires its lease in the
+    /// background, and a cancelled job releases its lease after cleanup.
     pub(crate) async fn wait_for_leases(&self, count: usize) -> Outcome {
         eventually(&format!("the repository has {count} leases"), TIMEOUT, || async {
             let leases = self.files("leases");
@@ -349,7 +349,7 @@ fn files(dir: &Path) -> BTreeSet<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { BTreeSet::from([path]) }).collect()
 }
 
-/// The bytes between a pack's 16-byte header and its trailer, whose offset is the first field of the 64-byte footer.
+/// The size of a pack's blobs: from its 16-byte header to the trailer, whose offset starts the 64-byte footer.
 fn blob_bytes(pack: &Path) -> Result<u64> {
     let bytes = std::fs::read(pack)?;
     Ok(u64::from_le_bytes(bytes[bytes.len() - 64..][..8].try_into()?) - 16)

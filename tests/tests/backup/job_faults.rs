@@ -64,7 +64,7 @@ async fn nothing_left(cluster: &Cluster, objects: usize) -> Outcome {
             }
         }
         let mut left = files(&cluster.repos());
-        // A restore that ends while the broker is down leaves its lease to expire.
+        // Ignore restore leases: a restore that ends while the broker is down leaves its lease to expire.
         left.retain(|path| !path.to_string_lossy().contains("/leases/restore-"));
         anyhow::ensure!(left.len() == objects, "{left:?}");
         Ok(())
@@ -233,7 +233,7 @@ async fn a_backup_survives_losing_its_uploader_after_all_replicas_compacted() ->
         let rows = csv(load, 1_000 * load, 200);
         StreamLoad::new(cluster.frontend(), "d", "t").header("label", &format!("l{load}")).must_succeed(rows).await
     };
-    // The job's compaction boundary delays a merge of eight rowsets until the first load after its cancellation.
+    // Compaction does not cross a running backup's version, so these rowsets stay unmerged until `load(8)` below.
     sql.run("BACKUP SNAPSHOT d.boundary TO r").await?;
     for number in 1..=7 {
         load(number).await?;
@@ -329,7 +329,7 @@ async fn repository_damage_never_restores_wrong_rows_and_names_the_object() -> O
                 }
             };
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            // The name of a removed info object is unknown, so the error names the snapshot instead.
+            // The error cannot name a removed `__info_` object, so it names the snapshot instead.
             let named = said.contains(name) || (kind == "/__info_" && how == "remove" && said.contains("'s'"));
             assert!(named, "{kind} {how}: {said}");
             let missing = sql.error("SELECT count(*) FROM d.u").await?;

@@ -1,5 +1,5 @@
-//! Holds jobs in each state and applies CANCEL, a full repository or revoked permissions. The job must leave nothing
-//! behind and free its label. Also checks what queries and loads see meanwhile.
+//! Pauses jobs in each state, then cancels them, fills the repository or revokes permissions. The job must leave
+//! nothing behind and free its label. Also checks what queries and loads see meanwhile.
 
 use anyhow::{Context, ensure};
 use coffer_stdx::testing;
@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const BACKUP: &str = "SHOW BACKUP FROM d";
 const RESTORE: &str = "SHOW RESTORE FROM d";
 
-/// A cluster with table `d.t`, whose jobs pause while a file named after their state exists.
+/// A cluster with table `d.t`. A job pauses while the directory `holds` has a file named after the job's state.
 struct Held {
     cluster: Cluster,
     sql: Sql,
@@ -37,8 +37,8 @@ impl Held {
         Ok(Held { cluster, sql, holds })
     }
 
-    /// Run the statement and wait until its job is held. `when` is a state name; with the suffix `.begun`, the state's
-    /// tasks start before the job is held.
+    /// Run the statement and wait until its job pauses. `when` is a state name; with the suffix `.begun`, the state's
+    /// tasks start before the job pauses.
     async fn hold(&mut self, statement: &str, show: &str, when: &str) -> Outcome {
         std::fs::write(self.holds.path().join(when), "")?;
         self.sql.run(statement).await?;
@@ -177,7 +177,7 @@ async fn cancel_works_in_every_state_before_commit_and_is_rejected_after() -> Ou
         held.nothing_left(objects).await?;
         assert_eq!(fingerprint(&mut held.sql, "d.t").await?, before, "{when}");
     }
-    // In COMMITTING all tables are already switched, so the job runs to its end.
+    // In COMMITTING all tables already use the restored data, so CANCEL is rejected and the job finishes.
     held.hold(&over, RESTORE, "COMMITTING").await?;
     let late = held.sql.error("CANCEL RESTORE FROM d").await?;
     assert!(late.message.contains("can not be cancelled. state: COMMITTING"), "{}", late.message);

@@ -206,7 +206,7 @@ async fn an_empty_table_takes_less_than_a_second() -> Outcome {
     let begun = std::time::Instant::now();
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
-    // The target is one second; allow more for a busy build machine.
+    // The goal is one second; allow three for a busy build machine.
     assert!(begun.elapsed().as_secs_f32() < 3.0, "{:?}", begun.elapsed());
     Ok(())
 }

@@ -14,7 +14,7 @@ fn set_age(files: &BTreeSet<PathBuf>, age: Duration) -> Outcome {
     Ok(files.iter().try_for_each(|path| File::open(path)?.set_modified(SystemTime::now() - age))?)
 }
 
-/// A snapshot's object whose name starts with `prefix`, excluding the guard part (see `repo/FORMAT.md`).
+/// The snapshot's object whose name starts with `prefix`, skipping the empty manifest part 4294967295 (the "guard").
 fn object(db: &Database<'_>, label: &str, prefix: &str) -> Result<PathBuf> {
     let is_wanted = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -62,7 +62,7 @@ async fn running_backup(mut db: Database<'_>, peer: &Site) -> Outcome {
     let mut other = db.copy_to(peer, "s1").await?;
     other.load("t", 1).await?;
     other.start_paused("s2", "SAVE_META").await?;
-    // The uploads are so old that only the lease protects them.
+    // Make all objects except the leases old enough for PRUNE, so that only the lease protects the uploads.
     set_age(&(&db.files("") - &db.files("leases")), DAY * 8)?;
     check_protected(&db, "s1", "in use", &["KEEP"]).await?;
 
@@ -157,7 +157,7 @@ async fn damaged_snapshot(mut db: Database<'_>) -> Outcome {
 async fn leftovers_without_a_lease(mut db: Database<'_>) -> Outcome {
     db.load_and_back_up("s1").await?;
     let needed = db.files("");
-    // Without its info object, this looks like an unfinished backup by a release that takes no leases.
+    // Without its `__info_` object, s2 looks like an unfinished backup by a release that takes no leases.
     db.backup("s2", "").await?;
     std::fs::remove_file(object(&db, "s2", "__info_")?)?;
 

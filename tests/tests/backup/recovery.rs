@@ -32,7 +32,7 @@ async fn report(site: &Site, kind: &str) -> Result<Vec<Row>> {
     Ok(rows.into_iter().filter(|row| row.get("Kind") == kind).collect())
 }
 
-/// Loads the rows of the only set-aside tablet as the manual describes. Returns its row of the report.
+/// Loads the rows that the recovery set aside for its only affected tablet. Returns that tablet's `/recovery` row.
 async fn load_extra(site: &Site, table: &str) -> Result<Row> {
     let mut kept = report(site, "SET_ASIDE").await?;
     ensure!(kept.len() == 1 && kept[0].get("TableName") == table, "{kept:?}");

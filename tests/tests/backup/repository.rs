@@ -15,10 +15,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// CREATE REPOSITORY must return within this time if the storage does not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time limit for other statements that run meanwhile, allowing for a busy machine.
+/// Time limit for DDL that runs while another statement waits for the storage, allowing for a busy machine.
 const CONCURRENT_DDL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Number of labels in a repository that many databases have used for years.
+/// Number of snapshot labels that simulates a repository used by many databases for years.
 const LABELS: usize = 10_000;
 /// Timeout for SHOW SNAPSHOT. It exceeds the frontend's own listing timeout, so it only catches a hang.
 const SHOW_TIMEOUT: Duration = Duration::from_secs(300);
@@ -417,7 +417,7 @@ async fn ten_thousand_labels_are_listed_and_do_not_slow_a_backup() -> Outcome {
         assert!(more < SHOW_KIB, "{}: {more} KiB more", node.name);
     }
 
-    // A backup lists its own label, the deletion intents and the verification records, and no other label.
+    // A backup must list only its own label's folder, the deletion intents and the verification records.
     let log = || std::fs::read_to_string(&cluster.node("broker-1").log);
     let so_far = log()?.len();
     let among_many = backup(&mut sql, "last").await?;

@@ -24,7 +24,7 @@ const TABLES: [&str; 3] = [
     ) AGGREGATE KEY(k, code) DISTRIBUTED BY HASH(k) BUCKETS 2",
 ];
 
-/// The extremes of every type, NULLs, significant blanks, and rows for the DELETE.
+/// Rows for `d.kinds`: the extremes of every type, NULLs, significant spaces, and rows that `HISTORY` deletes.
 const KINDS: [&str; 8] = [
     "1|-9999999.99|0000-01-01||0|-128|-32768|-9223372036854775808|-99999999999999999999999999999999999999|\
      -9999999999999999999999999999.9999999999|-3.4028235e38|-1.7976931348623157e308|0000-01-01|\
@@ -139,7 +139,7 @@ async fn the_python_reader_finds_the_rows_and_detects_damage() -> Outcome {
         assert_eq!(sql.table(&format!("SELECT * FROM e.{table} ORDER BY 1, 2, 3, 4")).await?, there, "{table}");
     }
 
-    // The first file starts 16 bytes into a pack.
+    // Damage the pack's first blob, which starts at byte 16.
     let pack = first_file(cluster.repos().join("r/__coffer_repository_r/packs"))?;
     let mut bytes = std::fs::read(&pack)?;
     bytes[20] ^= 1;

@@ -112,7 +112,7 @@ async fn data_replaced_by_a_restore_can_be_recovered() -> Outcome {
     }
     let named = sql.error("RECOVER PARTITION b AS old FROM d.b").await?;
     assert!(named.message.contains("has no partitions"), "{}", named.message);
-    // An existing partition must be dropped before its predecessor can be recovered.
+    // An existing partition must be dropped before the partition that it replaced can be recovered.
     let taken = sql.error("RECOVER PARTITION p1 FROM d.a").await?;
     assert!(taken.code == 1517 && taken.message.contains("DROP PARTITION p1, then RECOVER"), "{}", taken.message);
     sql.run("ALTER TABLE d.a DROP PARTITION p1 FORCE").await?;
@@ -139,7 +139,7 @@ async fn consecutive_restores_lose_no_data() -> Outcome {
     Ok(())
 }
 
-/// Query both tables in one statement until the result equals `last`. Returns all distinct results.
+/// Count both tables' rows in one statement, repeatedly, until the result equals `last`. Returns all distinct results.
 async fn answers(mut sql: Sql, begun: Arc<Barrier>, last: [&str; 2]) -> anyhow::Result<BTreeSet<Vec<String>>> {
     let mut seen = BTreeSet::new();
     loop {
@@ -218,7 +218,7 @@ async fn old_partitions_stay_in_a_table_whose_dynamic_partitions_would_drop_them
     .await?;
     assert!(partitions().await?, "it stays, beside new ones");
     assert_eq!(keys(&mut sql, "d.days").await?, "2024-01-01");
-    // As the warning says, clearing the reserved periods lets the partition be dropped.
+    // Clearing `reserved_history_periods`, which the restore set, lets dynamic partitioning drop the old partition.
     sql.run("ALTER TABLE d.days SET (\"dynamic_partition.reserved_history_periods\" = \"NULL\")").await?;
     until(false).await
 }
@@ -289,7 +289,7 @@ async fn loads_during_a_restore_depend_on_what_it_overwrites() -> Outcome {
     assert!(running.message.contains("Can only run one backup or restore job of a database at same time"));
     frozen.resume()?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
-    // With allow_load, rows loaded before the switch are replaced along with the overwritten data.
+    // With allow_load, rows loaded before the restore commits are replaced along with the overwritten data.
     frozen.pause()?;
     sql.run(&statement("d.s FROM r ON (a PARTITION (p1))", &timestamp, &[("allow_load", "true")])).await?;
     let row = sql.query("SHOW RESTORE FROM d").await?.pop().expect("a job");

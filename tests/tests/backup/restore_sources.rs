@@ -1,4 +1,4 @@
-//! Where the files of a restore come from: the repository once, other replicas, and local tablets.
+//! Where a restore gets its files: from the repository (once per file), from other replicas, or from local tablets.
 
 use crate::incremental_support::{COMPACTION_ROWSETS, Database, FORCE_DOWNLOAD, Site, TIMEOUT, contents, number};
 use anyhow::{Context, Result, ensure};
@@ -81,7 +81,7 @@ async fn each_blob_is_read_once_and_local_files_are_reused() -> Outcome {
     let size = saved(&mut db).await?;
     let (all_reused, rows) = ([0, 0, 3 * size], fingerprint(&mut db.sql(), "t").await?);
 
-    // Test a rollback, and a restore of a table that is in the recycle bin.
+    // Local files are reused for a restore over a changed table, and for a table that is in the recycle bin.
     db.run("INSERT INTO t (id, day) VALUES (-1, '2024-01-01')").await?;
     let total = db.sql().query("EXPLAIN RESTORE SNAPSHOT s FROM d").await?.pop().context("no total")?;
     let detail =
@@ -132,7 +132,7 @@ async fn a_restore_survives_a_corrupt_peer_and_kills() -> Outcome {
     ensure!(downloaded > size && downloaded + copied == 3 * size, "{downloaded} and {copied} of {size}");
     check_rows(&db, "s").await?;
 
-    // The other backends complete the tablets of a killed downloader, which keeps the files it had read.
+    // Kill a backend after its downloads. The other backends still complete their replicas, and it keeps its files.
     let reader = until_readers_are_done().await?;
     reader.kill();
     site.resume()?;
@@ -143,7 +143,7 @@ async fn a_restore_survives_a_corrupt_peer_and_kills() -> Outcome {
     ensure!(downloaded > size && downloaded + copied == 3 * size, "{downloaded} and {copied} of {size}");
     check_rows(&db, "s").await?;
 
-    // Every process is killed while files are linked. The old rows stay until the switch.
+    // Kill every process while the restore links local files. The table keeps its old rows until the restore commits.
     db.run("INSERT INTO t (id, day) VALUES (-1, '2024-01-01')").await?;
     let before = contents(db.sql()).await?;
     site.pause_at("DOWNLOADING.begun")?;
@@ -165,7 +165,7 @@ async fn compaction_on_either_side_costs_no_download() -> Outcome {
     db.back_up_and_compact().await?;
     let second = db.last;
 
-    // The target compacts the restored rowsets; a later load triggers that.
+    // Restore into a second cluster, and load once more there so that it compacts the restored rowsets.
     let other = site.peer().await?;
     let mut copy = db.copy_to(&other, "base2").await?;
     copy.load("t", 1).await?;
@@ -179,7 +179,7 @@ async fn compaction_on_either_side_costs_no_download() -> Outcome {
     check_rows(&copy, "third").await?;
     assert!(copy.sql().query("SHOW CATALOG RECYCLE BIN").await?.is_empty());
 
-    // The source rolls back to rowsets that it has merged since.
+    // Restore the first cluster to a snapshot whose rowsets it has compacted since. Nothing is downloaded.
     let [downloaded, copied, reused] = restore(&db, "base2", "").await?;
     ensure!(downloaded + copied == 0 && reused < 2 * second.total(), "{downloaded}, {copied}, {reused} of {second:?}");
     for replica in db.sql().query("SHOW TABLETS FROM t").await? {

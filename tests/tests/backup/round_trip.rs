@@ -1,5 +1,5 @@
-//! Seeded random changes to tables of every model and the newer types, compared with a model in memory after loads,
-//! compaction, full and incremental backups, restores, `cofferctl repository export` and the rescue program.
+//! Seeded random changes to tables of every key model with JSON, binary and nested columns. The rows are compared with
+//! an in-memory copy after loads, compaction, backups, restores, `repository export` and the Python repository reader.
 
 use crate::incremental_support::{COMPACTION_ROWSETS, Database, Site, contents};
 use crate::rescue::python;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::process::Command;
 
-/// Name, type, and values as a client sees them. Each is also valid in a load.
+/// Each column's name, type and three sample values, written as a query returns them and as a load accepts them.
 const VALUES: [(&str, &str, [&str; 3]); 7] = [
     ("j", "JSON", [r#"{"b":1.10,"a":[null,"é\n"]}"#, r#""text""#, "123456789012345678901234567890"]),
     ("v", "VARIANT", [r#"{"k":{"deep":true}}"#, "[]", "null"]),
@@ -31,7 +31,7 @@ const VALUES: [(&str, &str, [&str; 3]); 7] = [
             r#"{"n":0, "ok":0, "x":1e300}"#,
         ],
     ),
-    // Placed after the nested columns, which give a file more column chunks than table columns.
+    // Placed after the nested columns, so that its Parquet column chunk index differs from its table column index.
     ("wide", "VARCHAR(1048576)", ["x", "y", "z"]),
 ];
 
@@ -43,7 +43,7 @@ impl Random {
         (self.0 >> 33) as usize % bound
     }
 
-    /// Keys `month` and `name`, then `seq`, then [`VALUES`].
+    /// Six random rows with the key columns `month` and `name`, then `seq`, then the columns of [`VALUES`].
     fn rows(&mut self) -> Vec<Vec<String>> {
         let mut row = || {
             let head =

@@ -14,7 +14,7 @@ fn s3(test: &str) -> Option<S3> {
     S3::of(&format!("s3::{test}"))
 }
 
-/// Run the S3 server's admin tool. Its configuration is next to the certificate's folder.
+/// Run the S3 server's admin tool, `radosgw-admin`. Its `ceph.conf` is next to the CA certificate's folder.
 fn admin(arguments: &[&str]) -> Outcome {
     let authority = std::env::var("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
     let config = Path::new(&authority).parent().and_then(Path::parent).context("a home")?.join("ceph.conf");

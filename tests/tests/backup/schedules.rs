@@ -40,7 +40,7 @@ async fn idle(cluster: &Cluster) -> anyhow::Result<Row> {
     until(cluster, "the schedule is idle", |row| row.get("Activity") == "IDLE").await
 }
 
-/// Run schedule `s` through to the end of its retention.
+/// Run schedule `s` and wait until it is idle, which includes dropping expired snapshots.
 async fn run(cluster: &Cluster) -> anyhow::Result<Row> {
     cluster.sql().run("RUN BACKUP SCHEDULE s").await?;
     idle(cluster).await
@@ -153,7 +153,8 @@ async fn retention_spares_held_and_manual_snapshots_and_follows_the_database() -
     let kept = BTreeSet::from(["s_d_manual".to_owned(), held, back_up(&cluster).await?]);
     assert_eq!(snapshots(&mut sql).await?, kept);
 
-    // A new schedule of the same name keeps one snapshot per database and leaves its predecessor's alone.
+    // A new schedule of the same name keeps one snapshot per database, and does not expire the old schedule's
+    // snapshots.
     sql.run("DROP BACKUP SCHEDULE s").await?;
     sql.run(&format!("CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO r {every}")).await?;
     sql.run("CREATE DATABASE unused").await?;
@@ -330,7 +331,7 @@ async fn retention_keeps_the_newest_snapshot_that_has_rows_after_its_deletes() -
     assert_eq!(snapshots(&mut sql).await?, BTreeSet::from([last_rows.clone(), empty]));
     assert_eq!(restored_keys(&mut sql, &last_rows).await?, 2);
 
-    // Swapping in a copy leaves the live name without a schedule.
+    // The schedule follows the renamed database, so the one that takes over the name `d` has no schedule. Both warn.
     create_database(&mut sql, "good", 1).await?;
     for (rename, warning) in
         [("d RENAME bad", "'s' now backs up database 'bad'"), ("good RENAME d", "'d' has no backup")]

@@ -1,4 +1,5 @@
-//! What statements and `cofferctl repository` report for a rearranged repository, a wrong location and a stale lease.
+//! What statements and `cofferctl repository` report for misplaced repository files, a wrong location and a stale
+//! lease.
 
 use crate::incremental_support::{Database, Site, TIMEOUT};
 use crate::verify::job;

@@ -77,7 +77,7 @@ async fn what_cannot_be_repaired_is_listed_and_other_tables_restore() -> Outcome
     db.load_and_back_up("s1").await?;
     db.run("DROP TABLE t FORCE").await?;
     let pack = db.files("packs").pop_first().context("no pack")?;
-    // Repairs succeed until the backend has removed the table's tablets.
+    // REPAIR succeeds while the dropped table's tablets are still on the backend, so repeat it until it fails.
     let left = eventually("a repair finds no replica", TIMEOUT, || async {
         flip(&pack, 40)?;
         let left = job(&db, "REPAIR SNAPSHOT s1 ON d").await?;

@@ -1,4 +1,4 @@
-//! Column changes during a backup, and snapshots in which release 0.1.0 stored files of later types.
+//! Column changes during a backup, and 0.1.0 snapshots whose files have wider column types than the snapshot's schema.
 
 use crate::rescue::python;
 use anyhow::{Context, ensure};
@@ -62,7 +62,7 @@ async fn column_changes_and_compaction_during_a_backup_do_not_reach_its_snapshot
     let mut sql = cluster.sql();
     sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION '{}'", cluster.location("r"))).await?;
     create_tables(&mut sql, "d").await?;
-    // The first backup's compaction boundary keeps ten rowsets unmerged until a load after the second backup.
+    // Compaction does not cross the last backed-up version, so the ten rowsets stay unmerged until the next load.
     for (label, rows) in [("first", 1..=5), ("second", 6..=10)] {
         load(&mut sql, rows).await?;
         sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r")).await?;

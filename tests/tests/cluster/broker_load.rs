@@ -22,7 +22,7 @@ async fn submit(cluster: &Cluster, timeout_s: u32) -> Outcome {
     cluster.sql().run(&statement).await
 }
 
-/// Submit the job and wait until every backend reads for it.
+/// Submit the job and wait until it is in state LOADING.
 async fn start(cluster: &Cluster) -> Outcome {
     submit(cluster, 600).await?;
     eventually("the job is loading", READY_LIMIT, || async {
@@ -75,7 +75,7 @@ async fn an_interrupted_job_leaves_no_rows_and_its_label_can_be_used_again() -> 
     cluster.crash(&cluster.leader().await?.name).await?;
     expect_cancelled(&cluster, "crash or failover").await?;
 
-    // Two replicas of three are enough for a job that starts without the third.
+    // A job that starts while one backend is down succeeds with the other two replicas.
     cluster.node("be-3").kill();
     eventually("the backend is dead", READY_LIMIT, || async {
         let backends = cluster.sql().query("SHOW BACKENDS").await?;

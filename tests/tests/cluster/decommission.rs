@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Timeout for a drain, allowing for a busy machine.
+/// Timeout for moving all replicas off a backend, allowing for a busy machine.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A node's row of SHOW BACKENDS, if it is still listed.
@@ -33,7 +33,7 @@ async fn until_gone(cluster: &Cluster, name: &str) -> Outcome {
     .await
 }
 
-/// Wait until a decommissioning backend holds only the tablets of `table`, which is kept busy.
+/// Wait until a decommissioning backend holds only the tablets of `table`, which an open load keeps from moving.
 async fn until_left(cluster: &Cluster, name: &str, table: &str) -> Outcome {
     eventually(&format!("only {table} is left on {name}"), DRAIN_TIMEOUT, || async {
         let row = shown(cluster, name).await?.context("it left")?;
@@ -89,7 +89,8 @@ impl OpenLoad {
             );
             let first = rows.split_inclusive('\n').next().context("rows")?;
             stream.write_all(format!("{head}{first}").as_bytes()).await?;
-            // Probe with a second load. If it gets the label, the first had not started; retry with the next label.
+            // Probe with a second load of the same label. If the probe gets the label, the first load had not started;
+            // retry.
             let other = StreamLoad::new(cluster.frontend(), "d", table).header("label", &label).send("").await?;
             ensure!(other["ExistingJobStatus"] == "RUNNING", "{other}");
             Ok(OpenLoad(stream))
@@ -236,7 +237,7 @@ async fn a_drain_waits_for_an_open_load_and_can_be_cancelled() -> Outcome {
     .await?;
     sql.run(&plain("new", 1)).await?;
     ensure!(tablets_on(&mut sql, "d.new", row.get("BackendId")).await? > 0, "it takes new tablets again");
-    // The backend can be decommissioned later, and the others may get back tablets that they held before.
+    // Decommissioning still works after a cancel, even if tablets move back to backends that held them before.
     sql.run(&decommission("be-1")).await?;
     until_gone(&cluster, "be-1").await?;
     cluster.node("be-1").kill();

@@ -128,8 +128,8 @@ async fn a_backend_without_a_working_disk_is_replaced() -> Outcome {
     Ok(())
 }
 
-/// A cluster with a backup of `d.t`, whose restore into `e` will be held at `state`. Also returns the RESTORE statement
-/// and the expected fingerprint.
+/// A cluster with a backup of `d.t`, in which jobs pause at `state`. Also returns a statement that restores the backup
+/// into `e`, and the expected fingerprint.
 async fn saved(holds: &Path, backend: &str, state: &str) -> anyhow::Result<(Cluster, String, Vec<String>)> {
     let frontend = format!("job_hold_dir = {holds:?}");
     let cluster = Cluster::builder().brokers(0).config("be-1", backend).config("fe", &frontend).start().await?;
@@ -200,7 +200,7 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     let message = row.get("Status");
     ensure!(message.contains("free or add space") && message.contains(&one.0.display().to_string()), "{row:?}");
     // Each disk has 1 MB free, enough for the restore. But that space is reserved, so the restore is rejected once the
-    // frontend has the report.
+    // backend has reported its free space to the frontend.
     eventually("the frontend knows", TIMEOUT, || async {
         let row = backend(&cluster, "be-1").await?;
         let left = row.get("AvailCapacity").strip_suffix(" MB").and_then(|left| left.parse::<f64>().ok());
@@ -306,7 +306,7 @@ async fn data_comes_back_from_the_recycle_bin_while_a_backend_is_full_and_dies()
         cluster.until_alive().await?;
         assert_eq!(keys(&cluster).await?, wanted);
     }
-    // The full backend alone can serve both versions of the partition.
+    // The backend with the full disk alone can serve both the current and the replaced partition.
     cluster.node("be-2").kill();
     for wanted in ["1 2 3", "1 2"] {
         sql.run("RECOVER PARTITION k FROM d.k").await?;

@@ -148,7 +148,7 @@ async fn a_long_dead_backend_is_replaced_under_load_and_emptied_on_return() -> O
     let dead = id_of(&cluster, "be-3").await?;
     let held = on_disk(cluster.node("be-3"))?;
     ensure!(!held.is_empty(), "it holds something");
-    // Loads written to both replicas before one dies are committed, and wait to be published.
+    // Loads in progress may commit just before the backend dies, and then still wait to be published.
     cluster.node("be-3").kill();
     until_health_matches(&cluster, "the loss is seen", |(missing, _)| missing > 0).await?;
     until_health_matches(&cluster, "it is replaced", |found| found == (0, 0)).await?;

@@ -125,7 +125,7 @@ async fn a_torn_tail_is_truncated_and_corruption_fails_startup_with_its_position
     let log = node.log_tail();
     assert!(log.contains(path.to_str().unwrap()) && log.contains("is damaged at byte "), "{log}");
     node.kill();
-    // The failed start changed nothing: with the byte restored, all data is present.
+    // The failed start changed no file: once the damaged byte is restored, all data is present.
     assert_eq!(std::fs::read(&path)?, damaged);
     std::fs::write(&path, &good)?;
     node.start()?;

@@ -43,7 +43,7 @@ fn a_disk_without_power_has_what_was_synced_and_no_more() -> Outcome {
     std::fs::create_dir(&disk)?;
     let power = Power::new(dir.path())?;
     // Each case starts with a file `a` and a directory `d` that contains `b`. It lists the commands, then what survives
-    // if unsynced names reached the disk, and what survives if they did not.
+    // if unsynced directory entries reached the disk, and what survives if they did not.
     for (commands, names, neither) in [
         ("echo 2 > new", "a=1 d/ d/b=1 new=", "a=1 d/ d/b=1"),
         ("echo 2 > new; sync new", "a=1 d/ d/b=1 new=2", "a=1 d/ d/b=1 new=2"),

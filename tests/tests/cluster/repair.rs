@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// Timeout for a repair. Replicas are checked every ten seconds, and a repair takes two checks.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Wait until SHOW TABLETS shows every replica healthy and at the same version as its peers, with the rows it should have.
+/// Wait until every replica is healthy and at a visible version, and each of the three backends holds `rows` rows.
 async fn until_equal(cluster: &Cluster, rows: u64) -> Outcome {
     eventually("all replicas are equal", REPAIR_TIMEOUT, || async {
         let shown = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
@@ -103,7 +103,7 @@ async fn damage_is_detected_never_read_and_repaired() -> Outcome {
     for tablet in &damaged {
         flip_a_bit(&rows_file(tablet)?)?;
     }
-    // An unreadable meta file is rewritten, or detected at the next start.
+    // Also damage a tablet's meta file. The backend either rewrites it, or detects the damage at its next start.
     flip_a_bit(&tablets(&cluster.node("be-1").data)?[0].join("meta"))?;
     assert_eq!(fingerprint(&mut cluster.sql(), "d.t").await?, before, "the other replicas answer");
     cluster.crash("be-1").await?;
@@ -203,7 +203,7 @@ async fn loads_that_were_committed_while_backends_died_in_turn_become_visible_to
         sql.run(&format!("INSERT INTO d.t VALUES ({row})")).await?;
     }
     cluster.node("be-1").start()?;
-    // Publishing the loads one at a time, with a retry every twenty seconds, would take minutes.
+    // The loads must be published together: one at a time, with a retry every twenty seconds, would take minutes.
     eventually("all rows are visible", REPAIR_TIMEOUT, || async {
         let found = cluster.sql().scalar("SELECT count(*) FROM d.t").await?;
         ensure!(found == "20", "{found}");
@@ -252,7 +252,7 @@ async fn a_frozen_backend_blocks_no_load() -> Outcome {
     let answer = load.send(csv(9, 1_000_000, LARGE)).await?;
     ensure!(answer["Status"] == "Success" || answer["Status"] == "Publish Timeout", "{answer}");
     for number in 0..3 {
-        // This timeout is shorter than the time needed to detect a dead connection.
+        // The load must not wait for the frozen backend: this timeout is shorter than dead connection detection.
         let load = StreamLoad::new(cluster.leader().await?, "d", "t").header("timeout", "15");
         let answer = load.send(csv(number, number * 100, 100)).await?;
         ensure!(answer["Status"] == "Success" || answer["Status"] == "Publish Timeout", "{answer}");

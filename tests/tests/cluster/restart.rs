@@ -1,10 +1,10 @@
-//! kill -9 of each process between any two statements of the tour loses no data.
+//! kill -9 of any process between any two steps of create, load, backup, drop and restore loses no data.
 
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome};
 
-/// Run the tour, crashing `victim` after every statement.
+/// Create, load, back up, drop and restore a table, crashing `victim` after every statement.
 async fn tour(cluster: &Cluster, victim: &str) -> Outcome {
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;

@@ -201,7 +201,7 @@ async fn an_interrupted_up_stops_what_it_started() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminated_benchmark_leaves_no_broker() -> Outcome {
     let dir = tempfile::tempdir()?;
-    // The benchmark's broker may not serve this location, so the benchmark keeps waiting with the broker running.
+    // The broker is not allowed to access this location, so the benchmark keeps waiting with its broker running.
     let storage = tempfile::tempdir()?;
     let bench = Command::new(program("cofferctl")?)
         .args(["bench", "store", "--files", "1", "--size", "1KiB", "--small", "0", "--many-streams", "0", "--dir"])

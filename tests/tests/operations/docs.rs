@@ -1,5 +1,5 @@
-//! Checks the manual: the examples in `docs/sql` and the task pages run against a cluster, and `docs/metrics.md` lists
-//! exactly the metrics that the three processes export.
+//! Checks the manual: the examples in `docs/sql` and in the how-to pages run against a cluster, and `docs/metrics.md`
+//! lists exactly the metrics that the frontend, backend and broker export.
 
 use anyhow::Context;
 use coffer_tests::cluster::{BROKER, READY_LIMIT};
@@ -21,7 +21,7 @@ fn docs() -> PathBuf {
 /// Create the fixture of every example: `shop.sales` with rows, its backup `sunday` in `safe`, a user and a role.
 async fn create_fixture(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
     root.run("CREATE DATABASE IF NOT EXISTS shop").await?;
-    // A schedule from the previous page must not keep the database busy.
+    // Drop the schedules of the previous page, so that their backups do not block this page's jobs.
     for schedule in root.query("SHOW BACKUP SCHEDULES").await? {
         root.run(&format!("DROP BACKUP SCHEDULE `{}`", schedule.get("Name"))).await?;
     }
@@ -42,7 +42,7 @@ async fn create_fixture(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<Str
         root.run(gone).await?;
     }
     let stranger = |row: &&coffer_tests::mysql::Row| row.get("Host") != "127.0.0.1";
-    // A decommissioned backend is removed automatically.
+    // Skip backends that are being decommissioned, because the cluster removes them itself.
     let stays = |row: &&coffer_tests::mysql::Row| row.get("SystemDecommissioned") == "false";
     for backend in root.query("SHOW BACKENDS").await?.iter().filter(stranger).filter(stays) {
         let (host, port) = (backend.get("Host"), backend.get("HeartbeatPort"));
@@ -149,7 +149,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
         for (fence, body) in blocks(&text) {
             let outcome = match fence.as_str() {
                 "sh" => shell(&cluster, &body).await,
-                // This example needs a store that this cluster lacks; the parser's tests and the S3 test cover it.
+                // `sql parse` examples need storage that this cluster lacks; parser and S3 tests cover them.
                 "sql parse" => continue,
                 _ => {
                     let mut outcome = Ok(());
@@ -173,7 +173,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
     Ok(())
 }
 
-/// The task pages run from top to bottom, and each builds on the previous one.
+/// The examples of the how-to pages run from top to bottom, and each page builds on the previous one.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_task_pages_work() -> Outcome {
     let cluster = Cluster::builder().start().await?;
@@ -190,7 +190,7 @@ async fn the_examples_of_the_task_pages_work() -> Outcome {
     Ok(())
 }
 
-/// The statements of a page, each with its fence. `sql parse` blocks are left to the parser's tests.
+/// The SQL statements of a page, each with its code block's language tag. Skips `sql parse` blocks.
 fn statements(text: &str) -> Vec<(String, String)> {
     let blocks = fenced(text).into_iter().filter(|(fence, _)| fence.starts_with("sql") && fence != "sql parse");
     let split = |(fence, body): (String, String)| {
@@ -202,7 +202,7 @@ fn statements(text: &str) -> Vec<(String, String)> {
     blocks.flat_map(split).collect()
 }
 
-/// Runs the statements in one session, waits for each one's job, and returns their number.
+/// Runs the statements in one session, waiting for each one's job. Returns the number of statements.
 async fn run_script(cluster: &Cluster, script: &[(String, String)], timestamp: &str) -> anyhow::Result<usize> {
     anyhow::ensure!(!script.is_empty(), "no examples");
     let mut root = cluster.sql();
@@ -285,7 +285,7 @@ async fn recover_from_the_loss_of(lost: Cluster, s3: &S3) -> Outcome {
     drop(lost);
 
     let cluster = Cluster::builder().start().await?;
-    // "Attach the repository with the same CREATE REPOSITORY statement."
+    // The page says to reattach the repository with the same CREATE REPOSITORY, which is `prepare[0]`.
     run_script(&cluster, &prepare[..1], TIMESTAMP).await?;
     let snapshots = cluster.sql().query("SHOW SNAPSHOT ON safe").await?;
     let global = snapshots.iter().find(|row| row.get("Type") == "GLOBAL").context("no global snapshot")?;
@@ -337,7 +337,7 @@ async fn the_examples_for_s3_work() -> Outcome {
     Ok(())
 }
 
-/// The type and help text of each metric on a page, by name.
+/// The type and help text of each metric in a `/metrics` response, by name.
 fn exported(page: &str) -> BTreeMap<String, (String, String)> {
     let mut found: BTreeMap<String, (String, String)> = BTreeMap::new();
     for line in page.lines() {
@@ -395,7 +395,7 @@ async fn documented_metrics_match_the_exported_ones() -> Outcome {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
         listed.insert(cells[0].trim_matches('`').to_owned(), (cells[1].to_owned(), cells[2].to_owned()));
     }
-    // The alerts and the prose mention no unlisted metric.
+    // Every metric that the page's alerts and prose mention must be in its table.
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for word in words.filter(|word| word.starts_with("coffer_")) {
         anyhow::ensure!(listed.contains_key(word), "docs/metrics.md speaks of {word}, which is not in its list");
@@ -494,7 +494,7 @@ fn tests_that_pages_name_exist() -> Outcome {
     let mut named = 0;
     for (page, text) in [("tests/COVERAGE.md", &legend)] {
         let pieces: Vec<&str> = text.split('`').collect();
-        // The source of the current file in "`path` `test`, `test`" or "name `test`, `test`"; reset by any other text.
+        // The text of the Rust file that the page named last, in which the following test names must appear.
         let mut code: Option<String> = None;
         for pair in pieces.chunks_exact(2) {
             let (between, quoted) = (pair[0], pair[1]);

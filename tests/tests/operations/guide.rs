@@ -31,7 +31,7 @@ const CHOWN: &str = r#"#!/bin/sh
 echo "$MACHINE $*" >>"$WORLD/owners"
 "#;
 
-/// All simulated machines; commands are run on the first.
+/// A temporary directory that holds all simulated machines. Commands run on the first of `MACHINES`.
 struct World(tempfile::TempDir);
 
 impl World {
@@ -91,7 +91,7 @@ fn commands(page: &str) -> Vec<String> {
     found
 }
 
-/// A single test, because a script cannot be run while another thread's child has it open for writing.
+/// One test for all commands: a script cannot be executed while another test's forked child has it open for writing.
 #[test]
 fn guide_commands_copy_files_to_the_right_machines() -> Outcome {
     let world = World::new()?;

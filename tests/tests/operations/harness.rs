@@ -54,7 +54,7 @@ fn a_secret_that_a_cluster_leaves_is_found() -> Outcome {
         let script = coffer_tests::crate_dir().join("leaks");
         std::process::Command::new(script).arg(dir.path().join("c")).arg("t").env("COFFER_TEST_LEAKS", &noted).output()
     };
-    // The key is allowed in its own file. Anywhere else it is detected, even among zero bytes.
+    // The metadata key may appear in `metadata.key`. Anywhere else it is reported as a leak, even among zero bytes.
     let key = "0123456789abcdef0123456789abcdef";
     std::fs::write(dir.path().join("c/metadata.key"), format!("# a key\n{key}\n"))?;
     std::fs::write(data.join("1.log"), "nothing")?;

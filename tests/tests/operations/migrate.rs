@@ -18,7 +18,7 @@ use tokio::process::Command;
 
 /// Timeout for one step, allowing for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The directory of hold files. A file named after a state holds both clusters' jobs in that state.
+/// The name of both clusters' `job_hold_dir`. A file in it named after a job state pauses jobs in that state.
 const HOLDS: &str = "holds";
 
 /// Two clusters and the migration's state directory.
@@ -52,7 +52,7 @@ impl Migration {
         let mut sql = source.sql();
         sql.run("CREATE DATABASE shop").await?;
         for table in ["sales", "stock"] {
-            // A restore drops the colocation property, with a warning.
+            // Make the table colocated: the restore removes that property and reports a warning.
             let properties = format!("\"colocate_with\" = \"{table}\", \"replication_num\"");
             sql.run(&create(&format!("shop.{table}"), 2, 2).replace("\"replication_num\"", &properties)).await?;
             StreamLoad::new(source.frontend(), "shop", table).must_succeed(csv(5, 0, 3_000)).await?;
@@ -145,7 +145,7 @@ async fn migrate(moving: &Migration) -> Outcome {
     let loader = Loader::start(&moving.source);
     loader.wait_for_loads(1).await?;
     let output = moving.run(&[]).await?;
-    // A load may or may not land between the snapshot and the comparison, but nothing may differ.
+    // Exit code 3 means that a load committed after the snapshot. Either way, nothing compared may differ.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{:?} {}", output.status, said(&output));
     loader.wait_for_loads(1).await?;
     let output = moving.run(&[]).await?;
@@ -231,7 +231,7 @@ async fn an_interrupted_migration_resumes() -> Outcome {
         assert!(output.status.code() == Some(3) && said(&output).contains(later), "{}", said(&output));
     }
 
-    // A modified target is a failure, and so is a dropped table.
+    // A table that was modified or dropped at the target makes the comparison fail.
     let mut target = moving.target.sql();
     target.run("TRUNCATE TABLE shop.stock PARTITION (p01)").await?;
     let output = moving.run(&["--output", "json"]).await?;

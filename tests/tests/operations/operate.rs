@@ -54,7 +54,7 @@ async fn the_doctor_reports_real_problems_only() -> Outcome {
         anyhow::ensure!((well("versions"), well("brokers")) == (1, 1), "{findings:?}");
         // Neither root nor admin has a password, but the frontend is on loopback.
         anyhow::ensure!(well("accounts") == 2, "{findings:?}");
-        // Other tests run clusters on this machine too.
+        // Accept warnings about resource limits, because other tests run clusters on this machine too.
         anyhow::ensure!(well("limits") + with(&findings, "limits", "warning").len() == 4, "{findings:?}");
         Ok(())
     })
@@ -268,7 +268,7 @@ async fn options_of_the_leader_are_set_at_any_frontend() -> Outcome {
     let mixed = following.error("ADMIN SET FRONTEND CONFIG ('log.level' = 'info', 'job_timeout_s' = '9')").await?;
     assert!(mixed.message.contains("a separate statement"), "{}", mixed.message);
 
-    // Old test suites set this option, so it is accepted with a warning.
+    // This option has no effect, but old test suites set it, so it is accepted with a warning.
     following.run("ADMIN SET FRONTEND CONFIG ('ignore_backup_not_support_table_type' = 'true')").await?;
     let warnings = following.table("SHOW WARNINGS").await?;
     assert!(warnings[0][2].contains("changes nothing"), "{warnings:?}");

@@ -69,7 +69,7 @@ impl Run {
     }
 }
 
-/// The tool with the options and environment for one location.
+/// Runs `cofferctl repository` with the options and environment for one location.
 #[derive(Debug, Clone)]
 struct Tool {
     options: Vec<String>,
@@ -282,7 +282,7 @@ async fn damage_is_named_and_the_other_tables_are_exported() -> Outcome {
     let to = tempfile::tempdir()?;
     tool.with("--table", "b").export("two", &to.path().join("b only")).await?.json(0);
 
-    // Without its manifest a table is damaged, not empty.
+    // A table whose manifest is missing must be reported as damaged, not exported as empty.
     let of_two = |kind: &str| -> anyhow::Result<Vec<PathBuf>> {
         let paths = files(&root)?.into_keys().filter(|path| path.contains(&format!("__ss_two/{kind}")));
         Ok(paths.map(|path| root.join(path)).collect())
@@ -294,7 +294,7 @@ async fn damage_is_named_and_the_other_tables_are_exported() -> Outcome {
     of_two("__meta_")?.iter().try_for_each(std::fs::remove_file)?;
     tool.run("show --snapshot two").await?.says(4, "__meta_");
     of_two("__info_")?.iter().try_for_each(|path| std::fs::write(path, "{}"))?;
-    // Sort, because snapshots of the same second are ordered by their info objects, and one is damaged.
+    // Sort by label: the order of snapshots from the same second depends on their `__info_`, and one is damaged.
     let listed = &tool.run("list --output json").await?.json(4)["snapshots"];
     let mut statuses: Vec<_> = each(listed, "snapshot").into_iter().zip(each(listed, "status")).collect();
     statuses.sort_unstable();
@@ -302,7 +302,8 @@ async fn damage_is_named_and_the_other_tables_are_exported() -> Outcome {
     Ok(())
 }
 
-/// Replace text in the object of `folder` whose name starts with `kind`, and rename it after its new hash. Returns both names.
+/// Replace text in the object of `folder` whose name starts with `kind`, and rename the object to match its new hash.
+/// Returns the old and new names.
 fn forge(folder: &Path, kind: &str, from: &str, to: &str) -> anyhow::Result<(String, String)> {
     let old = entries(folder)?.into_iter().find(|name| name.starts_with(kind)).context("the object exists")?;
     let text = std::fs::read_to_string(folder.join(&old))?.replace(from, to);
@@ -408,7 +409,7 @@ async fn a_repository_in_s3_is_read_after_the_cluster_is_gone() -> Outcome {
 async fn the_content_of_a_global_snapshot_is_never_printed() -> Outcome {
     let (cluster, mut sql) = start().await?;
     create_repository(&mut sql, "r", &cluster.location("r"), "").await?;
-    // The test helper fails any run of the tool that prints this name.
+    // `Tool::run` fails the test if the output contains "horse".
     sql.run("CREATE USER horse IDENTIFIED BY 'secret'").await?;
     sql.run("BACKUP GLOBAL SNAPSHOT g TO r").await?;
     let (tool, to) = (Tool::at(&cluster.location("r")), tempfile::tempdir()?);

@@ -9,7 +9,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-/// The stored metadata names this directory, so the fixture cannot move.
+/// Where the fixture is unpacked. The path cannot change, because the fixture's metadata contains it.
 const ROOT: &str = "/tmp/coffer-upgrade";
 /// The stored address of the backend and broker: a loopback address that no other test uses.
 const HOST: &str = "127.0.35.1";
@@ -19,7 +19,7 @@ const KEEP_S: u64 = 4_000_000_000;
 /// A row by column name; `None` is NULL.
 type Cells = BTreeMap<String, Option<String>>;
 
-/// The unpacked fixture. Its lock makes concurrent runs take turns with [`ROOT`] and [`HOST`].
+/// The unpacked fixture. Holds a file lock, so that only one test at a time uses [`ROOT`] and [`HOST`].
 struct Fixture {
     _lock: File,
 }
@@ -94,7 +94,8 @@ async fn restore(sql: &mut Sql, label: &str, database: &str, reference: &str) ->
     Ok(())
 }
 
-/// Start the current binaries on a release's fixture and compare the recorded results. Drop the cluster before the fixture.
+/// Start the current binaries on a release's fixture and check its recorded query results. The caller must drop the
+/// cluster before the fixture.
 async fn open(release: &str) -> anyhow::Result<(Fixture, Cluster)> {
     let golden = crate_dir().join("golden").join(release);
     let fixture = Fixture::unpack(&golden.join("cluster.tar.gz"))?;
@@ -102,7 +103,7 @@ async fn open(release: &str) -> anyhow::Result<(Fixture, Cluster)> {
     until_alive(&cluster).await?;
     let expected: BTreeMap<String, Vec<Cells>> = serde_json::from_slice(&std::fs::read(golden.join("expected.json"))?)?;
     for (statement, rows) in &expected {
-        // Sizes and replica states arrive with the backend's first report.
+        // Retry, because sizes and replica states are unknown until the backend's first report.
         eventually("the recorded result", READY_LIMIT, || compare(&cluster, statement, rows)).await?;
     }
     Ok((fixture, cluster))
@@ -129,12 +130,12 @@ async fn use_shop(cluster: &Cluster) -> Outcome {
     assert_eq!(sql.table("SELECT * FROM shop.totals WHERE id = 1").await?, [["1", "5000000015", "2", "1", "10", "h"]]);
     sql.run("BACKUP SNAPSHOT shop.upgraded TO attached").await?;
     sql.job_finished("SHOW BACKUP FROM shop").await?;
-    // Both names still map to one folder.
+    // The repositories `mirror` and `attached` still share one folder.
     assert_eq!(sql.timestamp("mirror", "upgraded").await?, sql.timestamp("attached", "upgraded").await?);
     restore(&mut sql, "upgraded", "late", "shop").await
 }
 
-/// The labels of the schedule's snapshots in the fixture of 1a5e5d1.
+/// The labels of the schedule's snapshots in the fixture written by commit 1a5e5d1.
 async fn scheduled_snapshots(sql: &mut Sql) -> anyhow::Result<BTreeSet<String>> {
     let rows = sql.query("SHOW SNAPSHOT ON rotation").await?;
     Ok(rows.iter().map(|row| row.get("Snapshot").to_owned()).collect())

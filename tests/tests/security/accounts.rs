@@ -164,7 +164,7 @@ async fn idle_unauthenticated_connections_do_not_block_logins() -> Outcome {
 async fn failed_logins_do_not_lock_out_other_users() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
-    // Send wrong passwords until one is rejected unchecked (error 1129), which means that the wait queue is full.
+    // Send wrong passwords until error 1129, which means that the queue of delayed logins is full.
     let guess = || {
         Box::pin(async {
             loop {
@@ -200,13 +200,13 @@ async fn failed_logins_share_one_growing_backoff_across_listeners() -> Outcome {
     }
     let page = client()?.get(format!("http://{}/metrics", cluster.frontend().http)).basic_auth("eve", Some("wrong"));
     assert_eq!(page.send().await?.status().as_u16(), 401);
-    // The delays are 50, 100, 200 and 400 ms.
+    // The four failed logins are delayed by 50, 100, 200 and 400 ms.
     assert!(began.elapsed() >= Duration::from_millis(750), "{:?}", began.elapsed());
     assert_eq!(refused(&cluster).await?, before + 4);
     cluster.sql().as_user("eve", "sesam").run("SELECT 1").await
 }
 
-/// An account's privileges, as a form of SHOW GRANTS lists them.
+/// Runs the SHOW GRANTS `statement`, and returns each row's account and privileges joined by `|`.
 async fn grants(sql: &mut Sql, statement: &str) -> anyhow::Result<Vec<String>> {
     let columns = ["UserIdentity", "Password", "Roles", "GlobalPrivs", "DatabasePrivs", "TablePrivs", "ResourcePrivs"];
     let rows = sql.query(statement).await?;
@@ -270,7 +270,7 @@ async fn the_right_to_create_users_does_not_allow_impersonation() -> Outcome {
     far.run(&format!("KILL QUERY {connection}")).await
 }
 
-/// Run a client against a cluster with the users `eve` (password) and `empty`; skipped when it is not installed.
+/// Run a client program and return whether it succeeded and its output; `None` if it is not installed.
 async fn with_client(program: &str, arguments: &[&str]) -> anyhow::Result<Option<(bool, String)>> {
     match Command::new(program).args(arguments).output().await {
         Ok(output) => {
@@ -328,7 +328,7 @@ async fn pymysql_logs_in_with_both_plugins() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     let mut root = cluster.sql();
     root.run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
-    // An account created from a SHA1(SHA1(password)) hash supports only one plugin.
+    // An account created from a SHA1(SHA1(password)) hash supports only `mysql_native_password`.
     root.run("CREATE USER old IDENTIFIED BY PASSWORD '*ABCDEF0123456789ABCDEF0123456789ABCDEF01'").await?;
     let (host, port) = cluster.frontend().mysql.split_once(':').context("host:port")?;
     let script = format!(

@@ -29,7 +29,7 @@ async fn refused(sql: &mut Sql, statement: &str, says: &str) -> Outcome {
     Ok(())
 }
 
-/// A cluster with a table of several chunks, and its snapshot `one` in the encrypted repository `r`.
+/// A cluster with a table that spans several encryption chunks, and its snapshot `one` in the encrypted repository `r`.
 async fn backed_up() -> anyhow::Result<(Cluster, Sql)> {
     let cluster = Cluster::builder().start().await?;
     let mut sql = cluster.sql();
@@ -112,7 +112,7 @@ async fn nothing_makes_an_encrypted_repository_plain() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     assert_eq!(found_below(&cluster.repos(), b"PAR1", "")?, [""; 0]);
 
-    // A change of the catalog starts a health check.
+    // Create another repository, because a catalog change triggers a health check of `r`.
     let plain = cluster.location("plain");
     sql.run(&format!("CREATE REPOSITORY p WITH LOCAL ON LOCATION '{plain}' PROPERTIES ('remote_name' = 'r')")).await?;
     eventually("the lost key object is reported", Duration::from_secs(60), || async {

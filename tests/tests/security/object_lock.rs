@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::process::Command;
 
-/// A prefix of the bucket that has Object Lock enabled.
+/// One test's key prefix in the S3 bucket that has Object Lock enabled.
 struct Bucket {
     s3: S3,
     name: String,
@@ -54,7 +54,7 @@ impl Bucket {
         Ok((keys("Version"), keys("DeleteMarker")))
     }
 
-    /// The retention date of each object; empty if it has none. The dates sort as text.
+    /// The retention date of each object, or an empty string if it has none. The dates can be compared as strings.
     async fn locks(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let mut locks = BTreeMap::new();
         for key in self.versions().await?.0 {
@@ -177,7 +177,7 @@ async fn space_is_freed_after_the_lock(bucket: &Bucket, access: &str) -> Outcome
     back_up(&mut sql, "one").await?;
     let pack = bucket.versions().await?.0.into_iter().find(|key| key.contains("/packs/")).context("no pack")?;
     assert!(bucket.curl(&format!("/{pack}?retention="), &[]).await?.contains("COMPLIANCE"));
-    // A legal hold outlasts the snapshot's lock, and the test controls when it ends.
+    // Put a legal hold on the pack, so that it stays locked after the snapshot's retention, until the test lifts it.
     bucket.legal_hold(&pack, "ON").await?;
     let warnings = eventually("the snapshot's lock expires", Duration::from_secs(90), || async {
         let mut sql = cluster.sql();

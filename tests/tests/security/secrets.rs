@@ -159,7 +159,7 @@ async fn no_secret_of_a_statement_is_shown_or_kept() -> Outcome {
         let files = found_below(cluster.dir(), text.as_bytes(), but)?;
         assert!(files.is_empty(), "{text} is in {files:?}");
     }
-    // Sanity check: the searched data does contain the sealed and the masked secrets.
+    // Sanity check: the searched data does contain the secrets in encrypted (`sealed:`) and masked form.
     let sealed = found_below(&cluster.frontend().data, b"sealed:1:", "-")?;
     assert!(!sealed.is_empty() && seen.iter().any(|text| text.contains("*XXX")));
     Ok(())

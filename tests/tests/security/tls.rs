@@ -123,7 +123,7 @@ async fn doctor(cluster: &Cluster, authority: Option<&Path>) -> anyhow::Result<(
     doctor_with(cluster, authority, "").await
 }
 
-/// Like `doctor`, with this configuration on the machine that runs the doctor.
+/// Like `doctor`, with `broker` as the content of `broker.toml` in the doctor's configuration directory.
 async fn doctor_with(
     cluster: &Cluster,
     authority: Option<&Path>,
@@ -202,7 +202,7 @@ async fn mysql_without_tls_is_refused_where_it_is_required(cluster: &Cluster, ou
     assert!(ill.len() == 1 && ill[0].contains("3159") && ill[0].contains("--ca ca.pem"), "{ill:?}");
     let (well, ill) = doctor(cluster, Some(ours)).await?;
     assert!(well > 0, "{ill:?}");
-    // A migration gets as far as its checks, which refuse to move a database onto itself.
+    // Only with the CA does `migrate` connect and reach its checks, which reject moving a database onto itself.
     let (dir, address) = (tempfile::tempdir()?, format!("mysql://root@{}", frontend.mysql));
     let (dir, ca) = (dir.path().display().to_string(), ours.join("ca.pem").display().to_string());
     let migrate =

@@ -32,7 +32,7 @@ const SERVED_BY: [(&str, &[&str]); 12] = [
 ];
 const WRONG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// Attempts per call, because curl can miss a response that arrives before it has sent the whole request.
+/// Maximum attempts per call, because curl can miss a response that arrives before it has sent the whole request.
 const TRIES: usize = 20;
 
 /// An empty gRPC message, and the header of one that claims to be 2 GiB long.
@@ -43,10 +43,10 @@ const CALLS: &str = "coffer 2026-11 token of calls between processes";
 /// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Number of garbage inputs sent to each port, and how many are sent concurrently.
+/// Number of random invalid inputs sent to each port. `AT_ONCE` of them are sent concurrently.
 const ROUNDS: u64 = 240;
 const AT_ONCE: u64 = 8;
-/// Maximum memory growth of a process during the garbage test, in KiB.
+/// Maximum memory growth of a process while it receives the invalid inputs, in KiB.
 const GROWTH_KIB: u64 = 256 << 10;
 
 /// Every method of every service: the node that serves it, its path, and whether its request is a stream.
@@ -199,7 +199,7 @@ async fn the_cluster_secret_is_rotated_by_a_rolling_restart() -> Outcome {
 /// Send bytes to a port and return the response, up to a size limit or until the peer closes.
 async fn send_raw(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(address).await?;
-    // The peer may close the connection at the first invalid byte.
+    // Ignore write errors, because the peer may close the connection at the first invalid byte.
     let _ = stream.write_all(bytes).await;
     let _ = stream.shutdown().await;
     let mut answer = Vec::new();
@@ -374,7 +374,7 @@ async fn pages_require_an_account_or_the_metrics_token() -> Outcome {
         // A frontend redirects to the console's login.
         assert_eq!(status(node, "/", None).await?, if name == "fe-1" { 303 } else { 404 }, "{name}");
     }
-    // Cluster accounts also work on backend pages, but not on broker pages, because brokers know no frontend.
+    // SQL accounts also work on a backend's HTTP pages, but not on a broker's, which has no frontend to check them.
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
     for (name, user, password, wanted) in [
         ("be-1", "eve", "sesam", 200),

@@ -97,7 +97,7 @@ async fn automatic_partitions(cluster: &Cluster, sql: &mut Sql) -> Outcome {
     )
     .await?;
     let load = StreamLoad::new(cluster.frontend(), "d", "days");
-    // Both loads need the same partitions at once.
+    // Two concurrent loads both need the same automatic partitions to be created.
     let rows = "2024-01-31 23:59:59|1\n2024-02-01 00:00:00|2\n\\N|3";
     tokio::try_join!(load.must_succeed(rows), load.must_succeed(rows))?;
     let partitions = sql.query("SHOW PARTITIONS FROM days").await?;
@@ -128,7 +128,7 @@ async fn automatic_ids(cluster: &Cluster, sql: &mut Sql) -> Outcome {
     assert!(error.message.contains("load the rows that have ids first"), "{error}");
     assert_eq!(sql.scalar("SELECT count(*) FROM mixed").await?, "0");
 
-    // A restore carries the AUTO_INCREMENT counter, also into a table whose own counter is lower.
+    // A restore keeps the snapshot's AUTO_INCREMENT counter, even over a table whose own counter is lower.
     sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION '{}'", cluster.location("r"))).await?;
     sql.run("BACKUP SNAPSHOT s TO r ON (ids)").await?;
     sql.job_finished("SHOW BACKUP").await?;

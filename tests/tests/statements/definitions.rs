@@ -225,7 +225,7 @@ async fn views_follow_a_renamed_database_are_recoverable_and_report_missing_obje
     sql.run("ALTER DATABASE e RENAME d").await?;
     sql.run("RECOVER TABLE d.v").await?;
     assert_eq!(keys(&mut sql, "other.far").await?, "1 2");
-    // Recover the database under a new name, because another has its old one. Only its own views are updated.
+    // Recover the database under a new name, since its old name is taken. Only views inside it follow the rename.
     sql.run("DROP DATABASE d").await?;
     sql.run("CREATE DATABASE d").await?;
     sql.run("RECOVER DATABASE d AS f").await?;

@@ -1,6 +1,6 @@
 //! Operators, casts and conversions give the same values as a real MariaDB server, on columns and on literals.
 //!
-//! Rows and operator chains come from a seed; `COFFER_TEST_SEED` sets another. [`INTENDED`] lists where the two differ.
+//! Rows and expressions are random, seeded by `COFFER_TEST_SEED` if set. [`INTENDED`] lists the deliberate differences.
 
 use crate::mariadb::MariaDb;
 use anyhow::{Result, ensure};
@@ -57,7 +57,7 @@ const DATES: &str = "d t0 t3 t6";
 const ROWS: usize = 16;
 const BATCH: usize = 16;
 
-/// Expressions separated by `;`, with the columns that `$a` and `$b` each stand for.
+/// Pairs of column names and `;`-separated expressions, in which `$a` and `$b` stand for any of those columns.
 const EXPRESSIONS: &[(&str, &str)] = &[
     (INTEGERS, "$a + $b; $a - $b; $a * $b; $a DIV $b; $a % $b; CAST($a ^ $b AS CHAR) = '0'; ($a | $b) & 65535"),
     (INTEGERS, "abs($a + 1); ~$a & 255; ($a << 9) & 1048575; $a >> 60; $a << 64; hex($a); floor($a); round($a)"),
@@ -170,7 +170,7 @@ struct Pair {
     coffer: Sql,
     mariadb: MariaDb,
     random: Random,
-    /// The literals of the rows without NULL.
+    /// The SQL literals of each table row that has no NULL.
     rows: Vec<[String; COLUMNS.len()]>,
     differences: Vec<String>,
     _cluster: Cluster,
@@ -202,7 +202,7 @@ impl Pair {
         tokio::try_join!(answer(&mut self.coffer, query), answer(&mut self.mariadb.sql, query))
     }
 
-    /// Both servers must return the same rows, or both report an overflow.
+    /// Record a difference unless both servers return the same rows, or both report an overflow.
     async fn compare(&mut self, query: &str) -> Outcome {
         let (ours, theirs) = self.answers(query).await?;
         if ours != theirs || (failed(&theirs) && theirs != ["ERROR 1690"]) {
@@ -216,7 +216,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Compare expressions over `$column`: on the whole table, and on the literals of one row.
+    /// Compare expressions that contain `$column` placeholders, on the whole table and on the literals of one row.
     async fn compare_expressions(&mut self, expressions: &[String]) -> Outcome {
         for batch in expressions.chunks(BATCH) {
             let row = &self.rows[self.random.between(0, ROWS as i64 - 1) as usize];
@@ -274,7 +274,7 @@ fn with_columns(text: &str) -> String {
     COLUMNS.iter().fold(text.to_owned(), |text, (name, _)| text.replace(&format!("${name}"), name))
 }
 
-/// Each template with each combination of its columns.
+/// Expands each template for every combination of its columns as `$a` and `$b`.
 fn expand(templates: &[(&str, &str)]) -> Vec<String> {
     let mut all = Vec::new();
     for (columns, templates) in templates {
@@ -305,7 +305,7 @@ async fn operators_and_casts_match_mariadb() -> Outcome {
     pair.finish()
 }
 
-/// Operators without parentheses, on operands so small that nothing overflows. A chain has either bit operators or
+/// A random expression without parentheses, on operands too small to overflow. It never has both bit operators and
 /// negative numbers, because MariaDB's bit operators are unsigned.
 fn chain(random: &mut Random) -> String {
     let logic = ["AND", "&&", "OR", "||", "XOR", "=", "<>", "<", ">=", "<=>", "BETWEEN 1 AND"];

@@ -1,4 +1,4 @@
-//! Key models from CREATE TABLE to a restored backup, and what compaction does to them under load.
+//! Tests the key models (DUPLICATE, UNIQUE, AGGREGATE) from CREATE TABLE to a restore, and their compaction under load.
 
 use anyhow::ensure;
 use coffer_tests::http::StreamLoad;
@@ -212,7 +212,7 @@ async fn until_merged(cluster: &Cluster, table: &str, most: u64) -> Outcome {
     .await
 }
 
-/// Load in rounds until stopped. Each round sets all five users to the round number and adds one to all five sums.
+/// Load in rounds until stopped. Each round sets five users' scores to the round number and adds one to five sums.
 async fn keep_loading(mut sql: Sql, loaded: Arc<AtomicI64>, stop: Arc<AtomicBool>) -> Outcome {
     while !stop.load(Ordering::Acquire) {
         let round = loaded.load(Ordering::Acquire) + 1;
@@ -251,7 +251,7 @@ async fn backups_are_point_in_time_during_compaction() -> Outcome {
         .await?;
         let before = loaded.load(Ordering::Acquire);
         sql.run(&format!("BACKUP SNAPSHOT d.s{number} TO r")).await?;
-        // The snapshot may include part of the round in progress.
+        // Add one, because the snapshot may include some loads of the round in progress.
         let after = loaded.load(Ordering::Acquire) + 1;
         sql.job_finished("SHOW BACKUP FROM d").await?;
         moments.push((before, after, sql.timestamp("r", &format!("s{number}")).await?));

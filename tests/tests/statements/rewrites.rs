@@ -77,7 +77,7 @@ async fn failures(sql: &mut Sql) -> Outcome {
     Ok(())
 }
 
-/// Test adjacent keys that a comparison as DOUBLE, as trimmed text or with fewer digits would confuse.
+/// Test nearly equal keys, which would be confused if compared as DOUBLE, as trimmed text or with fewer digits.
 async fn awkward_keys(sql: &mut Sql) -> Outcome {
     for (kind, [first, second]) in [
         ("BIGINT", ["9223372036854775806", "9223372036854775807"]),
@@ -105,7 +105,7 @@ async fn awkward_keys(sql: &mut Sql) -> Outcome {
     Ok(())
 }
 
-/// With too many keys to list, only the partition that contains them is rewritten.
+/// Check that a DELETE matching too many keys to list rewrites only the partition that contains those keys.
 async fn many_rows(cluster: &Cluster, sql: &mut Sql) -> Outcome {
     sql.run("INSERT OVERWRITE t SELECT * FROM t WHERE false").await?;
     let lines: Vec<String> = (0..6_000).map(|k| format!("{}|{k}|{}|{k}", 1 + k / 4_000, k % 2)).collect();

@@ -43,7 +43,7 @@ async fn columns_are_added_and_dropped_and_backups_keep_their_schema() -> Outcom
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,1,0 2,2,0");
     sql.run("INSERT INTO d.t VALUES (1, 10, 5)").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,11,5 2,2,0");
-    // Files written before the column was added have no statistics for it.
+    // Filters and min/max must be correct although older files have no statistics for the new column.
     assert_eq!(line(&mut sql, "SELECT id FROM d.t WHERE visits = 0").await?, "2");
     assert_eq!(line(&mut sql, "SELECT min(visits), max(visits), count(visits) FROM d.t").await?, "0,5,2");
     let changes =
@@ -117,7 +117,7 @@ async fn statements_used_by_backup_scripts_are_supported() -> Outcome {
     sql.run(&restore("e", "empty", "", &empty, "")).await?;
     sql.job_finished("SHOW RESTORE FROM e").await?;
 
-    // Indexes are kept, shown and compared.
+    // Indexes are stored, shown by SHOW, and compared with the snapshot's by RESTORE.
     sql.run(&format!("CREATE TABLE d.t {COUNTS}")).await?;
     sql.run(
         "CREATE TABLE d.u (k INT, v VARCHAR(9), INDEX i (v) USING NGRAM_BF PROPERTIES (\"gram_size\" = \"3\")) \
@@ -173,7 +173,7 @@ async fn statements_used_by_backup_scripts_are_supported() -> Outcome {
     assert_eq!(of_d[2..], ["2", "0", ""]);
     assert_eq!(sql.table(&format!("SHOW PROC '/jobs/{}/backup'", of_d[0])).await?.len(), 2);
 
-    // Restoring an empty backup changes nothing, unless clean_tables drops the tables that it lacks.
+    // Restoring an empty backup changes nothing, except that clean_tables drops all existing tables.
     for (more, left) in [("", "old t u"), (", \"clean_tables\" = \"true\"", "")] {
         sql.run(&restore("e", "empty", "", &empty, more)).await?;
         sql.job_finished("SHOW RESTORE FROM e").await?;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// A query with one function call that runs for hours at execution time and uses little memory.
+/// A query whose single function call takes hours, in execution rather than planning, and uses little memory.
 const ENDLESS: &str = "SELECT levenshtein(repeat('a', 1000000 + k), repeat('b', 1000000)) FROM n WHERE k = 1";
 
 /// A cluster with the numbers 1 to 20,000 in `d.n`.
@@ -42,7 +42,7 @@ struct Worker {
     spill_dir: PathBuf,
 }
 
-/// The fields of /proc/PID/stat from the third on; none once the process is gone.
+/// The fields of /proc/PID/stat from the third on; empty once the process is gone.
 fn stat(pid: i32) -> Vec<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit(')').next().unwrap_or_default().split_whitespace().map(str::to_owned).collect()

@@ -194,7 +194,7 @@ async fn curl_loads_json_and_gzip_as_users_write_it() -> Outcome {
 async fn headers_choose_rows_and_set_columns() -> Outcome {
     let cluster = with_table().await?;
     let load = StreamLoad::new(cluster.frontend(), "d", "small");
-    // The third row cannot be parsed, so it counts as filtered regardless of the `where` header.
+    // The third row cannot be parsed, so it counts as filtered (invalid) regardless of the `where` header.
     let chosen = load.clone().header("where", "k BETWEEN 2 AND 5 AND v <> 'c' AND n IS NOT NULL");
     let body = "1|a|1\n2|b|2\nx|y|3\n3|c|3\n4|d|\\N\n5|e|5\n6|f|6\n";
     assert_eq!(chosen.send(body).await?["Status"], "Fail");

@@ -188,7 +188,7 @@ async fn a_restore_replaces_data_with_an_unpublished_load_and_both_are_recoverab
     let row = sql.job_finished("SHOW RESTORE FROM d").await?;
     ensure!(row.get("Warnings").contains("is in the recycle bin with a load"), "{row:?}");
     assert_eq!(fingerprint(&mut sql, "d.t").await?, saved);
-    // The restored table has no pending load, so new loads do not wait for it.
+    // The restored table does not have the unpublished load, so new loads are not blocked by it.
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(3, 500, 10)).await?;
     assert_eq!(count(&cluster, "d.t").await?, "110");
 

@@ -1,6 +1,6 @@
 //! The backend's part of a Broker Load: the `Files` service.
 //!
-//! Each call is one reader. It passes its files in order through the stream load parsers, and is one of the
+//! Each `Load` call runs one reader, which passes its files in order through the stream load parsers and is one of the
 //! [senders](crate::load::senders) of the job's transaction. Only the leader commits or aborts.
 
 mod options;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// A request holds a load plan, a statement's options and up to 16 MiB of file names.
+/// Maximum request size, with room for a load plan, a statement's options and up to 16 MiB of file names.
 const MAX_REQUEST_BYTES: usize = 3 * MAX_MESSAGE_BYTES;
 
 type Update = Result<v1::LoadFilesProgress, Status>;
@@ -58,7 +58,7 @@ async fn report(deps: StreamDeps, request: v1::LoadFilesRequest, updates: mpsc::
     let ticking = async {
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
-            // When the leader is slow, the next update replaces this one.
+            // Drop this update if the leader has not read the previous one; a later update supersedes it.
             let _ = updates.try_send(Ok(sync::lock(&progress).clone()));
         }
     };

@@ -1,4 +1,4 @@
-//! Turns a DATA INFILE clause and the name of a file into stream load options. Pure.
+//! Turns a DATA INFILE clause and the name of a file into stream load options. No I/O.
 
 use crate::load::stream::options::{Assigned, Format, Options, assigned};
 use coffer_proto::v1;
@@ -8,12 +8,12 @@ use coffer_table::Schema;
 
 /// The directory value that Hive and Spark use for a NULL partition value.
 const HIVE_NULL: &str = "__HIVE_DEFAULT_PARTITION__";
-/// Suffixes that select a `compress_type`, including those that must be refused.
+/// File name suffixes that select a `compress_type`. Unsupported ones are listed too, so that they give an error.
 const COMPRESSED: [&str; 8] = ["gz", "lz4", "zst", "zstd", "bz2", "lzo", "deflate", "snappy"];
-/// Suffixes that select a `format`, including those that must be rejected.
+/// File name suffixes that select a `format`. Unsupported ones are listed too, so that they give an error.
 const FORMATS: [&str; 3] = ["parquet", "json", "orc"];
 
-/// Reject a clause whose options could not read any file. `group.files` holds the statement's patterns here.
+/// Rejects a DATA INFILE clause with invalid options. Here `group.files` holds the statement's patterns, not files.
 pub(super) fn check(group: &v1::FileGroup, schema: &Schema) -> Result<()> {
     let constants: Vec<_> = group.path_columns.iter().map(|name| (name.clone(), None)).collect();
     for file in &group.files {
@@ -74,7 +74,7 @@ fn build(
     // The first assignment to a column wins, so SET overrides the path columns.
     let loaded = constants.iter().filter(|(name, _)| schema.index_of(name).is_some());
     options.assigned.extend(loaded.map(|(name, value)| (name.clone(), Assigned::Constant(value.clone()))));
-    // Without a column list, a Parquet file may omit table columns.
+    // Leave `columns` unset for Parquet unless the clause lists them, so that the file may omit table columns.
     let needs_list = !group.columns.is_empty() || (!constants.is_empty() && options.format != Format::Parquet);
     options.columns = needs_list.then_some(fields);
     options.constants = constants;

@@ -1,4 +1,4 @@
-//! One reader of a Broker Load: streams its files in order from the store to the replicas.
+//! One reader (a backend's share of a Broker Load): streams its files in order from the store to the replicas.
 
 use super::options;
 use crate::load::coordinator::Coordinator;
@@ -54,7 +54,7 @@ struct Reader<'a> {
     progress: &'a Progress,
     /// The most recently opened location and its store.
     store: Option<(String, Arc<dyn Store>)>,
-    /// The filtered rows of each listed file.
+    /// The error log text for each file with filtered rows, for up to `LISTED_FILES` files.
     rejects: Vec<String>,
 }
 

@@ -1,7 +1,7 @@
-//! Arrow arrays from a Parquet file, prepared for a table column. Pure.
+//! Prepares Arrow arrays from a Parquet file for a table column. No I/O.
 //!
-//! An array whose values all fit the column exactly is used as it is. Any other is printed as the fields of a CSV file and
-//! parsed like those, so rounding, NULLs and rejected rows are decided in one place for all formats.
+//! An array whose values all fit the column exactly is used as it is. Any other array is formatted as CSV fields and
+//! then parsed like CSV, so rounding, NULLs and rejected rows are decided in one place for all formats.
 
 use arrow::array::timezone::Tz;
 use arrow::array::{
@@ -85,7 +85,7 @@ pub(super) fn exact(array: &ArrayRef, column: &Column, zone: Option<Tz>) -> Opti
     }
 }
 
-/// Formats the values as CSV fields, nested ones as JSON. Instants become local times in `zone` (`None` for UTC).
+/// Formats the values as CSV fields, nested ones as JSON. Zoned timestamps become local times in `zone` (`None`: UTC).
 pub(super) fn to_fields(array: &ArrayRef, zone: Option<Tz>) -> Result<LargeBinaryArray, ArrowError> {
     match array.data_type() {
         kind if is_bytes(kind) || matches!(kind, DataType::FixedSizeBinary(_)) => {
@@ -114,7 +114,7 @@ pub(super) fn to_fields(array: &ArrayRef, zone: Option<Tz>) -> Result<LargeBinar
     }
 }
 
-/// Fail if a nested array has members that would not be printed faithfully, such as bytes that are not text.
+/// Fails if a nested array has elements that JSON output would garble, such as bytes that are not UTF-8.
 fn check_members(array: &ArrayRef) -> Result<(), ArrowError> {
     match array.data_type() {
         DataType::FixedSizeBinary(_) => Err(ArrowError::CastError(
@@ -163,7 +163,7 @@ fn large_integer(array: &ArrayRef, row: usize) -> Option<i128> {
     ((1_u64 << digits) as f64..1e38).contains(&f64::abs(value)).then_some(value as i128)
 }
 
-/// Turns a value of a timestamp type into seconds and nanoseconds of local time.
+/// Returns a function that converts a timestamp of type `kind` to the seconds and nanoseconds of local time in `zone`.
 fn local_time(kind: &DataType, zone: Option<Tz>) -> impl Fn(i64) -> (i64, i64) + use<> {
     let per_second = match kind {
         DataType::Timestamp(TimeUnit::Second, _) => 1,
@@ -174,7 +174,7 @@ fn local_time(kind: &DataType, zone: Option<Tz>) -> impl Fn(i64) -> (i64, i64) +
     let zone = zone.filter(|_| matches!(kind, DataType::Timestamp(_, Some(_))));
     move |time| {
         let seconds = time.div_euclid(per_second);
-        // A time this far outside the calendar stays outside it in every zone.
+        // Skip the zone conversion, which could overflow, for a time that is out of the date range in every zone.
         let near = seconds.abs_diff(0) < 2 * u64::from(LAST_DAY.unsigned_abs()) * DAY_S.unsigned_abs();
         let local = zone.filter(|_| near).and_then(|zone| zone::to_local(seconds * SECOND_US, zone));
         (local.map_or(seconds, |micros| micros / SECOND_US), time.rem_euclid(per_second) * (SECOND_NS / per_second))

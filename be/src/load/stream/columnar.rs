@@ -104,9 +104,9 @@ fn batch_rows(metadata: &ParquetMetaData) -> usize {
 
 /// The mapping from a file's columns to the table's.
 struct FileColumns {
-    /// Columns of the file that are read, ascending.
+    /// Indexes of the file's columns that are read, ascending.
     wanted: Vec<usize>,
-    /// The wanted columns that hold UUIDs to be loaded as text.
+    /// The columns in `wanted` that hold UUIDs to be loaded as text.
     uuids: Vec<usize>,
     names: Vec<String>,
     rules: Rules,
@@ -126,7 +126,7 @@ impl FileColumns {
             return Err(Error::invalid(format!("the file has no column '{missing}'; it has {}", names.join(", "))));
         }
         let usable = |name: &String| listed.is_none_or(|l| l.iter().any(|wanted| wanted.eq_ignore_ascii_case(name)));
-        // Columns that are not listed must not match by name.
+        // Blank out the names of columns that `columns` does not list, so that they match no table column.
         let names: Vec<String> =
             names.into_iter().map(|name| if usable(&name) { name } else { String::new() }).collect();
         let rules = Rules::new(schema, options, &names)?;
@@ -162,7 +162,7 @@ impl FileColumns {
             read[at] = Some(array.map_err(|error| unreadable(at, error))?);
         }
         let exact = schema.columns.iter().zip(&self.rules.sources).map(|(column, source)| match source {
-            // Delete markers are checked row by row.
+            // With delete marker columns, skip this fast path, because the markers must be checked row by row.
             Source::Field(at) if self.rules.markers.is_empty() => {
                 arrays::exact(read[*at].as_ref()?, column, self.shift)
             }
@@ -221,7 +221,7 @@ fn fields_of<'s>(sources: impl Iterator<Item = &'s Source>) -> Vec<usize> {
     fields
 }
 
-/// A type within a column that the Parquet reader misreads: it drops the months of INTERVAL and does not decode VARIANT.
+/// Names a type in this column that the Parquet reader misreads: INTERVAL (loses months) or VARIANT (not decoded).
 fn unsupported(stored: &Type) -> Option<&'static str> {
     let info = stored.get_basic_info();
     match info.logical_type_ref() {

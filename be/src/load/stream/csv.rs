@@ -195,7 +195,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Fail if lines end differently than declared, in the places where the field count would not reveal it.
+    /// Fails on line endings that differ from `line_delimiter`, where a wrong field count would not reveal them.
     fn check_line_ends(&self, from: usize, to: usize) -> Result<()> {
         let delimiter = self.shape.delimiter.as_slice();
         let is_break = |byte: &u8| matches!(byte, b'\r' | b'\n');
@@ -402,7 +402,7 @@ mod tests {
         Shape { enclose: Some(b'"'), escape: Some(b'\\'), ..shape(",", "\n") }
     }
 
-    /// All records; NULL is "NULL", other fields are in brackets. An error is the last record.
+    /// Parses `text` in pieces of `chunk` bytes. NULL is "NULL", other fields are in brackets, and an error comes last.
     fn read(shape: &Shape, text: &[u8], chunk: usize) -> Vec<Vec<String>> {
         let mut reader = Reader::new(shape.clone());
         let mut records = Vec::new();

@@ -18,7 +18,7 @@ pub(super) fn is_names(record: &Record<'_>, names: &[String]) -> bool {
     (0..record.width()).all(|at| record.field(at).is_some_and(|field| is_name(field, names)))
 }
 
-/// Fail if the first line is a JSON document, whose commas could pass for separators. One column may hold whole documents.
+/// Fails if the first line is JSON, whose commas could pass for separators. Allowed if the file has only one column.
 pub(super) fn check_not_json(sample: &[u8], width: usize) -> Result<()> {
     let text = String::from_utf8_lossy(sample);
     let line = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
@@ -39,7 +39,7 @@ pub(super) fn check_header(header: &[String], names: &[String], schema: &Schema)
         field.contains(|c: char| c.is_ascii_digit()) && field.bytes().all(|byte| b"0123456789.+-:/ TZ".contains(&byte))
     };
     let typed: Vec<_> = header.iter().zip(names).filter(|(_, name)| takes_digits(name)).collect();
-    // pandas numbers columns that have no names.
+    // Also accept the header 0, 1, 2, ..., which pandas writes for columns that have no names.
     let numbered = header.iter().enumerate().all(|(at, field)| *field == at.to_string());
     let named = numbered || header.iter().any(|field| is_name(field.as_bytes(), names));
     if !named && header.len() == names.len() && !typed.is_empty() && typed.iter().all(|(field, _)| is_value(field)) {

@@ -14,9 +14,9 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// A commit is retried for about a minute; electing a new leader takes seconds.
+/// The retry policy for a commit: about a minute, enough to outlast a leader election, which takes seconds.
 const COMMIT: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
-/// If the abort is lost, the leader sees from heartbeats that the load has no coordinator, and aborts it.
+/// Few retries suffice: if the abort is lost, the leader sees from heartbeats that the load has ended, and aborts it.
 const ABORT: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
 
 pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<v1::LoadPlan> {

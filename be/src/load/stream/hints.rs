@@ -1,11 +1,11 @@
-//! The likely cause of a rejected row, and the header that fixes it. Hints never change what is loaded. Pure.
+//! Hints that give the likely cause of a rejected row, and the load header that fixes it. They only affect messages.
 
 use super::options::Shape;
 use coffer_table::ColumnType;
 
 /// Common separators, and how `column_separator` spells them.
 const SEPARATORS: [(u8, &str); 5] = [(b',', ","), (b'\t', "\\t"), (b';', ";"), (b'|', "|"), (1, "\\x01")];
-/// What other programs write for NULL.
+/// Words that other programs write for NULL.
 const NULL_WORDS: [&str; 8] = ["null", "na", "n/a", "#n/a", "nan", "none", "nil", "nat"];
 
 pub(super) const ENCODING: &str =

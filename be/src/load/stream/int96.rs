@@ -1,9 +1,9 @@
-//! INT96 timestamps in Parquet files, as Hive, Spark and Doris write them. They are instants in UTC, unless the
-//! file embeds an Arrow schema that gives them no zone.
+//! INT96 timestamps in Parquet files, as Hive, Spark and Doris write them. They are instants in UTC, unless the file
+//! embeds an Arrow schema that gives them no zone.
 //!
-//! The Parquet reader returns them as 64-bit nanoseconds, which wrap outside the years 1677 to 2262. Its coarser units
-//! truncate, while loads round. So these columns are read a second time as seconds, which cannot wrap, and the
-//! nanoseconds only supply the fraction. Inside lists, maps and structs they are read as microseconds.
+//! The Parquet reader returns them as 64-bit nanoseconds, which wrap outside the years 1677 to 2262. In coarser units
+//! it truncates, but loads must round. So a second reader reads these columns as seconds, which cannot wrap, and the
+//! main reader's nanoseconds only supply the fraction. Inside lists, maps and structs they are read as microseconds.
 
 use arrow::array::{Array, AsArray, RecordBatch, TimestampMicrosecondArray};
 use arrow::compute::binary;
@@ -17,13 +17,13 @@ use parquet::errors::{ParquetError, Result};
 use std::fs::File;
 use std::sync::Arc;
 
-/// The zone of INT96 columns that the reader returns without one.
+/// The time zone for INT96 columns that have none: UTC, or `None` if the file embeds an Arrow schema.
 fn default_zone(metadata: &ArrowReaderMetadata) -> Option<Arc<str>> {
     let mut entries = metadata.metadata().file_metadata().key_value_metadata().into_iter().flatten();
     (!entries.any(|entry| entry.key == ARROW_SCHEMA_META_KEY)).then(|| "UTC".into())
 }
 
-/// The metadata for the main reader, with the INT96 members of nested columns in microseconds.
+/// Changes `metadata` so that INT96 values inside lists, maps and structs are read as microseconds.
 pub(super) fn with_nested_micros(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata> {
     let leaves = metadata.parquet_schema().columns().iter();
     let nested: Vec<bool> = leaves
@@ -67,8 +67,8 @@ pub(super) struct Int96Columns {
 }
 
 impl Int96Columns {
-    /// Open a second reader to match a main reader of the `wanted` columns (ascending) in batches of `rows`. Returns
-    /// `None` if no wanted column can wrap.
+    /// Opens a second reader that matches a main reader of the `wanted` columns (ascending) in batches of `rows`.
+    /// Returns `None` if no wanted column is a top-level INT96 read as nanoseconds.
     pub(super) fn open(
         file: &File,
         metadata: &ArrowReaderMetadata,
@@ -101,7 +101,7 @@ impl Int96Columns {
         }))
     }
 
-    /// The main reader's next batch, with its INT96 columns as microseconds. Values too large for that saturate.
+    /// Converts the INT96 columns of the main reader's next `batch` to microseconds. Out-of-range values saturate.
     pub(super) fn correct(&mut self, batch: &RecordBatch) -> Result<RecordBatch> {
         let seconds =
             self.seconds.next().ok_or_else(|| ParquetError::EOF("an INT96 column ends early".to_owned()))??;

@@ -1,5 +1,5 @@
-//! Reads a request body with a size limit. An unwanted body is drained, because a client that is still sending may miss
-//! an early reply.
+//! Reads a request body with a size limit. The body of a rejected request is drained, because a client that is still
+//! sending may miss an early reply.
 
 use super::read;
 use axum::body::{Body, BodyDataStream};

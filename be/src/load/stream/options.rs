@@ -18,7 +18,7 @@ pub struct Options {
     pub shape: Shape,
     /// `columns`: names of the file's columns in file order; absent: the table's columns.
     pub columns: Option<Vec<String>>,
-    /// `columns`: table columns that are assigned a value instead of the file column of the same name.
+    /// The `name = value` entries of `columns`: table columns that get this value instead of the file's column.
     pub assigned: Assignments,
     /// Named constants that expressions may use in addition to the file's columns; `None` is NULL.
     pub constants: Vec<(String, Option<String>)>,
@@ -34,8 +34,8 @@ pub struct Options {
     pub timeout_s: u32,
     /// `two_phase_commit`: the client commits or aborts in a separate request.
     pub two_phase: bool,
-    /// `strict_mode`: false loads an invalid value of a nullable column as NULL; true also rejects empty number, date
-    /// and time fields, which are NULL otherwise.
+    /// `strict_mode`. False: an invalid value of a nullable column is loaded as NULL. True: its row is rejected, as is
+    /// an empty number, date or time field. Unset: invalid values are rejected, and such empty fields are NULL.
     pub strict: Option<bool>,
     /// `timezone`: the zone of `now()` and similar functions, and the target zone for timestamps with a zone or offset.
     pub timezone: String,
@@ -55,7 +55,7 @@ pub type Assignments = Vec<(String, Assigned)>;
 pub enum Assigned {
     /// A column of the file, by name.
     Copy(String),
-    /// A constant, written as in a load file; `None` is NULL.
+    /// A constant, as the text of a CSV field; `None` is NULL.
     Constant(Option<String>),
     Computed(String),
 }
@@ -113,7 +113,7 @@ impl Default for Shape {
 }
 
 const MAX_TIMEOUT_S: u32 = 259_200;
-/// Headers that must be absent, empty or have one of these values.
+/// Unsupported headers. Each is accepted only if it is empty or has one of the listed values, which change nothing.
 const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("temporary_partitions", &[]),
     ("merge_type", &["append"]),
@@ -293,8 +293,8 @@ fn parse_columns(list: &str) -> Result<(Vec<String>, Assignments)> {
     Ok((names, assigned))
 }
 
-/// Parse the right side of `column =`. A lone token is a literal or a column, even if its name contains operator
-/// characters.
+/// Parses the right side of `column = ...`. A single token is taken as a literal or a column name, even if it contains
+/// operator characters; anything else is an expression.
 pub(crate) fn assigned(text: &str, names: &[String]) -> Result<Assigned> {
     let mut words = Words::new("columns", text);
     if words.eat_word("null") && words.at_end() {

@@ -1,7 +1,7 @@
-//! The lines of a CSV file before its data: those that `skip_lines` drops, then the header. Pure.
+//! The lines of a CSV file before its data: those that `skip_lines` drops, then the header. No I/O.
 //!
-//! These lines are not counted in the reply, so a row dropped with them would be lost unnoticed. Where the file
-//! contradicts the load's options, the load fails instead.
+//! The load's reply does not count these lines, so a data row skipped by mistake would be lost unnoticed. The load
+//! therefore fails if these lines contradict its options.
 
 use super::options::Shape;
 use coffer_stdx::{Error, Result};
@@ -16,7 +16,7 @@ pub(super) struct Preamble {
     columns: Vec<String>,
     /// `skip_lines` dropped a line that may have been the header.
     header_in_doubt: bool,
-    /// A dropped line does not look like a title or header of this file.
+    /// A skipped or header line does not look like a title or header of this file, so the options may be wrong.
     implausible: bool,
     /// The fields of the header's first line.
     names: Vec<String>,
@@ -91,7 +91,7 @@ impl Preamble {
 }
 
 fn check_types(types: &[String]) -> Result<()> {
-    // Parts of the type names that databases and data frames export.
+    // Substrings of the type names that databases and data frame libraries export.
     const STEMS: &str =
         "int long short num dec float double real char str text utf8 object bool date time json uuid enum bin";
     let is_number =

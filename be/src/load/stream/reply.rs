@@ -29,7 +29,7 @@ pub struct Reply {
     pub load_bytes: u64,
     pub load_time_ms: u64,
     pub begin_txn_time_ms: u64,
-    /// Always 0: the plan comes with the transaction.
+    /// Always 0. Doris reports the time to fetch the load plan here; Coffer gets the plan when the transaction begins.
     pub stream_load_put_time_ms: u64,
     /// Time spent waiting for the body.
     pub read_data_time_ms: u64,

@@ -1,5 +1,5 @@
-//! Applies a load's `where` to batches. In a range comparison with an unquoted number, a text column is compared as
-//! DOUBLE. Pure.
+//! Applies a load's `where` to batches. If `<`, `<=`, `>` or `>=` compares a text column with an unquoted number, the
+//! column is compared as DOUBLE. No I/O.
 
 use super::options::Options;
 use crate::tablet::rowset::from_arrow;

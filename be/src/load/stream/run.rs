@@ -153,7 +153,7 @@ async fn commit(deps: &StreamDeps, transaction_id: u64, two_phase: bool, written
     }
 }
 
-/// Run the load up to the commit, when the rows are durable on their replicas.
+/// Runs the load up to, but not including, the commit. On success the rows are durable on their replicas.
 async fn load(
     deps: &StreamDeps,
     request: &Request,

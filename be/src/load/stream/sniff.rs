@@ -58,7 +58,7 @@ impl Sample {
 
 /// The file type and advice for `sample`, if its magic bytes are recognized.
 pub(super) fn identify(sample: &[u8]) -> Option<(&'static str, &'static str)> {
-    // Text may start with these three letters too.
+    // Text may also start with "ORC", so require a NUL byte and invalid UTF-8 as well.
     if sample.starts_with(b"ORC") && sample.contains(&0) && sample.utf8_chunks().nth(1).is_some() {
         return Some(("an ORC file", EXTRACT));
     }
@@ -66,15 +66,15 @@ pub(super) fn identify(sample: &[u8]) -> Option<(&'static str, &'static str)> {
     SIGNATURES.iter().find(|(offset, magic, ..)| has(*offset, magic)).map(|&(_, _, kind, advice)| (kind, advice))
 }
 
-/// Fail if a file that starts with `sample` is recognizably something other than UTF-8 text. `separators` are the bytes
-/// that structure its `format`.
+/// Fails if a file that starts with `sample` is recognizably something other than UTF-8 text. `separators` are the
+/// delimiter bytes of the declared `format`, such as commas and newlines.
 pub(super) fn check(sample: &[u8], format: &str, separators: &[u8]) -> Result<()> {
     let refuse =
         |kind: &str, advice: &str| Err(Error::invalid(format!("the file is {kind}, not UTF-8 {format}; {advice}")));
     if let Some((kind, advice)) = identify(sample) {
         return refuse(kind, advice);
     }
-    // Without a byte order mark the evidence is NUL bytes, which prove nothing if they are separators.
+    // Without a byte order mark, UTF-16 and UTF-32 show only by their NUL bytes, so give up if NUL is a separator.
     if !sample.contains(&0) || separators.contains(&0) {
         return Ok(());
     }
@@ -93,8 +93,8 @@ pub(super) fn check(sample: &[u8], format: &str, separators: &[u8]) -> Result<()
     Ok(())
 }
 
-/// Whether most characters, or most separators, are one byte padded to 16 bits. UTF-8 with NUL-padded values matches
-/// neither test.
+/// Whether `units` look like UTF-16: most characters, or most separators, are one byte padded to 16 bits. UTF-8 with
+/// NUL-padded values matches neither test.
 fn is_utf16(sample: &[u8], units: &[u16], separators: &[u8]) -> bool {
     let padded: Vec<u8> = units.iter().filter_map(|unit| u8::try_from(*unit).ok()).collect();
     let count = |bytes: &[u8]| bytes.iter().filter(|byte| separators.contains(byte)).count();

@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// The fields with which StarRocks and Doris mark a row as a delete.
 const DELETE_MARKERS: [&str; 2] = ["__op", "__DORIS_DELETE_SIGN__"];
 
-/// The names that would mark a delete in a load into this table.
+/// The `DELETE_MARKERS` that apply to this table: none unless its loads replace rows, and none that names a column.
 pub(super) fn delete_markers(schema: &Schema) -> impl Iterator<Item = &'static str> {
     DELETE_MARKERS.into_iter().filter(|name| schema.model.replaces_rows() && schema.index_of(name).is_none())
 }
@@ -83,7 +83,7 @@ pub(super) struct Rules {
     width: usize,
     /// Whether an invalid value of a nullable column becomes NULL.
     lenient: bool,
-    /// Columns for which an empty field is NULL: nullable ones other than text and binary.
+    /// Per table column, whether an empty field is NULL: in nullable non-text, non-binary columns, unless strict.
     blank_is_null: Vec<bool>,
 }
 
@@ -104,7 +104,7 @@ impl Rules {
     }
 }
 
-/// The DEFAULT of a column for rows loaded now, by name.
+/// The DEFAULT of the column `name`, evaluated at the time of `clock`.
 pub(super) fn default_of(schema: &Schema, name: &str, clock: Clock) -> Option<String> {
     schema.index_of(name).and_then(|at| schema.columns[at].default_at(clock.now()))
 }
@@ -293,8 +293,8 @@ fn row(builder: &mut BatchBuilder, record: &Record<'_>, rules: &Rules, undeclare
     push_row(builder, rules, 0..rules.sources.len(), |at| record.field(at))
 }
 
-/// Append the current row's values; the caller then finishes or abandons the row. `columns` are the table columns in
-/// the builder.
+/// Appends the current row's values; the caller then finishes or abandons the row. `columns` gives the table column
+/// index of each column in `builder`.
 pub(super) fn push_row<'f>(
     builder: &mut BatchBuilder,
     rules: &Rules,

@@ -9,7 +9,7 @@ use std::io::{self, Read};
 
 /// Maximum size of one decompressed slice.
 const SLICE_BYTES: usize = 64 << 10;
-/// Log2 of the largest zstd window that a body may request; this is the window of level 20.
+/// Log2 of the largest zstd window that a body may request: 32 MiB, the window of compression level 20.
 const ZSTD_WINDOW_LOG: u32 = 25;
 /// Size of the shortest LZ4 frame header, excluding the magic number.
 const LZ4_HEADER_REST: usize = 3;
@@ -85,8 +85,8 @@ impl<F: FnMut() -> Option<Bytes>> Read for Body<F> {
         }
         let zeros = buffer.len().min(self.end_mark);
         if zeros == 0 && buffer.len() == LZ4_HEADER_REST {
-            // Only the read after an LZ4 magic number has this size. The library would mistake EOF here for a clean end
-            // of input.
+            // Only the header read after an LZ4 magic number has this size. Fail it, because the LZ4 decoder would
+            // mistake EOF here for a clean end of input.
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         buffer[..zeros].fill(0);
@@ -95,8 +95,8 @@ impl<F: FnMut() -> Option<Bytes>> Read for Body<F> {
     }
 }
 
-/// An LZ4 frame decoder that detects truncation. The library treats EOF between two blocks as a clean end, so after the
-/// body it is fed zeros: inside a frame they parse as an end mark, and between frames as a wrong magic number.
+/// An LZ4 frame decoder that detects truncation. `FrameDecoder` treats EOF between two blocks as a clean end, so it is
+/// fed zeros after the body: inside a frame they parse as an end mark, and between frames as a wrong magic number.
 struct Lz4<F: FnMut() -> Option<Bytes>> {
     frames: FrameDecoder<Body<F>>,
 }

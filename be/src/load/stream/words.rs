@@ -60,7 +60,7 @@ impl<'a> Words<'a> {
         Ok(bare.to_owned())
     }
 
-    /// Read a quoted string, a number, TRUE or FALSE, and return it as load file text.
+    /// Reads a quoted string, a number, TRUE or FALSE, and returns it as the text of a CSV field.
     pub fn value(&mut self) -> Result<String> {
         match self.maybe_value()? {
             Some(value) => Ok(value),
@@ -84,7 +84,7 @@ impl<'a> Words<'a> {
         Ok(found.map(str::to_owned))
     }
 
-    /// Consume the expression keyword `word` if it is next, ignoring case. In expressions, any operator ends a word.
+    /// Like [`Words::eat_word`], for expressions, where any operator, including `+` and `-`, ends a word.
     pub fn eat_keyword(&mut self, word: &str) -> bool {
         let (plain, after) = self.plain();
         let found = plain.eq_ignore_ascii_case(word);
@@ -94,7 +94,7 @@ impl<'a> Words<'a> {
         found
     }
 
-    /// A name in an expression, and whether it was in backticks.
+    /// Reads a name in an expression. Also returns whether it was in backticks.
     pub fn symbol(&mut self) -> Result<(String, bool)> {
         if self.rest.starts_with('`') {
             return self.name().map(|name| (name, true));
@@ -166,14 +166,14 @@ impl<'a> Words<'a> {
         Error::not_supported(format!("header '{}: {}': {wanted} expected {place}", self.header, self.text))
     }
 
-    /// Split off the characters up to the next whitespace or operator. Returns them and the rest.
+    /// Splits off a word, ended by whitespace, a quote or an operator other than `+` and `-`. Returns it and the rest.
     fn bare(&self) -> (&'a str, &'a str) {
         let ends = |c: char| c.is_whitespace() || ",=()<>!'\"`*/%;".contains(c);
         let (bare, after) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
         (bare, after.trim_start())
     }
 
-    /// Split off an identifier: letters, digits and underscores, not starting with a digit. Returns it and the rest.
+    /// Splits off an identifier (letters, digits, `_`, `$`, non-ASCII; no leading digit). Returns it and the rest.
     fn plain(&self) -> (&'a str, &'a str) {
         let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$' || !(c.is_ascii() || c.is_whitespace());
         let begins = self.rest.starts_with(|c: char| part(c) && !c.is_ascii_digit());
@@ -214,7 +214,7 @@ pub fn conditions(text: &str) -> Result<Predicate> {
     where_clause(text).map(|(predicate, _)| predicate)
 }
 
-/// Like [`conditions`], but also returns the indices of range comparisons with an unquoted number.
+/// Like [`conditions`], but also returns the indices of the `<`, `<=`, `>` and `>=` conditions on an unquoted number.
 pub(super) fn where_clause(text: &str) -> Result<(Predicate, Vec<usize>)> {
     use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
     let mut words = Words::new("where", text);

@@ -80,7 +80,7 @@ fn a_restore_has_the_rows_of_its_snapshot_whatever_it_reuses() {
                 9 => snapshots.push(snapshot(replicas.choose(rng).unwrap())),
                 _ => {
                     let source = snapshots.choose(rng).unwrap();
-                    // The second replica starts from the first, as from a peer.
+                    // The second replica starts from the first replica's meta, as if copied from a peer backend.
                     let mut meta = TabletMeta { tablet_id: tablets.len() as u64, ..source.clone() };
                     let restored = [0, 1].map(|replica| {
                         for _ in 0..2 {

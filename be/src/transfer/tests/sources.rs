@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 
-/// Downloaded, copied and reused bytes.
+/// The byte counts of `done`: downloaded, copied from a peer, and reused from local tablets.
 fn sources(done: &v1::Downloaded) -> [u64; 3] {
     done.sources.map(|bytes| [bytes.downloaded, bytes.peer_copied, bytes.reused]).unwrap()
 }
@@ -40,7 +40,7 @@ impl Backend {
         other
     }
 
-    /// Downloads from `work` with this peer, activates the tablets and checks their files.
+    /// Runs the download `work` with `peer` as its source, activates the tablets and checks their files.
     async fn copy(&self, mut work: v1::DownloadTablets, peer: &str) -> [u64; 3] {
         work.tablets.iter_mut().for_each(|tablet| peer.clone_into(&mut tablet.peer));
         self.restore(work).await
@@ -116,7 +116,7 @@ async fn a_standby_is_not_compacted_and_hashes_a_file_again_once_it_was_modified
     assert!(crate::transfer::verified::contains(&std::fs::metadata(&path).unwrap(), &file));
     assert_eq!(backend.restore(reusing(work.clone(), 100, 200)).await, [0, 0, bytes]);
     flip_a_byte(&path);
-    // The clock of the file system may not have ticked since the download.
+    // Change the modification time explicitly: the file system's clock may not have ticked since the download.
     std::fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(backend.restore(reusing(work, 200, 300)).await, [file.bytes, 0, bytes - file.bytes]);
 }

@@ -38,7 +38,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
             let folder = format!("{}-{round}", peer.name);
             times.down.push(stage.peer_down(peer, &tree, &folder, stage.args.streams).await?);
         }
-        // Compare one column only: the restore verified every file hash, and all would take minutes in a debug build.
+        // Compare only one column: the restore verified every file hash, and all columns take minutes in a debug build.
         stage.compare(Table::LineItem.name(), "big_back", &["l_orderkey"]).await?;
         stage.drop_table("big_back").await?;
         stage.drop_snapshot(&label).await?;

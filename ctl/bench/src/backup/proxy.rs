@@ -21,9 +21,9 @@ const BURST: Duration = Duration::from_millis(5);
 /// The simulated network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Link {
-    /// Added to each round trip.
+    /// The delay added to each round trip.
     pub(super) latency: Duration,
-    /// Per connection and direction; 0 is unlimited.
+    /// The bandwidth limit per connection and direction; 0 is unlimited.
     pub(super) bytes_per_second: u64,
 }
 
@@ -50,7 +50,7 @@ impl Proxy {
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                // Reap finished connections. Errors are ignored, because both ends see them directly.
+                // Reap finished connections. Ignore their errors, which the client and the server see directly.
                 while connections.try_join_next().is_some() {}
                 connections.spawn(forward(client, server.clone(), link));
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The time limit at which other tools are stopped.
+    /// The time limit (`--peer-limit`) after which a competing tool is stopped.
     stopped_at: Duration,
     times: Vec<Vec<String>>,
     ratios: Vec<Vec<String>>,

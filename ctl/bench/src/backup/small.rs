@@ -88,7 +88,7 @@ async fn link(stage: &mut Stage<'_>, table: &str) -> Result<Tree> {
     Tree::link(&mut stage.session, &format!("{DATABASE}.{table}"), &data, &dir).await
 }
 
-/// Loads the same number of bytes into a few tablets. The last load is sized to make up the difference.
+/// Loads as many bytes as `many` has into a table of `FEW` tablets. The last load is sized to make up the difference.
 async fn fill_few(stage: &mut Stage<'_>, many: &Tree, payload: usize) -> Result<Tree> {
     stage.session.query(&rows::create(&format!("{DATABASE}.few"), 1, FEW)).await?;
     let shape = Shape::of(stage.args.tablets);
@@ -138,7 +138,7 @@ fn report(stage: &mut Stage<'_>, times: &Times, tree: &Tree, few: &Tree, shape: 
     report.ratio(&format!("rclone down / RESTORE of {many}"), &times.peer_back, &times.many_back, Wanted::AtLeast(5.0));
 }
 
-/// Times snapshots of the table, after loading until it has the requested number of files.
+/// Times how long BACKUP and `cp -al` take to hard-link the table `many`, after loading it up to `--links` files.
 async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     if stage.args.links == 0 {
         return stage.drop_table("many").await;

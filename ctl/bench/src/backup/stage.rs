@@ -1,4 +1,4 @@
-//! The benchmark environment: cluster, storage and other tools. It times jobs and tool runs.
+//! The benchmark environment: the cluster, the storage and the competing tools (peers). Times jobs and tool runs.
 
 use super::report::Report;
 use super::tree::Tree;
@@ -28,9 +28,9 @@ pub(super) struct Stage<'a> {
     pub(super) state: &'a State,
     pub(super) session: Session,
     pub(super) loader: Loader,
-    /// The store at the location, for cleaning up after other tools.
+    /// The store at `--location`, used to create and delete the folders of competing tools.
     pub(super) root: Arc<dyn Store>,
-    /// The folder of this run below the location.
+    /// The name of this run's folder under `--location`.
     pub(super) run: String,
     pub(super) peers: Vec<Peer>,
     pub(super) report: Report,
@@ -77,7 +77,7 @@ impl Stage<'_> {
         let linked = ["UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO", "FINISHED"];
         settle().await?;
         let took = self.job(&statement, &show, &linked).await?;
-        // The job may already have finished.
+        // Ignore an error, because the job may already have finished.
         let _ = self.session.query(&format!("CANCEL BACKUP FROM {DATABASE}")).await;
         Ok(took)
     }
@@ -125,7 +125,7 @@ impl Stage<'_> {
         Ok(begun.elapsed())
     }
 
-    /// Runs a job that transfers `tree`, prints its row and records peak memory.
+    /// Runs a job that transfers `tree`, prints its duration and CPU use, and records peak memory.
     async fn transfer(&mut self, what: &str, statement: &str, show: &str, tree: &Tree) -> Result<Duration> {
         settle().await?;
         reset_peak_memory(self.state)?;
@@ -152,8 +152,8 @@ impl Stage<'_> {
         self.timed(peer, Direction::Up, tree, peer.call(Direction::Up, &tree.dir, &folder, streams)).await
     }
 
-    /// Downloads a tree with another tool, checks it and removes both copies. A tool that exceeds the peer limit is
-    /// stopped, and the limit is recorded as a lower bound of its time.
+    /// Times a competing tool's download of `tree`, checks the result and removes both copies. A tool that exceeds
+    /// `--peer-limit` is stopped, and that limit is returned as a lower bound of its time.
     pub(super) async fn peer_down(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
         let folder = self.folder(folder);
         let target = self.dir("down");

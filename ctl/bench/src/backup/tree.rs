@@ -1,4 +1,4 @@
-//! A table's files for other tools to copy: a directory of hard links, without the tablets' meta files.
+//! A table's files as a directory of hard links, for competing tools to copy. Omits the tablets' meta files.
 
 use coffer_ctl::sql::Session;
 use coffer_stdx::error::Context;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct CutoverArgs {
-    /// Directory for the two clusters; created and removed by this run. It needs three times --large per backend.
+    /// Directory for the two clusters; created and removed by this run. It needs free space of 3 x --large per backend.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     #[command(flatten)]

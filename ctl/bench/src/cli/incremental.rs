@@ -10,13 +10,13 @@ pub(crate) enum Scenario {
     Growth,
     /// Bytes and time of a backup with 1% new rows.
     OnePercent,
-    /// Files read and packs written when nothing changed.
+    /// Files read and packs written by a backup when nothing changed.
     Unchanged,
     /// Repository size under retention when each run overwrites 5% of a UNIQUE KEY table.
     Overwrite,
-    /// Requests and time as snapshots accumulate.
+    /// Storage requests and backup time as snapshots accumulate.
     Many,
-    /// Repository bytes that a restore with three replicas reads, and a rollback of a 1% load.
+    /// Repository bytes read by a restore with three replicas, and by a restore that undoes a 1% load.
     Restore,
 }
 
@@ -54,10 +54,10 @@ pub(crate) struct IncrementalArgs {
     /// overwrite: approximate size of the table.
     #[arg(long, default_value = "64MiB", value_parser = table_size)]
     pub(crate) overwrite_size: Size,
-    /// overwrite: runs of the schedule.
+    /// overwrite: number of runs of the backup schedule.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(2..=10_000))]
     pub(crate) overwrite_runs: u64,
-    /// many: snapshots at the second measurement; the first is at a tenth of them.
+    /// many: number of snapshots at the second measurement; the first is taken at a tenth of this number.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(20..=100_000))]
     pub(crate) snapshots: u32,
     /// restore: approximate size of one replica of the table.

@@ -104,7 +104,7 @@ pub(crate) struct StorageArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupBenchArgs {
-    /// Directory for the cluster and all files; created and removed by this run. It needs six times --big.
+    /// Directory for the cluster and all files; created and removed by this run. It needs free space of 6 x --big.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     #[command(flatten)]
@@ -112,31 +112,31 @@ pub(crate) struct BackupBenchArgs {
     /// Access the storage directly, without a broker.
     #[arg(long)]
     pub(crate) direct: bool,
-    /// Number of tablets with three small files each; 0 skips that part.
+    /// Number of tablets with three small files each; 0 skips the small-tablet measurement.
     #[arg(long, default_value_t = 10_000)]
     pub(crate) tablets: u32,
     /// Approximate size of each small file, in bytes or with KiB, MiB or GiB.
     #[arg(long, default_value = "8KiB")]
     pub(crate) file: Size,
-    /// Number of files in the small tablets for the hard-link measurement; 0 skips that part.
+    /// Number of files for the hard-link measurement, which uses the small tablets; 0 skips that measurement.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) links: u64,
-    /// Approximate size of the table with big tablets; 0 skips that part.
+    /// Approximate size of the table with big tablets; 0 skips the big-tablet measurement.
     #[arg(long, default_value = "2GiB")]
     pub(crate) big: Size,
-    /// Number of tablets in the table.
+    /// Number of tablets in the table with big tablets.
     #[arg(long, default_value_t = 12)]
     pub(crate) buckets: u32,
     /// Milliseconds that a local proxy adds to each round trip to S3, for Coffer and the other tools alike.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=1_000))]
     pub(crate) latency: u64,
-    /// Bytes per second that the proxy allows on each connection, such as 20MiB; 0 is unlimited.
+    /// Bytes per second that a local proxy allows on each connection to S3, such as 20MiB; 0 is unlimited.
     #[arg(long, default_value = "0")]
     pub(crate) connection_rate: Size,
     /// Parallel transfers for big tablets, in the other tools that have such a setting.
     #[arg(long, default_value_t = 8)]
     pub(crate) streams: usize,
-    /// Other tools, by name and separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
+    /// Tools to compare with, separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
     /// A directory to search for the --peers tools before PATH. May be repeated.
@@ -170,7 +170,7 @@ pub(crate) struct StoreBenchArgs {
     /// Memory budget in MiB of the broker started for this run.
     #[arg(long, default_value_t = 128)]
     pub(crate) broker_budget_mib: u64,
-    /// Directory for the files; it needs twice their size.
+    /// Directory for the test files; it needs free space of twice their total size.
     #[arg(long, default_value = "/tmp")]
     pub(crate) dir: PathBuf,
     /// Number of large files; 0 for none.
@@ -194,7 +194,7 @@ pub(crate) struct StoreBenchArgs {
     /// Concurrent streams through the broker while its memory is measured; 0 for none.
     #[arg(long, default_value_t = 200)]
     pub(crate) many_streams: usize,
-    /// Other tools, by name and separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
+    /// Tools to compare with, separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
     /// A directory to search for the --peers tools before PATH. May be repeated.
@@ -225,7 +225,7 @@ impl std::str::FromStr for Size {
 
 #[derive(Debug, Args)]
 pub(crate) struct DdlArgs {
-    /// Directory of a running cluster. If it has none, a cluster is created and removed by this run.
+    /// Directory of a running cluster. If it holds no cluster, this run creates one and removes it afterwards.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     /// Number of frontends, if a cluster is created for this run.
@@ -272,10 +272,10 @@ pub(crate) struct TabletsArgs {
     /// Directory for the cluster; created and removed by this run.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Number of tablets on the backend; 0 skips that part.
+    /// Number of tablets on the backend; 0 skips the many-tablets measurement.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tablets: u64,
-    /// Number of small loads into one tablet; 0 skips that part.
+    /// Number of small loads into one tablet; 0 skips the many-loads measurement.
     #[arg(long, default_value_t = 1_000)]
     pub(crate) loads: u64,
     /// First port of a consecutive range. Default: the standard ports.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct ProtectionArgs {
-    /// Directory for the cluster; created and removed by this run. It needs three times --size.
+    /// Directory for the cluster; created and removed by this run. It needs free space of 3 x --size.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     #[command(flatten)]

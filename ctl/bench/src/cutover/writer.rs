@@ -1,4 +1,4 @@
-//! A client that loads at a steady rate and retries a rejected load on the other cluster.
+//! A client that loads rows at a steady rate during a cutover. If one cluster rejects a load, it tries the other.
 
 use crate::rows::{self, Rows};
 use coffer_ctl::tour::load::Loader;

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 const BUCKETS: u32 = 2;
 /// Requests per backup are averaged over this many backups, at most.
 const WINDOW: u32 = 20;
-/// Largest growth factor of the requests per backup that still counts as flat.
+/// Maximum factor by which requests per backup may grow between the two measurements and still count as constant.
 const FLAT: f64 = 1.1;
-/// Growth of the time per snapshot that still counts as linear, given timing noise.
+/// Maximum factor by which the time per snapshot may grow and still count as linear scaling, given timing noise.
 const LINEAR_TIME: f64 = 1.25;
 
 struct Cost {

@@ -15,7 +15,7 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 struct Rounds {
     times: Vec<Duration>,
-    /// Growth of the repository.
+    /// Bytes added to the repository in each round.
     bytes: Vec<u64>,
 }
 

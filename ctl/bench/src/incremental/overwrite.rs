@@ -44,7 +44,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
         if run > runs / 2 {
             peak = peak.max(bytes);
         }
-        // These are the snapshots that `restic forget --keep-last --prune` would leave.
+        // Back up with restic only in the last `KEEP_LAST` runs, to match `restic forget --keep-last --prune`.
         if let Some(restic) = restic.filter(|_| run + KEEP_LAST > runs) {
             restic.backup_during_compaction().await?;
         }

@@ -14,13 +14,13 @@ use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};
 
 const LABEL: &str = "saved";
-/// The table is filled in this many steps with a backup after each. The last snapshot then has rowsets that the replicas
-/// have merged.
+/// The table is filled in this many steps, with a backup after each, so that the last snapshot holds rowsets that the
+/// replicas have since compacted.
 const STEPS: u64 = 9;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 struct Saved {
-    /// The size of its data files.
+    /// The size of the snapshot's data files.
     bytes: u64,
     fingerprint: Row,
 }
@@ -80,7 +80,7 @@ async fn restore(stage: &mut Stage<'_>, saved: &Saved, what: &str, force_downloa
     Ok(())
 }
 
-/// Loads more rows, waits until every replica has merged rowsets of the snapshot, and restores it.
+/// Loads more rows, waits until every replica has compacted rowsets of the snapshot, and restores the snapshot.
 async fn roll_back(stage: &mut Stage<'_>, saved: &Saved, rows: u64, what: &str) -> Result<()> {
     data::append(stage, 1, rows).await?;
     let begun = Instant::now();

@@ -49,7 +49,7 @@ impl<'a> Stage<'a> {
         let loader =
             Loader::new(&common::first(state, Role::Frontend)?.addresses.http, &login.user, &login.password, DATABASE)?;
         let mut session = Session::new(login);
-        // Delete compaction inputs quickly: real backups are hours apart, so the inputs would be gone by the next one.
+        // Delete compaction's input files after 1 s, because between real backups, hours apart, they are gone too.
         session.query("ADMIN SET BACKEND CONFIG (\"replaced_keep_s\" = \"1\")").await?;
         session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         for name in [CHAIN, BASELINE] {
@@ -82,7 +82,7 @@ impl<'a> Stage<'a> {
         self.job(&statement, &show, &format!("BACKUP {label}")).await
     }
 
-    /// Download a copy of the table, compare it with the fingerprint `expected` if given, and drop it. Only the job is timed.
+    /// Times a restore of the table under another name, checks the copy against `expected` if given, and drops it.
     pub(super) async fn restore(&mut self, repository: &str, label: &str, expected: Option<&Row>) -> Result<Duration> {
         let replicas = self.state.of_role(Role::Backend).count();
         let statement = format!(

@@ -15,7 +15,7 @@ use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Not a secret: it only protects generated rows.
+/// The repository's encryption passphrase. It is not a secret, because it protects only generated rows.
 const PASSPHRASE: &str = "measured, not secret";
 
 pub(super) struct Stage<'a> {

@@ -32,7 +32,7 @@ impl Files {
             let mut file = std::fs::File::create(&path).context(|| format!("create {}", path.display()))?;
             while left > 0 {
                 let length = left.min(BLOCK as u64) as usize;
-                // Reuse one random block, but stamp each copy so that it is unique.
+                // Reuse one random block, but write the file and block numbers into each copy to make it unique.
                 bytes.clear();
                 bytes.extend_from_slice(&block[..length]);
                 let mark = (number as u64) << 32 | (left / BLOCK as u64);

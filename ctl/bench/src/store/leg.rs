@@ -33,7 +33,7 @@ impl Contender {
         }
     }
 
-    /// Whether this is an external tool, and thus a baseline for the others.
+    /// Whether this is an external tool, which serves as a baseline for Coffer's store.
     pub(crate) fn is_peer(&self) -> bool {
         matches!(self, Contender::Peer(_))
     }

@@ -32,7 +32,7 @@ pub(crate) struct PeerOptions<'a> {
 pub(crate) struct Peer {
     pub(crate) name: String,
     program: PathBuf,
-    /// Environment variables, including credentials, which other local users could read if passed as arguments.
+    /// The tool's environment variables. Credentials go here, because other local users can read command arguments.
     environment: Vec<(String, String)>,
     /// The storage location in the tool's syntax.
     location: String,
@@ -107,7 +107,7 @@ impl Peer {
         }
     }
 
-    /// Upload the directory `local` to `folder`, or download it from there.
+    /// Uploads the directory `local` to `folder`, or downloads `folder` into `local`.
     pub(crate) async fn call(&self, way: Direction, local: &Path, folder: &str, streams: usize) -> Result<()> {
         self.run(self.arguments, way, local, folder, streams).await
     }
@@ -133,7 +133,7 @@ impl Peer {
     /// Run the program in the directory `local`, with the storage's credentials in its environment.
     pub(crate) async fn execute(&self, arguments: Vec<String>, local: &Path) -> Result<()> {
         let mut command = Command::new(&self.program);
-        // Run in `local`, so that tools that store paths as given see short ones.
+        // Run in `local`, so that restic, which stores paths as given, can back up the short path `.`.
         command.args(arguments).envs(self.environment.iter().cloned()).current_dir(local);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         let output = command.output().await.context(|| format!("run {}", self.program.display()))?;

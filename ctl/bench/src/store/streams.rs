@@ -11,10 +11,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Bytes per stream; larger than one part, to force multipart uploads.
+/// Bytes per stream; larger than one S3 part, to force multipart uploads.
 const STREAM_BYTES: u64 = 20 << 20;
 const CHUNK: usize = 1 << 20;
-/// Memory that a broker may use beyond its budget.
+/// Memory that a broker may use beyond its `memory_budget_mib`.
 const OVERHEAD_MIB: u64 = 64;
 
 /// Upload `count` objects concurrently, then download them concurrently.

@@ -1,4 +1,4 @@
-//! Maps a MariaDB or MySQL column to a Coffer column. Pure.
+//! Maps a MariaDB or MySQL column to a Coffer column. No I/O.
 
 use crate::import::lexer::tokens;
 use crate::import::table::{Dialect, Kind, Literal};
@@ -40,7 +40,7 @@ pub(super) struct SourceColumn {
     pub(super) comment: String,
     /// The next id, if the column is AUTO_INCREMENT.
     pub(super) next_id: Option<u64>,
-    /// Number of values that the natural target type cannot represent.
+    /// Number of values that the usual target type cannot hold: invalid dates, or text without a UTF-8 form.
     pub(super) misfits: u64,
     pub(super) longest_bytes: u64,
 }
@@ -50,7 +50,7 @@ pub(super) struct Mapped {
     pub(super) sql_type: String,
     pub(super) kind: Kind,
     pub(super) select: String,
-    /// Set if ranges of the column can split the table.
+    /// How to write the column's values as range bounds; `None` if the column cannot split the table into chunks.
     pub(super) literal: Option<Literal>,
     pub(super) notes: Vec<String>,
 }
@@ -207,7 +207,7 @@ impl SourceColumn {
         })
     }
 
-    /// The column's line in CREATE TABLE. Dropped attributes are added to the notes.
+    /// The column's line in CREATE TABLE. Each attribute that is dropped gets an entry in `mapped.notes`.
     pub(super) fn definition(&self, mapped: &mut Mapped, dialect: Dialect) -> String {
         let null = if self.nullable { "NULL" } else { "NOT NULL" };
         let mut line = format!("{} {} {null}", self.quoted(), mapped.sql_type);
@@ -249,7 +249,7 @@ impl SourceColumn {
         is_datetime.then(|| format!("CURRENT_TIMESTAMP{digits}"))
     }
 
-    /// MariaDB prints a default as SQL. MySQL prints its value, and marks expressions in EXTRA.
+    /// The column's default as Coffer SQL, if it can be kept. MariaDB reports a default as SQL, MySQL as a bare value.
     fn default_value(&self, default: &str, mapped: &Mapped, dialect: Dialect) -> Option<String> {
         if default.to_lowercase().starts_with("current_timestamp")
             && let Some(now) = self.now()

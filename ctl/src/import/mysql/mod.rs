@@ -13,7 +13,7 @@ use column::SourceColumn;
 use std::collections::BTreeSet;
 use translate::{Index, SourceTable};
 
-/// MySQL 8 prints these names in upper case; [`Row::get`] ignores case.
+/// The columns to read from `information_schema.columns`. MySQL 8 returns upper-case names; [`Row::get`] ignores case.
 const COLUMNS: &str = "column_name, data_type, column_type, is_nullable, character_maximum_length, numeric_precision, \
                        coalesce(numeric_scale, datetime_precision) AS scale, character_set_name, collation_name, \
                        column_default, column_default IS NULL AS no_default, extra, column_comment";
@@ -51,7 +51,7 @@ pub(super) async fn describe(source: &Server, listed: &Listed, backends: Option<
 fn column(row: &Row, create: &str) -> SourceColumn {
     let number = |name: &str| row.get(name).parse().unwrap_or(0);
     let name = row.get("column_name");
-    // MariaDB's JSON is LONGTEXT with this constraint.
+    // MariaDB reports a JSON column as LONGTEXT with a `json_valid` constraint.
     let is_json = create.contains(&format!("CHECK (json_valid({}))", quote_identifier(name)));
     let data_type = row.get("data_type");
     let extra = row.get("extra").to_lowercase();
@@ -72,7 +72,7 @@ fn column(row: &Row, create: &str) -> SourceColumn {
     }
 }
 
-/// The table option `AUTO_INCREMENT=n`, which is above the ids of deleted rows too.
+/// The next AUTO_INCREMENT id, from the table option `AUTO_INCREMENT=n`. Unlike max(id), it accounts for deleted rows.
 fn next_id(create: &str) -> u64 {
     let all = tokens(create);
     let option = all.windows(3).find(|run| run[0].is("AUTO_INCREMENT") && run[1].is("="));

@@ -1,4 +1,4 @@
-//! A MariaDB or MySQL table as a Coffer table, with a note for everything that changes. Pure.
+//! Translates a MariaDB or MySQL table into a Coffer table, with a note for everything that changes. No I/O.
 
 use super::column::{Mapped, SourceColumn};
 use crate::import::lexer::tokens;
@@ -27,7 +27,7 @@ pub(super) struct SourceTable {
     pub(super) columns: Vec<SourceColumn>,
     pub(super) indexes: Vec<Index>,
     pub(super) triggers: Vec<String>,
-    /// Collations in use that do not compare bytes.
+    /// The non-binary collations that the table's columns use.
     pub(super) collations: Vec<String>,
 }
 
@@ -77,7 +77,7 @@ impl SourceTable {
         names.filter_map(|name| self.position(name)).collect()
     }
 
-    /// Candidate split keys: the usable columns that lead an index, primary key first, or else all usable columns.
+    /// Columns that can split the table into chunks. Prefers columns that lead an index, and returns whether they do.
     fn split_keys(&self, mapped: &[Mapped], primary: &[usize]) -> (Vec<SplitKey>, bool) {
         let key = |at: usize| {
             let SourceColumn { name, nullable, .. } = &self.columns[at];

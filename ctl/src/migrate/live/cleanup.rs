@@ -1,4 +1,4 @@
-//! Removes the snapshots of earlier passes from the repository.
+//! Removes the snapshots of a live migration's earlier backup-and-restore passes from the repository.
 
 use super::link::Link;
 use super::marks::{MIGRATION, Obstacle};
@@ -19,16 +19,16 @@ impl Link {
     async fn remove_obsolete(&mut self, prune: bool) -> Result<()> {
         let repository = &self.request.repository;
         let listed = self.source.query(&format!("SHOW SNAPSHOT ON `{repository}`")).await?;
-        // Check ownership after listing: a run claims the standby before its backup, so no listed snapshot belongs to a
-        // newer run.
+        // Check who owns the standby database only after listing. A newer `migrate` process takes ownership before its
+        // first backup, so if this process is still the owner, no listed snapshot belongs to a newer one.
         let standby = self.target.properties(&self.request.database).await?;
         let is_taken = matches!(self.claim.obstacle(&standby), Some(Obstacle::Cutover | Obstacle::Superseded));
-        // A restore from a READ ONLY repository holds no lease on its snapshot.
+        // Drop nothing while the target runs a job: a restore from a READ ONLY repository cannot lease its snapshot.
         if is_taken || self.target.busy(&self.request.database).await?.is_some() {
             return Ok(());
         }
         let mut outcome = Ok(());
-        // Snapshots without an info file are left to PRUNE.
+        // Skip held snapshots, and incomplete ones (without an `__info_` object), which PRUNE removes.
         for row in listed.iter().filter(|row| !row.get("Status").contains(NO_INFO_FILE) && row.get("Hold") != "true") {
             if is_obsolete(row.get("Snapshot"), &standby, &self.latest) {
                 outcome = outcome.and(self.source.drop_snapshot(repository, row.get("Snapshot")).await);
@@ -41,7 +41,7 @@ impl Link {
     }
 }
 
-/// Whether a snapshot of this migration can be dropped: it is neither the standby's nor the next backup's base.
+/// Whether `label` is from this migration and is neither the standby's snapshot nor `latest`, the next backup's base.
 fn is_obsolete(label: &str, standby: &Properties, latest: &str) -> bool {
     let is_ours = standby.get(MIGRATION).is_some_and(|id| label.rsplit('_').nth(1) == Some(id));
     is_ours && label != latest && label != get(standby, STANDBY_SNAPSHOT)

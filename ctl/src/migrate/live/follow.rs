@@ -1,4 +1,4 @@
-//! `--follow`: repeats passes and shows the lag, until it is stopped or the standby is opened.
+//! `--follow`: repeatedly copies the source to the standby and shows the lag, until stopped or the standby is writable.
 
 use super::link::{Link, inspect};
 use super::marks::{self, Obstacle};
@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// Interval between PRUNE runs. PRUNE lists the whole repository, so it does not run after every pass.
+/// Interval between PRUNE statements. PRUNE lists the whole repository, which is too costly after every backup.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Time between the status lines of a long pass.
+/// Interval between status lines while a backup-and-restore pass is running.
 const STATUS_INTERVAL: Duration = Duration::from_secs(30);
-/// A pass that did not run or failed is tried again after this time, or after `--interval` if that is shorter.
+/// Retry interval after a skipped or failed backup-and-restore pass. `--interval` applies instead if it is shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
@@ -48,7 +48,7 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-/// Why there is nothing left to follow.
+/// Why `follow` returned: the standby was opened for writes, or a newer `--follow` process took it over.
 enum Ended {
     Opened,
     Superseded,
@@ -84,7 +84,7 @@ async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> R
     }
 }
 
-/// One pass and its cleanup. Returns whether it succeeded.
+/// Runs one backup-and-restore pass, shows its status and drops old snapshots. Returns whether the pass succeeded.
 async fn attempt(link: &mut Link, display: &mut Display, prune: bool) -> bool {
     let passed = {
         let mut work = std::pin::pin!(pass_with_accounts(link));

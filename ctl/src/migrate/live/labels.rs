@@ -1,4 +1,4 @@
-//! Sends the standby the labels of exactly those loads that a snapshot contains. They take effect with its restore.
+//! Sends the standby the labels of exactly the loads in a snapshot. The labels take effect when it is restored.
 
 use super::link::Link;
 use super::marks::LABELS;
@@ -14,7 +14,7 @@ const BATCH_LABELS: usize = 5_000;
 pub(super) async fn send(link: &mut Link, standby: &Properties, backup: u64) -> Result<usize> {
     let name = &link.request.database;
     let condition = database::clause(&database::of(&[(STANDBY_OWNER, get(standby, STANDBY_OWNER))]));
-    // A 0.1.0 source reuses ids after a metadata recovery.
+    // Start over unless the saved position is below `backup`: a 0.1.0 source reuses ids after a metadata recovery.
     let mut after = get(standby, LABELS).parse().ok().filter(|sent| *sent < backup).unwrap_or(0);
     let mut sent = 0;
     loop {

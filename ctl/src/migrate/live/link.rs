@@ -12,11 +12,11 @@ use coffer_stdx::{Error, Result};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Maximum label prefix. Leaves room for two ids within the label limit of 195 bytes.
+/// Maximum length of the snapshot label prefix. Leaves room for two ids within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 160;
 /// A cluster that takes longer than this to return a database's properties counts as unreachable.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// MySQL error numbers from a frontend that lacks conditional changes, or whose peers are not yet upgraded.
+/// MySQL error numbers returned if a frontend lacks `ALTER DATABASE ... IF`, or its peers are not yet upgraded.
 const TOO_OLD: [u16; 2] = [1064, 1235];
 
 pub(super) struct Link {
@@ -25,9 +25,9 @@ pub(super) struct Link {
     pub(super) request: Request,
     pub(super) claim: Claim,
     pub(super) label_start: String,
-    /// With `--accounts`: the accounts that the last pass could not copy.
+    /// With `--accounts`: the accounts that the latest `copy_accounts` could not copy.
     pub(super) accounts: Option<Vec<String>>,
-    /// The label of this run's latest snapshot.
+    /// The label of the latest snapshot that this process started.
     pub(super) latest: String,
     is_prepared: bool,
 }
@@ -87,7 +87,7 @@ impl Link {
         Ok(Checked { plan, identity, target: there })
     }
 
-    /// Runs the checks once, and makes the target a standby of the source unless it is one.
+    /// On the first call, runs the checks of `plan` and makes the target a standby of the source, unless it already is.
     pub(super) async fn prepare(&mut self) -> Result<()> {
         if self.is_prepared {
             return Ok(());
@@ -126,7 +126,7 @@ pub(super) fn rollback_message(Request { database, from, .. }: &Request) -> Stri
     )
 }
 
-/// Whether a migration has adopted this standby since it was last opened.
+/// Whether a migration has set up `target` as its standby, and `target` has not been opened for writes since.
 fn is_followed(target: &Properties) -> bool {
     target.contains_key(MIGRATION) && target.contains_key(SOURCE) && !target.contains_key(OPENED)
 }

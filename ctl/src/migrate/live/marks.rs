@@ -1,4 +1,4 @@
-//! The database properties in which a migration keeps its state, and the conditional changes to them. Pure.
+//! The database properties in which a migration keeps its state, and the conditional changes to them. Does no I/O.
 
 use crate::migrate::database::{
     self, Properties, READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP, get, is_on, of,
@@ -10,29 +10,29 @@ pub(super) const MIGRATION: &str = "cofferctl.migration";
 pub(super) const SOURCE: &str = "cofferctl.source";
 /// On the target: the source's load labels with a `VisibleSequence` below this value have been sent.
 pub(super) const LABELS: &str = "cofferctl.labels";
-/// On the target: the id of the last backup job sent to it. The source stores the same id under [`copied`], unless it
-/// has been rolled back since.
+/// On the target: the job id of the last backup sent to it. The source stores the same id under the key from
+/// [`position_key`], so a lower id there shows that the source was rolled back.
 pub(super) const POSITION: &str = "cofferctl.position";
 /// On the target: how it was opened for writes, [`BY_CUTOVER`] or [`BY_PROMOTION`].
 pub(super) const OPENED: &str = "cofferctl.opened";
 pub(super) const BY_CUTOVER: &str = "cutover";
 pub(super) const BY_PROMOTION: &str = "promotion";
-/// On the source: the phase of the latest cutover, and the id of its run.
+/// On the source: the `Phase` of the latest cutover, and the id of the process that ran it.
 pub(super) const CUTOVER: &str = "cofferctl.cutover";
-/// On the source, during a pause: set if it was already read-only, so that a rollback leaves it read-only.
+/// On the source, during a write pause: set if the source was already read-only, so that a rollback leaves it so.
 const WAS_READ_ONLY: &str = "cofferctl.was_read_only";
-/// On the source: the migration that its cutover was committed to. The cluster removes it when the source becomes writable.
+/// On the source: the migration id of the committed cutover. The cluster removes it when the source becomes writable.
 pub(super) const MOVED_TO: &str = "cofferctl.moved_to";
 
 /// On the source: the snapshot that the target held when the cutover was committed.
 const MOVED_SNAPSHOT: &str = "cofferctl.moved_snapshot";
 
-/// Whether the target of a committed cutover has been rolled back to before its last pass.
+/// Whether the target's snapshot differs from the one it held when the cutover committed, as after a metadata recovery.
 pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool {
     source.get(MOVED_SNAPSHOT).is_some_and(|snapshot| snapshot != get(target, STANDBY_SNAPSHOT))
 }
 
-/// The key of the source property that records this standby's position.
+/// The key of the source property that records the job id of the last backup sent to `target`.
 pub(super) fn copied(target: &Properties) -> String {
     format!("cofferctl.copied.{}", get(target, MIGRATION))
 }
@@ -51,7 +51,7 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// Sets properties if those in `keys` still have the values in `seen`.
+    /// A change that applies `set` only if the properties in `keys` still have the values in `seen`.
     pub(super) fn new(seen: &Properties, keys: &[&str], set: &[(&str, &str)]) -> Change {
         Change {
             expected: keys.iter().map(|key| ((*key).to_owned(), get(seen, key).to_owned())).collect(),
@@ -67,13 +67,13 @@ impl Change {
 /// How far the latest cutover got on the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// A run is catching up.
+    /// A cutover is bringing the standby up to date, without pausing writes to the source.
     Ready,
-    /// The run has made the source read-only.
+    /// The cutover has made the source read-only.
     Paused,
-    /// The target is verified and will be opened. The cutover can no longer be rolled back.
+    /// The target is verified and will be opened for writes. The cutover can no longer be rolled back.
     Committed,
-    /// The run rolled back, or no cutover was started.
+    /// The cutover was rolled back, or none was started.
     Aborted,
 }
 
@@ -93,7 +93,7 @@ impl Phase {
     }
 }
 
-/// The source's phase, and the run that set it. Making the source writable by hand aborts a cutover.
+/// The source's phase, and the id of the run that set it. A source made writable by hand counts as `Aborted`.
 pub(super) fn phase(source: &Properties) -> (Phase, &str) {
     let (word, run) = get(source, CUTOVER).split_once(' ').unwrap_or_default();
     let holds = |phase: &Phase| match phase {
@@ -105,7 +105,7 @@ pub(super) fn phase(source: &Properties) -> (Phase, &str) {
     (phase.filter(holds).unwrap_or(Phase::Aborted), run)
 }
 
-/// Ends a pause if there is one, and fences off the statements of earlier runs. `to` is `Ready` or `Aborted`.
+/// Sets the phase `to` (`Ready` or `Aborted`), which ends any write pause and fences off earlier cutovers' statements.
 pub(super) fn resume(source: &Properties, to: Phase, run: &str) -> Change {
     let mut change = Change::new(
         source,
@@ -134,7 +134,7 @@ pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Cha
     Change::new(source, &[CUTOVER, READ_ONLY], &set)
 }
 
-/// Makes a database the standby of a cluster. It may have been the source or the target of an earlier migration.
+/// Makes `target` the standby of `source`, and clears the properties left by any earlier migration from or to it.
 pub(super) fn adopt(target: &Properties, source: &str, migration: &str) -> Change {
     let mut set = vec![(STANDBY, "true"), (MIGRATION, migration), (SOURCE, source)];
     set.extend(
@@ -154,7 +154,7 @@ pub(super) fn is_opened(target: &Properties) -> bool {
     target.contains_key(MIGRATION) && !is_on(target, STANDBY) && !is_on(target, READ_ONLY)
 }
 
-/// Sets the only owner whose restores the standby accepts; empty for none.
+/// Sets `STANDBY_OWNER`: the standby accepts only restores that name this owner. An empty `owner` clears it.
 pub(super) fn set_owner(target: &Properties, owner: &str) -> Change {
     Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &[(STANDBY_OWNER, owner)])
 }
@@ -162,7 +162,7 @@ pub(super) fn set_owner(target: &Properties, owner: &str) -> Change {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Follower,
-    /// A cutover or a promotion. Followers wait for it.
+    /// A `--cutover` or `--promote` process. A `--follow` process waits while this role owns the standby.
     Cutover,
 }
 
@@ -180,21 +180,21 @@ impl Role {
     }
 }
 
-/// A run's claim on the standby. Each pass uses a new owner name, which fences off the restores of all earlier passes.
+/// A process's ownership of the standby. Each restore uses a new owner name, which fences off all earlier restores.
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) role: Role,
     pub(super) run: String,
     passes: u64,
-    /// Whether the run has owned the standby. From then on it yields to a newer run instead of taking the standby back.
+    /// Whether this process has ever owned the standby. If so, it yields to a newer process with the same role.
     pub(super) held: bool,
 }
 
-/// Why a run may not start a pass.
+/// Why a process may not start a backup-and-restore pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Obstacle {
     Opened,
-    /// A follower waits for a cutover.
+    /// A cutover owns the standby, so a `--follow` process must wait.
     Cutover,
     Superseded,
 }

@@ -27,7 +27,7 @@ pub(super) struct Pass {
     pub(super) downloaded_bytes: u64,
     /// Number of load labels sent.
     pub(super) labels: usize,
-    /// The warnings of both jobs.
+    /// The warnings of the backup job and the restore job.
     pub(super) warnings: Vec<String>,
 }
 
@@ -93,12 +93,12 @@ impl Link {
         }
     }
 
-    /// Records the position on the source after the backup, so that any source state with this mark contains the
-    /// snapshot's rows. Then records it on the standby, before the restore.
+    /// Records the backup's job id, `position`, on the source and then on the standby. Called between backup and
+    /// restore, so that any state of the source that has this id also contains the snapshot's rows.
     async fn record_position(&mut self, standby: &Properties, position: u64) -> Result<()> {
         let source = self.check_source(standby).await?;
         let (name, key) = (&self.request.database, marks::copied(standby));
-        // A superseded run may write late, and must not lower the recorded position.
+        // Take the maximum, so that a delayed write from a superseded process cannot lower the recorded job id.
         let mark = get(&source, &key).parse().unwrap_or(0).max(position).to_string();
         alter(&mut self.source, name, &Change::new(&source, &[&key], &[(&key, &mark)])).await?;
         let position = position.to_string();
@@ -141,7 +141,7 @@ impl Link {
         let (name, label, repository) = (&self.request.database, &self.latest, &self.request.to_repository);
         let switches = ["mirror", "purge_replaced", "reserve_colocate", "reserve_dynamic_partition_enable"];
         let mut properties = database::of(&switches.map(|key| (key, "true")));
-        // The first pass replaces the database's own data, which goes to the recycle bin.
+        // The first restore replaces tables that predate the migration, so keep those tables in the recycle bin.
         if !standby.contains_key(STANDBY_SNAPSHOT) {
             properties.remove("purge_replaced");
         }
@@ -157,8 +157,8 @@ impl Link {
     }
 }
 
-/// Waits until the database has no running job, such as a scheduled backup or one from an earlier run. A database runs
-/// only one job at a time.
+/// Waits until the database has no running job, such as a scheduled backup or a job of an earlier `cofferctl migrate`.
+/// A database runs only one job at a time.
 pub(super) async fn wait_until_idle(cluster: &mut Cluster, database: &str) -> Result<()> {
     let mut told = false;
     while let Some(job) = cluster.busy(database).await? {

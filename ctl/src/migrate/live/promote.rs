@@ -1,4 +1,4 @@
-//! `--promote`: opens a standby whose source is lost, and reports its recovery point.
+//! `--promote`: makes a standby writable after its source is lost, and reports its recovery point.
 
 use super::link::{alter, inspect, random_id};
 use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, MIGRATION, MOVED_TO, Phase, Role};
@@ -65,7 +65,8 @@ fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
     })
 }
 
-/// A reachable source must be read-only, and must stay read-only if a cutover has paused it.
+/// Fails if the source is reachable and either accepts writes or was cut over to another cluster. Unless `dry_run`,
+/// aborts a paused cutover and leaves the source read-only, so that a rollback cannot make it writable again.
 async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
     let properties = match inspect(source, name).await {
         Ok(properties) => properties,
@@ -95,7 +96,7 @@ async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dr
 }
 
 async fn open(target: &mut Cluster, name: &str, standby: &Properties) -> Result<()> {
-    // The claim does not depend on the current owner, which a follower changes with every pass.
+    // Claim the standby whoever owns it now, because a `--follow` process changes the owner before every backup.
     let mut claim = marks::set_owner(standby, &Claim::new(Role::Cutover, random_id()).next_owner());
     claim.expected.retain(|key, _| !claim.set.contains_key(key));
     alter(target, name, &claim).await?;

@@ -1,4 +1,4 @@
-//! The snapshot that a standby holds, and how old it is. Pure.
+//! The snapshot that a standby holds, and how old it is. Does no I/O.
 
 use crate::migrate::database::{Properties, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP, get};
 use jiff::Timestamp;
@@ -6,11 +6,11 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-/// The standby has every load that was visible on the source at `time`.
+/// How current a standby is: it has every load that was visible on the source at `time`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct RecoveryPoint {
     pub(super) snapshot: String,
-    /// RFC 3339, by the source's clock.
+    /// The snapshot's time by the source's clock, in RFC 3339 format.
     pub(super) time: String,
     pub(super) lag_seconds: i64,
 }

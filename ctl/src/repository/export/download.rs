@@ -33,7 +33,7 @@ pub(super) async fn tablet(
     for rowset in &record.rowsets {
         let mut files = Vec::new();
         for file in &rowset.files {
-            // The name in the manifest is not trusted as a path.
+            // Number the local files, because the file name in the manifest is not safe to use as a path.
             let name = blobs.len().to_string();
             blobs.push((file, dir.path().join(&name)));
             files.push(DataFile { name, bytes: file.length, rows: file.rows, blake3: file.checksum()?.to_string() });

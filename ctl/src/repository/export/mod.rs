@@ -35,7 +35,7 @@ struct Item {
     name: String,
     kind: &'static str,
     status: &'static str,
-    /// Relative to the output directory.
+    /// The directory of the exported table or view, relative to the output directory.
     directory: Option<String>,
     #[serde(flatten)]
     written: Written,
@@ -71,7 +71,7 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
     fsx::create_dir(&to)?;
     let scratch = tempfile::Builder::new().prefix(".export-").tempdir_in(&to);
     let scratch = scratch.context(|| format!("create a directory in {}", to.display()))?;
-    // A merge opens all files of a tablet. If the limit cannot be raised, only tablets with very many files fail.
+    // Merging a tablet opens all its files, so raise the open file limit. A failure affects only very large merges.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
@@ -93,7 +93,7 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
     Ok(Outcome { text: text(&items, &to, info.content), json, verdict })
 }
 
-/// Keep the tables and views that `--table` names; all without it.
+/// Keep only the tables and views in `wanted` (`--table`), or all of them if `wanted` is empty.
 fn select(mut meta: SnapshotMeta, wanted: &[String]) -> Result<SnapshotMeta> {
     if let Some(name) = wanted.iter().find(|name| meta.table(name).is_none() && meta.view(name).is_none()) {
         return Err(Error::invalid(format!(

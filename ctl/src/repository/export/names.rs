@@ -8,7 +8,7 @@ const MAX_NAME_BYTES: usize = 200;
 /// Hex digits of the hash that ends a shortened name.
 const HASH_DIGITS: usize = 32;
 
-/// One path component that no other name maps to. It has no dot, so it is not `..` and not the scratch directory.
+/// Escapes `name` as a unique path component. The result has no dot, so it cannot be `..` or the scratch directory.
 pub(super) fn directory(name: &str) -> String {
     let mut escaped = String::new();
     for character in name.chars() {

@@ -1,4 +1,4 @@
-//! Writes the final rows of a table's tablets as numbered Parquet files. Blocking.
+//! Writes the rows of a table's tablets, after deletes and merging, as numbered Parquet files. Does blocking I/O.
 
 use super::download::Downloaded;
 use coffer_rowset::{Directory, FileWriter, ReadPlan};
@@ -26,7 +26,7 @@ pub(super) struct Written {
     pub(super) files: u64,
 }
 
-/// Write durable files into `dir`. A table without rows gets one empty file, which carries its columns.
+/// Write and sync the Parquet files in `dir`. A table without rows gets one empty file, which records its columns.
 pub(super) fn write(
     dir: &Path,
     schema: &Schema,

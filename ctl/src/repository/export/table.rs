@@ -11,7 +11,7 @@ use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 
-/// Concurrent tablet downloads. One more tablet is queued and one is being converted; all of them use disk space.
+/// Maximum concurrent tablet downloads. Two more tablets use disk space: one queued and one being converted.
 const TABLETS_AT_ONCE: usize = 3;
 const STATEMENT_FILE: &str = "create.sql";
 
@@ -20,7 +20,7 @@ pub(super) struct Exporter<'a> {
     /// `None` if the snapshot has no rows.
     pub(super) tablets: Option<&'a Tablets>,
     pub(super) to: &'a Path,
-    /// A directory in `to`.
+    /// A temporary directory inside `to`, in which exports are built before they are renamed.
     pub(super) scratch: &'a Path,
     pub(super) bar: &'a ProgressBar,
 }
@@ -32,7 +32,7 @@ impl Exporter<'_> {
             Some(tablets) => self.rows(table, tablets, &dir).await,
             None => Ok(Written::default()),
         };
-        // Free the space for the tables that follow. The scratch directory is removed in any case.
+        // On failure, remove `dir` now to free space for later tables. Any leftovers go with the scratch directory.
         let written = written.inspect_err(|_| drop(fsx::remove(&dir)))?;
         self.publish(&dir, &table.name, &statement(table))?;
         Ok(written)
@@ -51,12 +51,12 @@ impl Exporter<'_> {
     }
 
     fn publish(&self, dir: &Path, name: &str, statement: &str) -> Result<()> {
-        // This syncs the directory too.
+        // `write_durably` also syncs `dir`, which makes the renames of the Parquet files durable.
         fsx::write_durably(&dir.join(STATEMENT_FILE), format!("{statement}\n").as_bytes())?;
         fsx::rename_durably(dir, &self.to.join(names::directory(name)))
     }
 
-    /// Download tablets while a thread converts earlier ones.
+    /// Download the table's tablets while a thread converts the finished downloads to Parquet files in `dir`.
     async fn rows(&self, table: &TableMeta, tablets: &Tablets, dir: &Path) -> Result<Written> {
         let (sender, mut receiver) = mpsc::channel(1);
         let (dir, schema) = (dir.to_owned(), table.schema.clone());

@@ -37,7 +37,7 @@ pub(super) fn of(table: &TableMeta) -> impl Iterator<Item = (&PartitionMeta, u64
 }
 
 impl Tablets {
-    /// Read all parts. A damaged part is not an error here: it affects only the tables that have tablets in it.
+    /// Read all manifest parts. A damaged part is not an error here: it affects only the tables with tablets in it.
     pub(super) async fn read(
         repository: &Repository,
         info: &SnapshotInfo,
@@ -50,7 +50,7 @@ impl Tablets {
         let id = info.id()?;
         for part in &info.manifests {
             let Err(error) = tablets.read_part(repository, &id, &part.name, &wanted).await else { continue };
-            // The info's format version is supported, so a part that claims a newer one has a damaged header.
+            // `NotSupported` is damage too: the snapshot's format is supported, so a newer one in a part is corrupt.
             if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound | ErrorKind::NotSupported) {
                 return Err(error);
             }
@@ -82,7 +82,7 @@ impl Tablets {
         Ok(())
     }
 
-    /// The size of a table's files, as far as it is known.
+    /// The size of a table's files, counting only the tablets that intact manifest parts list.
     pub(super) fn bytes(&self, table: &TableMeta) -> u64 {
         let entries = of(table).filter_map(|(_, tablet)| self.entries.get(&tablet));
         entries.fold(0, |sum, entry| sum.saturating_add(entry.bytes))

@@ -15,10 +15,10 @@ use coffer_repo::{
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Maximum pack ids in each list of a task. With more unusable packs than this, nothing is reused.
+/// Maximum ids in a task's list of unusable or sparse packs. If more packs than this are unusable, nothing is reused.
 const MAX_LISTED_PACKS: usize = 50_000;
 
-/// The possible bases recorded in the replicated state, newest first.
+/// The possible bases of an incremental backup that the replicated state records, newest first.
 #[derive(Debug)]
 pub(crate) struct Candidates {
     history: Vec<PastBackup>,
@@ -44,7 +44,7 @@ pub(crate) struct Bases {
     round: Option<u64>,
 }
 
-/// Skips a candidate that is missing or damaged. An outage is retried instead, since skipping would cost a full upload.
+/// Maps a permanent error (a missing or damaged base) to `None`. Skipping a base in an outage would cost a full upload.
 fn readable<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if !error.kind().is_transient() => {
@@ -89,7 +89,7 @@ impl Base {
         self.same_lineage && self.counterparts.get(&partition).is_some_and(|found| found.id == partition.0)
     }
 
-    /// The job's tablets with their ids in this base.
+    /// Pairs each of the job's tablets that builds on this base with the id of its counterpart in the base.
     async fn tablets(&self, repository: &Repository, job: &BackupJob) -> Result<Vec<(TabletId, u64)>> {
         let mut stored: HashMap<u64, Vec<u64>> = HashMap::new();
         if !self.counterparts.keys().all(|partition| self.is_earlier_state(*partition)) {
@@ -124,7 +124,7 @@ impl Candidates {
         Candidates { history, restored }
     }
 
-    /// Picks the newest existing backup of each partition.
+    /// Picks each partition's base: its newest backup that still exists, or else a snapshot with matching names.
     pub(crate) async fn choose(&self, repository: &Repository, job: &BackupJob) -> Result<Vec<Base>> {
         let mut open: Open<'_> = job.loaded_partitions().map(|found| (found.1.id, found)).collect();
         let mut bases: Vec<Base> = Vec::new();
@@ -174,7 +174,7 @@ impl Candidates {
                 tablets.into_iter().filter_map(|(ours, theirs)| Some((ours, (*part_of.get(&theirs)?, theirs)))),
             );
         }
-        // Skip ageing (re-uploading the data of old packs) for an unchanged database, whose backup should write no
+        // `round: None` disables re-uploading the data of old packs: an unchanged database's backup should write no
         // pack.
         let unchanged = job.loaded_partitions().all(|(_, partition)| {
             let mut stored = chosen.iter().filter_map(|base| base.counterparts.get(&partition.id));
@@ -202,7 +202,7 @@ impl Bases {
         self.chosen.iter().find(|base| base.counterparts.contains_key(&partition)).map(|base| &base.id)
     }
 
-    /// What a backend needs to plan the upload of these tablets.
+    /// The base manifest parts and pack lists from which a backend decides which blobs of `tablets` to reuse.
     pub(crate) fn reuse(&self, tablets: &[(TabletId, u64)]) -> v1::Reuse {
         let mut by_part: BTreeMap<usize, Vec<v1::BaseTablet>> = BTreeMap::new();
         for (tablet, _) in tablets {

@@ -1,7 +1,7 @@
-//! The compaction boundaries of a partition. Pure.
+//! Computes a partition's compaction boundaries: the versions across which rowsets should not be merged. Pure.
 //!
-//! They are sent with each published version and stored in the tablet meta. A merge across a boundary needs a newer version,
-//! so every replica learns the boundary in time, and restarts and clones keep it.
+//! They are sent with each published version and stored in the tablet meta. A merge across a boundary needs a newer
+//! version, so every replica learns the boundary in time, and restarts and clones keep it.
 
 use coffer_fe_meta::catalog::table::Partition;
 use coffer_fe_meta::state::State;
@@ -18,7 +18,7 @@ pub fn of(state: &State, db: DbId, table: TableId, partition: &Partition) -> Com
     let running = state.backups.values().filter(|job| job.db == db && !job.state.is_over() && !job.metadata_only);
     let pinned = running.flat_map(|job| &job.tables).filter(|pinned| pinned.id == table);
     versions.extend(pinned.filter_map(|pinned| Some(pinned.partitions.get(&partition.id)?.visible_version)));
-    // A backup can still start at the visible version while replicas already have the next one.
+    // Add the visible version, because a backup can still start at it while replicas already have the next one.
     let visible = (!versions.is_empty()).then_some(partition.visible_version);
     CompactionBoundaries { versions: versions.into_iter().chain(visible).collect() }
 }

@@ -14,7 +14,7 @@ use coffer_stdx::{Error, Result};
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
 
-/// One partition of a planned backup.
+/// The estimated upload size of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionEstimate {
     pub table: String,
@@ -26,7 +26,7 @@ pub struct PartitionEstimate {
     pub reused_bytes: u64,
 }
 
-/// Plans `job`, which exists only in a copy of the replicated state. The result is ordered by table name.
+/// Estimates each partition's upload, ordered by table name. `job` exists only in a copy of the replicated state.
 pub async fn estimate(
     state: &State,
     backends: &Backends,

@@ -37,13 +37,13 @@ const SNAPSHOT_BATCH: usize = 5_000;
 pub const UPLOAD_BATCH: usize = 2_000;
 /// Maximum bytes per upload task, unless one tablet is larger. Bounds what is re-sent when another backend takes over.
 const UPLOAD_BYTES: u64 = 32 << 30;
-/// Uploaded parts are unlinked early only once the job has run this long. A short job pins little disk space (only
-/// files compacted meanwhile), and unlinking many small files slows concurrent uploads.
+/// How long a job must run before it removes the hard links of uploaded parts early. A short job pins little disk space
+/// (only files compacted meanwhile), and unlinking many small files slows concurrent uploads.
 const UNLINK_AFTER_S: u64 = 60;
 
-/// Delay between a cancelled job's cleanup and the first repository sweep. All its uploads have ended by then.
+/// Delay from a cancelled job's cleanup to the first sweep, which deletes objects that late uploads left behind.
 const SWEEP_AFTER_MS: u64 = 10 * 60_000;
-/// Interval between further sweeps while leftovers are still possible.
+/// Interval between further sweeps while a cancelled job may still have objects in the repository.
 const SWEEP_AGAIN_MS: u64 = 60 * 60_000;
 
 pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
@@ -51,7 +51,7 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         return clean_up(job, memory, facts);
     }
     let deadline = facts.deadline(job.timeout_s);
-    // The commit may have been written before a restart, so try it once before applying the timeout.
+    // The `__info_` object may have been written before a restart, so try the commit once before applying the timeout.
     let late = facts.now_ms >= deadline;
     let committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
     if late && !committing {
@@ -134,8 +134,8 @@ fn start_snapshots(
     }
 }
 
-/// Links each tablet on up to [`LINKS`] usable replicas. The first link is required; the job waits for another only
-/// while a live backend has retries left.
+/// Snapshots (hard-links) each tablet on up to [`LINKS`] usable replicas. The first snapshot is required; the job waits
+/// for another only while a live backend has retries left.
 fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let able = ReplicaSelector::new(memory, facts);
     let mut wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
@@ -244,8 +244,8 @@ fn upload(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, f
     }
 }
 
-/// Whether a part must move: its backend was removed, stays down, has a bad replica of one of the tablets, or is
-/// stalled although this frontend can reach the repository.
+/// Whether an upload part must be reassigned: its backend was removed, stays down, has a bad replica of one of the
+/// tablets, or is stalled although this frontend can reach the repository.
 fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> bool {
     let task = memory.tasks.get(&Key::Upload(number));
     match facts.health(part.backend) {
@@ -268,7 +268,7 @@ fn may_return(tablet: &Tablet, memory: &Memory, facts: &Facts) -> bool {
     tablet.replicas.iter().any(|backend| away(*backend) && !memory.bad.contains_key(&(tablet.id, *backend)))
 }
 
-/// Reassigns the tablets of lost backends to other replicas. Returns the new parts, or `None` if nothing moves.
+/// Reassigns the tablets of parts that `must_move` to other replicas. Returns the new parts; `None` if nothing moves.
 fn reassign_parts(
     job: &BackupJob,
     parts: &BTreeMap<u32, UploadPart>,
@@ -332,7 +332,7 @@ fn reassign_parts(
 
 fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
-    // Also stop tasks that are not running, so that their errors are no longer shown.
+    // Stop the tasks of finished or replaced parts, even if not running, so that their errors are no longer shown.
     let over = |number| parts.get(number).is_none_or(|part| part.done.is_some());
     let left = memory.tasks.keys().filter(|key| matches!(key, Key::Upload(number) if over(number)));
     actions.extend(left.map(|key| Action::Stop(*key)));
@@ -387,7 +387,7 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
     actions
 }
 
-/// Removes the hard links of recorded uploads, one part at a time because it is not urgent.
+/// Removes the hard links of finished upload parts, one part at a time because it is not urgent.
 fn unlink_uploaded(parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) {
     let mut recorded = parts.iter().filter(|(_, part)| part.done.is_some());
     let Some((number, part)) = recorded.find(|(number, _)| !memory.done.contains(&Key::Unlink(**number))) else {
@@ -402,8 +402,8 @@ fn unlink_uploaded(parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &F
     common::start_with(memory, facts, key, || Task { key, backend: None, tablets: tablets() }, actions);
 }
 
-/// Cleans up an ended job: stops tasks, releases backends, deletes a cancelled job's objects, then records completion.
-/// Later sweeps repeat the deletion until no leftovers are possible.
+/// Cleans up an ended job: stops tasks, releases its snapshots on the backends, deletes a cancelled job's objects, then
+/// records completion. Later sweeps repeat the deletion until no more objects can appear.
 fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
     if job.cleaned {
@@ -428,7 +428,7 @@ fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     actions
 }
 
-/// When to sweep next for a cancelled job's leftovers.
+/// When to next delete the objects that a cancelled job left in the repository.
 fn next_sweep(job: &BackupJob, memory: &Memory, facts: &Facts) -> Sweep {
     // A backend that seems down may only be partitioned from this frontend and still be uploading.
     let in_doubt = memory.has_failed(Key::Leftovers) || facts.backends.values().any(|health| *health != Health::Up);

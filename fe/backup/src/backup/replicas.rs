@@ -8,7 +8,7 @@ use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
-/// Failures of a live backend after which the job stops waiting for a snapshot's second link.
+/// Failed snapshot tasks that a live backend is allowed before the job stops waiting for it as a second replica.
 const LINK_TRIES: u32 = 3;
 
 /// Number of tablets assigned to each backend so far.
@@ -22,13 +22,13 @@ pub(crate) enum Availability {
     Next,
     /// Available at this retry time: the backend is alive and has failed only a few times.
     Soon(u64),
-    /// Possibly available at this time.
+    /// Possibly available at this time: the backend is down or has failed more than `LINK_TRIES` times.
     Later(u64),
     /// Unavailable for this job.
     Not,
 }
 
-/// The availability of all backends, computed once per plan because there may be very many tablets.
+/// Selects replicas. Caches each backend's availability for one plan, because there may be very many tablets.
 pub(crate) struct ReplicaSelector<'p> {
     memory: &'p Memory,
     facts: &'p Facts,

@@ -29,7 +29,7 @@ pub fn check_size(job: &BackupJob) -> Result<()> {
     info(job, &[], MetaRef { name: String::new(), bytes: 0 }, String::new()).check_size()
 }
 
-/// The format version that the backup's features need: views and LIST partitions, or key models and DELETEs.
+/// The snapshot format version that the backup needs. Views, LIST partitions, key models and DELETEs can raise it.
 fn version(job: &BackupJob) -> u32 {
     let needed = version_for(job.tables.iter().map(|table| (&table.schema, table.had_deletes)));
     let lists = job.tables.iter().any(|table| table.partitioning.list);
@@ -82,7 +82,7 @@ fn partition_meta(partition: &Partition) -> PartitionMeta {
     }
 }
 
-/// The name and size of a `__meta` with this content; `None` if the checksum in `name` does not match.
+/// A reference (name and size) to the `__meta` object `name`; `None` if the checksum in `name` does not match `meta`.
 pub fn meta_ref(meta: &SnapshotMeta, name: &str) -> Option<MetaRef> {
     let bytes = serde_json::to_vec(meta).ok()?;
     let same = name.ends_with(&Checksum::of(&bytes).to_string());

@@ -187,7 +187,7 @@ fn waits_for_the_only_snapshot_holder_to_reboot() {
         let mut world = World::backup();
         let (tablet, _) = tablets(job(&world)).next().unwrap();
         let (holder, other) = (tablet.replicas[0], tablet.replicas[1]);
-        // No other replica was healthy when the version was pinned.
+        // Break the other replica, so that only `holder` gets a snapshot of the tablet.
         let broken = (tablet.id, other);
         world.broken.insert(broken);
         world.run_until(|world| world.name() == "UPLOADING");
@@ -380,7 +380,7 @@ fn removals(world: &World) -> usize {
     world.begun.iter().filter(|task| task.key == Key::Leftovers).count()
 }
 
-/// Starts a sweep, as `driver` does when one is due.
+/// Runs a sweep (another deletion of the cancelled job's objects), as `driver` does when one is due.
 fn sweep(world: &mut World) {
     coffer_fe_meta::apply::apply(&mut world.state, &Command::Sweep { job: world.job }).into_result().unwrap();
     world.new_leader(0);
@@ -394,7 +394,7 @@ fn sweeps_repeat_until_no_leftovers_are_possible() {
     let Sweep::At(at) = job(&world).sweep else { panic!("{:?}", job(&world).sweep) };
     assert_eq!((removals(&world), job(&world).is_done()), (1, false));
     assert!(at >= world.now_ms + SWEEP_AFTER_MS - 10);
-    // A backend that returns early triggers an extra sweep; the scheduled one remains.
+    // An early sweep, as triggered by a backend coming back, leaves the scheduled sweep in place.
     sweep(&mut world);
     assert_eq!((removals(&world), job(&world).sweep), (2, Sweep::At(at)));
     world.now_ms = at;

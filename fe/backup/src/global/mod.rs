@@ -1,4 +1,4 @@
-//! What a global snapshot holds, and what restoring one changes. Pure, except for `execute`.
+//! Captures global snapshots (accounts, repositories, schedules) and plans their restore. Pure, except for `execute`.
 
 pub mod execute;
 
@@ -63,9 +63,9 @@ pub struct Options {
 
 #[derive(Default)]
 pub struct Plan {
-    /// The command. Repository properties are in plain text, and schedules have no id yet.
+    /// The payload of `Command::RestoreGlobal`. Repository properties are in plain text; schedules have no id yet.
     pub restore: GlobalRestore,
-    /// One entry per object of the snapshot.
+    /// One entry per object of the snapshot, and per copied account that the snapshot no longer has.
     pub changes: Vec<Change>,
 }
 
@@ -143,7 +143,7 @@ impl Content {
         roles.extend(plan.restore.new_roles.clone().into_iter().chain(plan.restore.replaced_roles.clone()));
         for (key, user) in &self.users {
             let (name, existing) = (AccountName::from_key(key), state.users.get(key));
-            // Root cannot be dropped, and is never kept in sync with another cluster's root.
+            // Leave root's `copied_from` unset: root cannot be dropped and is never synced with another cluster's root.
             let user = &User { copied_from: origin(&user.copied_from).filter(|_| !name.is_root()), ..user.clone() };
             let options = options_for(existing.and_then(|old| old.copied_from.as_deref()));
             let holds_node = |user| Rights::of(user, name.is_root(), &roles).holds(Privilege::Node);

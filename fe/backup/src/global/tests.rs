@@ -12,7 +12,7 @@ fn cluster() -> State {
     state
 }
 
-/// A user with a role, one with NODE_PRIV, a root password, a repository with a secret, and a schedule.
+/// A cluster with a user in a role, a user with NODE_PRIV, a root password, a repository with a secret and a schedule.
 fn source() -> State {
     let mut state = cluster();
     state.roles.insert("reader".to_owned(), Role { grants: Grants::global(&[Privilege::Select]), ..Role::default() });

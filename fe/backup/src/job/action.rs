@@ -18,7 +18,7 @@ pub enum Action {
     Start(Task),
     /// Stop a task that is no longer needed.
     Stop(Key),
-    /// Plan again at this time (milliseconds since the epoch) unless an event arrives first.
+    /// Plan again at this time (Unix milliseconds) unless an event arrives first.
     WakeAt(u64),
 }
 
@@ -29,7 +29,7 @@ pub enum Key {
     Snapshot(BackendId),
     /// An upload, identified by its manifest part number.
     Upload(u32),
-    /// Remove the hard links of a recorded upload, identified by its part number.
+    /// Remove the hard links of a finished upload, identified by its part number.
     Unlink(u32),
     Meta,
     Info,
@@ -41,13 +41,13 @@ pub enum Key {
     Activate(BackendId),
     /// Remove the job's files on one backend.
     Release(BackendId),
-    /// Remove the job's leftover objects from the repository.
+    /// Delete the objects that a cancelled backup wrote to the repository.
     Leftovers,
-    /// Check the metadata and list the packs to verify, starting at this position.
+    /// For a verification: check the metadata and list the packs to verify, starting at this position in pack order.
     Inventory(u64),
-    /// Read one batch of packs.
+    /// For a verification: read the batch of packs with this number.
     Check(u32),
-    /// Examine or repair the suspect packs, and record the result.
+    /// For a verification: recheck or repair the packs that failed their check, and record the result.
     Conclude,
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for Key {
 }
 
 impl Key {
-    /// The task's name in backend logs. Some names get a further suffix there.
+    /// The task's name in backend logs. The runner appends a further suffix to some names.
     pub fn name_of(self, job: JobId) -> String {
         match self {
             Key::Snapshot(_) => format!("snapshot/{job}"),
@@ -116,7 +116,7 @@ pub enum Fact {
     Uploaded(ManifestPart),
     /// The file name of `__meta`.
     Meta(String),
-    /// Bytes downloaded by a backend that supports only the repository as a source.
+    /// The bytes of a download, from an older backend that cannot copy from peers and reports only a total.
     Downloaded(u64),
     /// Bytes of a download, by source.
     Restored(RestoredBytes),

@@ -9,7 +9,7 @@ pub const MOVE_AFTER_MS: u64 = Timeouts::DEFAULT.move_after_ms;
 /// How long a backup waits for the only backend with a needed replica before it fails.
 pub const GIVE_UP_AFTER_MS: u64 = 120_000;
 
-/// How long a backup waits for the only backend with a finished snapshot. The links survive a reboot.
+/// How long a backup waits for the only backend with a tablet's snapshot, whose hard links survive a reboot.
 pub const AWAIT_HOLDER_MS: u64 = 15 * 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub enum Health {
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     pub now_ms: u64,
-    /// When this driver took over the job, by the same clock. Clocks may differ by days between leaders or across a
-    /// restart, so times from different leaders are never compared.
+    /// When this leader took over the job, by the same clock as `now_ms`. Clocks may differ by days between leaders or
+    /// across a restart, so times from different leaders are never compared.
     pub began_ms: u64,
     /// Milliseconds of the job's timeout that were already used at `began_ms`.
     pub spent_ms: u64,
@@ -39,7 +39,7 @@ pub struct Facts {
     pub mixed: bool,
     /// Whether this frontend's last probe of the job's repository failed.
     pub repository_away: bool,
-    /// For a restore: the number of partitions to be replaced that have loads which are not yet visible.
+    /// For a restore: how many of the partitions that it replaces have committed loads that are not yet visible.
     pub unsettled: usize,
     /// The health of each backend in the catalog.
     pub backends: BTreeMap<BackendId, Health>,

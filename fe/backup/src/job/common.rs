@@ -15,8 +15,8 @@ const FIRST_ELAPSED_RECORD_MS: u64 = 1_000;
 /// Maximum interval between records of a job's elapsed time.
 const MAX_ELAPSED_RECORD_INTERVAL_MS: u64 = 300_000;
 
-/// Records the job's elapsed time whenever the time spent under this leader has doubled, or schedules a wake-up for
-/// then. A failover thus loses at most half of that time, and jobs time out even under frequent leader changes.
+/// Records the job's elapsed time whenever its time under this leader has doubled, or else schedules a wake-up. A
+/// failover thus loses at most half of the last leader's time, so jobs time out even under frequent leader changes.
 pub(crate) fn record_elapsed(job: JobId, written_ms: u64, facts: &Facts) -> Action {
     let here = facts.now_ms.saturating_sub(facts.began_ms);
     let written_here = written_ms.saturating_sub(facts.spent_ms);
@@ -79,8 +79,8 @@ pub(crate) fn on_each(
     all
 }
 
-/// Stops all tasks except cleanup, and returns true when none is left. Writes by this frontend are awaited instead,
-/// because a write in flight must not land after the leftovers were removed.
+/// Stops all tasks except cleanup, and returns true once none is left. Running `__meta` and `__info` writes are awaited
+/// instead, because they must not complete after the cleanup has deleted the job's objects.
 pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
     let mut clear = true;
     for (key, task) in &memory.tasks {
@@ -103,7 +103,7 @@ pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
     clear
 }
 
-/// Releases the job on all live backends; the others are released when they return. Returns true when done.
+/// Removes the job's files from all live backends (down ones are cleaned when they return). Returns true when done.
 pub(crate) fn release(memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) -> bool {
     let there: Vec<BackendId> = facts.backends.keys().copied().filter(|backend| facts.up(*backend)).collect();
     let task = |backend| Task { key: Key::Release(backend), backend: Some(backend), tablets: Vec::new() };

@@ -32,7 +32,7 @@ pub(crate) fn content(state: &State, job: JobRef<'_>, bases: &[SnapshotId], dura
     Ok(Lease { holder, duration_ms, writes, reads })
 }
 
-/// Describes this cluster to DROP SNAPSHOT and PRUNE, so that they do not wait for the leases of its ended jobs.
+/// A `Remover` for DROP SNAPSHOT and PRUNE. It lists the leases of this cluster's ended jobs, which can be ignored.
 pub fn remover(state: &State, now_ms: u64) -> Remover {
     Remover {
         now_ms,
@@ -77,7 +77,7 @@ impl LeaseAttempts {
         self.unreleased.send_modify(|leases| drop(leases.remove(&job)));
     }
 
-    /// Like [`remover`], but also counts the leases whose release failed as ended.
+    /// Like [`remover`], but also lists the leases of ended jobs that this frontend failed to release.
     pub(crate) fn remover(&self, state: &State, now_ms: u64) -> Remover {
         let (mut remover, unreleased) = (remover(state, now_ms), self.unreleased.borrow());
         let ended = unreleased.iter().filter(|(job, _)| !is_active(state, **job));

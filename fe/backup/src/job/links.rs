@@ -3,8 +3,8 @@
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::HashMap;
 
-/// Number of replicas that hard-link each tablet's snapshot. Compaction eventually merges the pinned version away, so
-/// with a single link, losing one backend could lose the only copy.
+/// Number of replicas that snapshot (hard-link) each tablet. Compaction eventually merges the pinned version away, so
+/// with one snapshot, losing its backend could lose the only copy of that version.
 pub(crate) const LINKS: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Links {
         self.0.get(&tablet).map_or(0, |made| made.bytes)
     }
 
-    /// Records a backend's snapshot of a tablet. Returns true if it is the first that this leader knows of.
+    /// Records a backend's snapshot of a tablet. Returns true if no snapshot of the tablet was recorded before.
     pub(crate) fn add(&mut self, tablet: TabletId, backend: BackendId, bytes: u64) -> bool {
         let known = self.0.len();
         let made = self.0.entry(tablet).or_insert_with(|| TabletLinks { on: Vec::with_capacity(LINKS), bytes });

@@ -1,10 +1,10 @@
 //! Assigns a restore's tablets to download tasks and backends. Pure.
 //!
 //! The result depends only on the job record, so all leaders number the tasks alike. Tablets moved off a lost backend
-//! form new tasks at the end; that backend's tasks keep their numbers and become void.
+//! form new tasks at the end; that backend's tasks keep their numbers and are marked `void`.
 //!
-//! With a transfer plan, the tasks of the replicas that read the repository come first. A task waits only for lower
-//! numbers, which rules out deadlock.
+//! With a `TransferPlan`, one replica of each tablet reads the repository and the others copy from it. The reading
+//! tasks are numbered first, and a task waits only for lower numbers, which rules out deadlock.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table, Tablet};
@@ -19,7 +19,7 @@ pub(crate) const SCHEMA_BYTES: usize = 4 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
     pub backend: BackendId,
-    /// New tablets with their versions.
+    /// The tablets that the task restores, each with its version.
     pub tablets: Vec<(TabletId, u64)>,
     /// Whether the backend was lost and the task's tablets were reassigned.
     pub void: bool,
@@ -33,9 +33,9 @@ pub(crate) struct Placement {
     pub(crate) by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
     /// Every backend that will hold a replica, with or without files.
     pub(crate) homes: BTreeSet<BackendId>,
-    /// The tasks that restore each tablet, without void ones. Empty without a transfer plan.
+    /// The numbers of the non-`void` tasks that restore each tablet. Empty if the job has no `TransferPlan`.
     holders: HashMap<TabletId, Vec<u32>>,
-    /// For each task, the distinct values of `holders` among its tablets.
+    /// For each task, the distinct `holders` lists of its tablets, so that `waits` need not visit every tablet.
     overlaps: Vec<BTreeSet<Vec<u32>>>,
 }
 
@@ -147,18 +147,18 @@ impl Placement {
         })
     }
 
-    /// The backend to copy a tablet from: that of the first other task that `serves` it.
+    /// The backend to copy `tablet` from: the backend of the first other task that restores it and passes `serves`.
     pub(crate) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
         let others = self.holders.get(&tablet)?.iter().filter(|other| **other != task);
         others.copied().find(|other| serves(*other)).map(|other| self.backend(other))
     }
 }
 
-/// Caches one job's placement, which every plan needs and only a replica move changes.
+/// Caches a job's `Placement`, which every planning pass needs and which changes only when replicas move.
 #[derive(Default)]
 pub(crate) struct PlacementCache(Arc<Mutex<Option<AfterMoves>>>);
 
-/// A placement with the number of moves that it includes.
+/// A placement, preceded by the number of entries of `RestoreJob::moves` that it reflects.
 type AfterMoves = (usize, Arc<Placement>);
 
 impl PlacementCache {
@@ -168,7 +168,7 @@ impl PlacementCache {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &*kept {
             Some((moves, placement)) if *moves == job.moves.len() => Arc::clone(placement),
-            // A task that read the record before a move must not replace the planner's newer placement.
+            // The caller's job record predates a replica move, so do not replace the newer cached placement.
             Some((moves, _)) if *moves > job.moves.len() => Arc::new(Placement::of(job)),
             Some(_) | None => {
                 let placement = Arc::new(Placement::of(job));

@@ -21,7 +21,7 @@ pub(crate) const BAD_BYTES_TRIES: u32 = 3;
 pub(crate) const LOST_TRIES: u32 = 4;
 /// Upload attempts on a replica with corrupt or missing files before another replica takes over.
 pub(crate) const BAD_REPLICA_TRIES: u32 = 2;
-/// Attempts for a cleanup task with non-transient errors before it is left to the sweep.
+/// Attempts for a cleanup task with non-transient errors. After that the task is skipped and counts as done.
 pub(crate) const CLEANUP_TRIES: u32 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub(crate) fn is_transient(kind: ErrorKind) -> bool {
     class(kind) == Class::Transient
 }
 
-/// Makes a DENIED error transient. For tasks whose repository properties changed after they were read.
+/// Makes a DENIED error transient. Used if the repository's properties (credentials) changed after the task began.
 pub(crate) fn with_new_keys(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Denied => Error::unavailable(format!("{error} (retrying with the repository's current properties)")),
@@ -80,7 +80,7 @@ fn class(kind: ErrorKind) -> Class {
     CLASSES.iter().find(|(row, _)| *row == kind).map_or(Class::Permanent, |(_, class)| *class)
 }
 
-/// What to do after `task` failed with `kind`. `failures` counts only non-transient errors.
+/// How the job reacts after `task` failed with `kind`. `failures` counts only non-transient errors.
 pub(crate) fn verdict(task: Key, kind: ErrorKind, failures: u32) -> Verdict {
     match (class(kind), task) {
         (Class::Transient, _) => Verdict::Retry,

@@ -53,7 +53,7 @@ pub struct Memory {
     pub bad: BTreeMap<(TabletId, BackendId), Error>,
     /// Backends whose uploads or downloads make no progress.
     pub(crate) stalled: StalledBackends,
-    /// Finished uploads that are not recorded yet.
+    /// Finished uploads by part number, for the planner to record in the replicated job.
     pub uploaded: BTreeMap<u32, ManifestPart>,
     /// The file name of `__meta`.
     pub meta: Option<String>,
@@ -67,7 +67,7 @@ pub struct Memory {
     pub fatal: Option<Error>,
     /// For a restore: the cached assignment of download tasks.
     pub(crate) placement: PlacementCache,
-    /// For a verification: its in-memory state.
+    /// The progress of a verification job; unused by other kinds.
     pub verifying: Verifying,
     pub(crate) timeouts: Timeouts,
 }
@@ -109,7 +109,7 @@ impl Memory {
 
     /// Messages about the replicas that this job skipped.
     pub fn passed_over(&self) -> Vec<String> {
-        // Do not report a replica that is merely behind or ahead if enough others have the snapshot.
+        // Report a replica that is merely at another version (`Conflict`) only if the tablet has too few snapshots.
         let is_news = |((tablet, _), error): &(&(TabletId, BackendId), &Error)| {
             error.kind() != ErrorKind::Conflict || self.links.of(*tablet).len() < LINKS
         };
@@ -140,7 +140,7 @@ impl Memory {
         }
     }
 
-    /// Records a general repository outage, so that no backend counts as stalled.
+    /// Forgets all backends' transfer failures: during a repository outage, no backend should count as stalled.
     pub fn repository_away(&mut self) {
         self.stalled = StalledBackends::default();
     }
@@ -202,7 +202,7 @@ impl Memory {
                 self.verifying.suspects.extend(suspects);
             }
             (Key::Conclude, Fact::Concluded(result)) => self.verifying.result = Some(result),
-            // The other tasks return `Fact::Done`, as `expected` has checked.
+            // The other tasks return `Fact::Done`, as `check_result_kind` has verified.
             _ => drop(self.done.insert(key)),
         }
     }
@@ -227,7 +227,7 @@ impl Memory {
         }
     }
 
-    /// Backs off after part of a task failed transiently, so that the rest is not requested at once.
+    /// Backs off after a snapshot task failed transiently for some tablets, so that they are not retried immediately.
     fn back_off(&mut self, key: Key, task: &TaskMemory, error: &Error, now_ms: u64) {
         let failures = task.failures.saturating_add(1);
         let entry = TaskMemory {
@@ -346,7 +346,7 @@ mod tests {
         end(&mut memory, Key::Snapshot(B), Err(Error::no_space("full")));
         assert!(memory.bad.contains_key(&(T, B)) && memory.fatal.is_none());
         let mut memory = Memory::default();
-        // Linked on two replicas, but counted once.
+        // A tablet with snapshots on two replicas is counted once.
         let size = Counts { bytes: 5, files: 2, rows: 1, deleted_rows: 1 };
         for backend in [B, BackendId(2), B] {
             let sizes = BTreeMap::from([(T, size)]);
@@ -366,7 +366,7 @@ mod tests {
         }
         let many = memory.passed_over();
         memory.bad.clear();
-        // A lagging replica is reported only if the tablet has too few links.
+        // A lagging replica is reported only if the tablet has snapshots on too few replicas.
         memory.bad.insert((T, B), Error::conflict("at version 4, not 5"));
         memory.links.add(T, BackendId(2), 1);
         assert_eq!(memory.passed_over().len(), 1);

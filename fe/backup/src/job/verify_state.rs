@@ -3,12 +3,12 @@
 use coffer_fe_meta::catalog::verify::VerifyResult;
 use std::collections::BTreeSet;
 
-/// An inventory, split into tasks. The pack lists stay with the runner.
+/// The packs that one `Key::Inventory` task listed, split into batches. The runner keeps the pack lists themselves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// The batches, in position order.
+    /// The batches, ordered by the positions of their packs.
     pub batches: Vec<Batch>,
-    /// Where the next inventory starts, if packs remain.
+    /// The pack position at which the next `Key::Inventory` task starts, if packs remain.
     pub next: Option<u64>,
     /// The size of all selected packs.
     pub total_bytes: u64,
@@ -18,10 +18,10 @@ pub struct Listing {
     pub committed_ms: u64,
 }
 
-/// The packs of one task.
+/// The packs that one `Key::Check` task reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
-    /// The position of the last pack.
+    /// The position of the batch's last pack in the order in which packs are verified.
     pub last: u64,
     pub bytes: u64,
 }
@@ -30,7 +30,7 @@ pub struct Batch {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verifying {
     pub listing: Option<Listing>,
-    /// The finished batches of the current inventory.
+    /// The indexes of the finished batches of `listing`.
     pub checked: BTreeSet<u32>,
     /// The ids of the packs that failed their check.
     pub suspects: BTreeSet<String>,

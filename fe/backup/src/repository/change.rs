@@ -31,7 +31,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub struct Created {
-    /// Says which existing repository was attached; empty otherwise.
+    /// A message that names the existing repository that was attached; empty if none was.
     pub info: String,
     pub warnings: Vec<String>,
 }
@@ -89,7 +89,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         limits: wanted.limits,
     };
     context.meta.propose(Command::CreateRepository(new)).await?;
-    // Also a warning, because the user may have meant to create a new repository and not attach to this one.
+    // Repeat `info` as a warning, because the user may have meant to create a new repository instead of attaching.
     warnings.extend((!info.is_empty()).then(|| info.clone()));
     Ok(Created { info, warnings })
 }
@@ -103,7 +103,7 @@ fn parse_create(statement: CreateRepository) -> Result<(Repository, Option<Strin
     if removes {
         check_removal(&statement.access, statement.read_only)?;
     }
-    // Delete only the folder that the statement names, never one that was discovered.
+    // With `delete_if_exists`, fix the folder name now, so that a folder found by `folder::resolve` is never deleted.
     let given = properties.remove(REMOTE_NAME).or_else(|| removes.then(|| statement.name.clone()));
     given.iter().try_for_each(|name| coffer_repo::layout::check_name(name))?;
     let access = match statement.access {
@@ -172,7 +172,7 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     let (kind, schemes): (&str, &[&str]) = match access {
         Access::Broker(_) => return Ok(()),
         Access::S3 => ("S3", s3::SCHEMES),
-        // Opening the store reports `viewfs` as unsupported.
+        // Accept `viewfs` here, because opening the store gives a more specific "unsupported" error.
         Access::Hdfs if scheme == "viewfs" => return Ok(()),
         Access::Hdfs => ("HDFS", &["hdfs"]),
         Access::Local => ("LOCAL", &["file"]),
@@ -347,7 +347,7 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
     Ok(warnings)
 }
 
-/// Describes the files that cancelled backups have not removed yet. Running jobs are checked by `apply`.
+/// Describes the files that cancelled backups have not removed yet. The state machine checks for running jobs.
 fn leftovers(state: &State, repository: RepositoryId) -> Vec<String> {
     let cleaning = state.jobs().filter(|job| job.repository() == repository && job.is_cleaning_repository());
     let told = cleaning.filter_map(|job| match job {

@@ -15,7 +15,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// How long an existing repository may take to answer before locations are compared as text instead.
+/// How long probing a registered repository may take before the two locations are compared as text instead.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Serializes CREATE REPOSITORY per location, so that a concurrent statement does not mistake a folder that is not yet
@@ -27,8 +27,8 @@ pub(super) async fn lock(location: &str) -> MutexGuard<'static, ()> {
     LOCKS[BuildHasherDefault::<DefaultHasher>::new().hash_one(last_segment) as usize % LOCKS.len()].lock().await
 }
 
-/// Refuses to create a repository inside another's folder. If it already exists there, returns a warning instead.
-/// `name` is the `remote_name`, if one was given.
+/// Refuses to create a repository inside another repository's folder. If the inner repository already exists, returns a
+/// warning instead. `name` is the `remote_name`, if one was given.
 pub(super) async fn check_outside(location: &str, store: &dyn Store, name: Option<&str>) -> Result<Option<String>> {
     let Some(problem) = coffer_repo::places::misplaced(store, location).await? else { return Ok(None) };
     match coffer_repo::repositories_at(store).await?.iter().any(|found| name.is_none_or(|name| name == found)) {
@@ -40,7 +40,7 @@ pub(super) async fn check_outside(location: &str, store: &dyn Store, name: Optio
 /// Chooses the remote name for `wanted`. `location` is the store at its location.
 pub(super) async fn resolve(context: &Context, wanted: &Repository, location: &dyn Store) -> Result<String> {
     let found = coffer_repo::repositories_at(location).await?;
-    // A read-only repository cannot create or damage a folder.
+    // A read-only repository cannot damage a folder, so it may attach to one that this cluster already uses.
     if wanted.read_only {
         return choose(&wanted.name, &found, &[]);
     }
@@ -65,7 +65,7 @@ async fn is_at(context: &Context, known: &Repository, wanted: &Repository, locat
     })
 }
 
-/// `found` lists the folders at the location, and `mapped` this cluster's repositories that use one of them.
+/// Picks the remote name. `found` lists the folders at the location; `mapped`, this cluster's repositories in them.
 fn choose(name: &str, found: &[String], mapped: &[Repository]) -> Result<String> {
     if let Some(other) = mapped.iter().find(|other| other.remote_name == name && !other.read_only) {
         return Err(Error::conflict(format!(

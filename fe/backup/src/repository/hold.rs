@@ -1,4 +1,4 @@
-//! ALTER SNAPSHOT: sets or releases a hold. Holds are stored in the repository, so every cluster respects them.
+//! ALTER SNAPSHOT: sets or releases a hold, which blocks deletion. All clusters see it, as it is in the repository.
 
 use super::check_writable;
 use crate::context::Context;

@@ -21,7 +21,7 @@ use coffer_store::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Extra timeout per label. Each label needs two requests, and many run concurrently.
+/// Extra listing timeout per label. Each label needs two requests, but many labels are read concurrently.
 const PER_LABEL: Duration = Duration::from_millis(20);
 
 /// Connects to a repository's store, with the short timeouts of an interactive statement.
@@ -36,7 +36,7 @@ pub(crate) fn check_writable(repository: &Repository) -> Result<()> {
     Ok(())
 }
 
-/// Lists every label. The timeout grows with the number of labels, so an unresponsive repository still fails quickly.
+/// Lists all snapshots. The timeout grows with the number of labels, so an unresponsive repository still fails quickly.
 pub async fn list_all(
     context: &Context,
     repository: &Repository,

@@ -31,7 +31,7 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     for id in &chosen.targets {
         context.meta.view(|state| check_unused(state, &repository, id))?;
     }
-    // A removal that returns warnings has already explained why objects remain.
+    // `unexplained` collects the snapshots dropped without a warning; any that is still listed gets one below.
     let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
     let removing = async {
         for id in &chosen.targets {
@@ -155,7 +155,7 @@ async fn remove(
     Ok(warnings)
 }
 
-/// Fails if a job reads or writes the snapshot. A finished backup does not; a cancelled one still deletes its files.
+/// Fails if a job uses the snapshot. A cancelled backup counts until it has deleted its files.
 fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
     let same_place =
         |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));

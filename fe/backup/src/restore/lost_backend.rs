@@ -33,7 +33,7 @@ pub(crate) fn replace(
         let (away_ms, cause) = match facts.health(*backend) {
             Health::Up => continue,
             Health::Gone => (u64::MAX, format!("backend {backend} left the cluster")),
-            // A backend that gets only empty tablets has no tasks.
+            // A backend that gets only empty tablets has no tasks, so the job does not need it to be up.
             Health::Down { .. } if !placement.by_backend.contains_key(backend) => continue,
             Health::Down { for_ms, cause } => (*for_ms, cause.clone()),
         };
@@ -57,7 +57,7 @@ pub(crate) fn replace(
     let is_stalled =
         |backend: BackendId| downloads && facts.up(backend) && memory.stalled.avoids(backend, facts.now_ms);
     let cut_off = placement.by_backend.keys().filter(|backend| is_stalled(**backend));
-    // In a general outage some backends fail first. Do not move replicas to, or rely on, those that may fail next.
+    // In a general outage some backends stall first, so do not move replicas to, or rely on, any that failed recently.
     let reaches = |backend: BackendId| facts.up(backend) && !memory.stalled.is_suspect(backend, facts.now_ms);
     cut_off.copied().find_map(|backend| match take_over(job, placement, facts, backend, true, reaches) {
         Takeover::MoveTo(to) => Some(move_replicas(backend, to)),
@@ -69,7 +69,7 @@ enum Takeover {
     MoveTo(Vec<(TabletId, BackendId)>),
     /// The backend may come back.
     Wait,
-    /// No backend can hold this tablet.
+    /// The lost backend has the last usable replica of this tablet, and no other backend can take it.
     Impossible(TabletId),
 }
 

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 
 /// After this many failures of a download, the other replicas stop waiting for it and read the repository themselves.
 const READER_FAILURES: u32 = 3;
-/// How long purged tablets stay after the job has finished, for queries that began before the switch.
+/// How long after the job's end the `purged` tablets are kept, for queries that began before the catalog switch.
 const PURGE_AFTER_MS: u64 = 60_000;
 
 pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
@@ -165,8 +165,8 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
     if open { actions } else { advance(job, facts, RestoreStep::Commit) }
 }
 
-/// Repeats the downloads of a backend that lost tablets before activating them. The tasks skip what is still present.
-/// Meanwhile loads are accepted again, as in DOWNLOADING.
+/// Repeats the downloads of a backend that lost tablets before moving them into place. The tasks skip what is still
+/// present. The job returns to DOWNLOADING, so the tables accept loads again.
 fn download_again(job: &RestoreJob, memory: &Memory, placement: &Placement) -> Option<Vec<Action>> {
     let open = |(number, part): &(u32, &Part)| !part.void && memory.again.contains(number);
     let (open, done): (Vec<_>, Vec<_>) = (1..).zip(&placement.parts).partition(open);
@@ -174,8 +174,8 @@ fn download_again(job: &RestoreJob, memory: &Memory, placement: &Placement) -> O
     (!open.is_empty()).then(|| vec![Action::Propose(Command::DownloadAgain { job: job.id, done })])
 }
 
-/// Cleans up an ended job: stops tasks and releases backends. The activated tablets of a cancelled job no longer belong
-/// to any job or table, so they get dropped.
+/// Cleans up an ended job: stops tasks and removes its files from the backends. Tablets that a cancelled job already
+/// moved into place no longer belong to any job or table, so they get dropped.
 fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
     if job.cleaned {

@@ -244,7 +244,7 @@ fn what_a_backend_lost_after_the_download_is_downloaded_again() {
         let again: Vec<_> = world.begun.iter().filter(is_download).skip(downloads).map(|task| task.backend).collect();
         assert!(!again.is_empty() && again.iter().all(|on| *on == backend), "only its own: {again:?}");
     }
-    // A backend that keeps losing its downloads eventually fails the job; one that goes down meanwhile is dropped.
+    // A backend that keeps losing its downloads eventually fails the job; one that goes down meanwhile is replaced.
     let mut world = World::restore(true);
     for _ in 0..crate::job::retry_policy::LOST_TRIES {
         world.run_until(|world| {
@@ -332,7 +332,7 @@ fn a_second_loss_moves_replicas_again_and_keeps_finished_downloads() {
 fn work_moves_off_the_only_backend_that_cannot_reach_the_repository() {
     let downloading = || {
         let mut world = World::restore(false);
-        // With a transfer plan, the backend would copy from its peers.
+        // Remove the `TransferPlan`, with which the cut-off backend would copy from its peers.
         world.state.restores.get_mut(&world.job).unwrap().options.transfer = None;
         world.run_until(|world| world.name() == "DOWNLOADING");
         let backends: Vec<BackendId> = world.health.keys().copied().collect();
@@ -343,14 +343,14 @@ fn work_moves_off_the_only_backend_that_cannot_reach_the_repository() {
     world.run();
     assert_eq!(world.seen, STATES);
     assert!(homes(&world).iter().all(|replicas| replicas.len() == 2 && !replicas.contains(&backends[0])));
-    // No other backend can take its replicas, so the remaining replicas must suffice.
+    // No other backend can take the cut-off backend's replicas, so the remaining replicas must suffice.
     let (mut world, _) = downloading();
     world.cut_off.insert(backends[0]);
     world.state.backends.get_mut(&backends[2]).unwrap().decommissioned = true;
     world.run();
     assert_eq!(world.seen, STATES);
     assert!(homes(&world).iter().any(|replicas| replicas == &[backends[1]]), "{:?}", homes(&world));
-    // Its replicas are not dropped while the remaining ones are briefly down.
+    // The cut-off backend's replicas are not dropped while the remaining replicas are briefly down.
     let (mut world, _) = downloading();
     world.cut_off.insert(backends[0]);
     world.state.backends.get_mut(&backends[2]).unwrap().decommissioned = true;

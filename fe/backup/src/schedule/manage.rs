@@ -57,7 +57,7 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
     Ok(warnings)
 }
 
-/// Adopts unowned snapshots and returns their labels. Retention includes them from its next pass.
+/// Makes the schedule own its `adoptable` snapshots, so that its next retention pass covers them. Returns their labels.
 pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<Vec<String>> {
     let state = context.meta.view(State::clone);
     let schedule = state.find_schedule(name).ok_or_else(|| unknown(name))?;

@@ -34,14 +34,14 @@ pub fn adoptable(state: &State, schedule: &Schedule, listed: &[Listed], pattern:
     listed.iter().filter_map(|one| adoptable(one.summary.as_ref()?)).collect()
 }
 
-/// The ledger change that a repository listing implies, if any. `state` must be older than the listing.
+/// The change that `listed` implies for the ledger (the schedule's owned snapshots). `state` must predate the listing.
 pub fn after_listing(state: &State, schedule: &Schedule, listed: &[Listed]) -> Option<LedgerChange> {
     let ledger = state.ledger(schedule)?;
     let running = state.backups.values().filter(|job| !job.state.is_over()).map(|job| job.label.as_str());
     let present: BTreeSet<&str> = listed.iter().map(|one| one.entry.label.as_str()).chain(running).collect();
     let gone = ledger.labels().filter(|label| !present.contains(label)).take(MAX_LEDGER_CHANGE);
     let gone: Vec<String> = gone.map(str::to_owned).collect();
-    // A run may have started and finished since `state`.
+    // Ignore snapshots of runs newer than `state`, which may have finished before the listing.
     let unowned = adoptable(state, schedule, listed, None).into_iter();
     let newest = schedule.sequence;
     let unowned = unowned.filter(|(_, sequence)| *sequence <= newest).count() as u64;

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum jobs that one schedule runs or submits at a time.
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
-/// A schedule waits for a clock that is up to this far behind its cursor. Beyond that, the cursor moves back.
+/// How far the clock may lag a schedule's `cursor_ms` before the cursor is moved back instead of waited for.
 const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 const FIRST_RETRY_MS: u64 = 1_000;
 const MAX_SUBMIT_RETRY_MS: u64 = 30_000;
 const MAX_RETENTION_RETRY_MS: u64 = 300_000;
-/// A retry that has been due for this long without being planned is obsolete.
+/// A `Retry` entry is discarded if its task is still not running this long after the retry was due.
 const FORGET_RETRY_MS: u64 = 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,25 +24,25 @@ pub struct Task {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// Move the cursor to the time of planning.
+    /// Move the schedule's `cursor_ms` (the time up to which its run times were handled) to the time of planning.
     Advance {
         /// The schedule revision that the planner read.
         revision: u64,
-        /// Whether a scheduled run time (slot) is due.
+        /// Whether a scheduled run time has arrived, so that a run is queued.
         fire: bool,
     },
     /// Submit a queued run.
     Start {
         database: String,
-        /// Identifies the run.
+        /// Identifies the queued run; see `Target::ticket`.
         ticket: u64,
     },
     /// Run a retention pass.
     Retain {
-        /// The sequence number of the newest pending success. A newer one makes a new task, which has no backoff.
+        /// The sequence number of the newest backup awaiting retention. A newer one makes a new task without backoff.
         sequence: u64,
     },
-    /// Start the next round of continuous verification.
+    /// Start the schedule's next continuous verification job.
     Verify,
 }
 
@@ -52,7 +52,7 @@ struct Retry {
     at_ms: u64,
 }
 
-/// The tasks in progress and their backoff.
+/// Plans schedule tasks, and tracks the running ones and the backoff of failed ones.
 #[derive(Debug, Default)]
 pub struct Planner {
     running: BTreeSet<Task>,
@@ -71,7 +71,7 @@ impl Planner {
                 tasks.extend(newest.map(|sequence| task(Step::Retain { sequence })));
             }
             tasks.extend(rotation::is_due(state, schedule).then(|| task(Step::Verify)));
-            // Advance first, so that a due slot merges with a run that is already queued.
+            // Start queued runs only after `Advance`, so that a newly due run merges with one that is already queued.
             if let Some(step) = advance(schedule, now_ms) {
                 tasks.push(task(step));
                 continue;
@@ -115,7 +115,7 @@ impl Planner {
         self.running.iter().any(|task| task.schedule == schedule.id && matches!(task.step, Step::Retain { .. }))
     }
 
-    /// The runs whose database is free and whose schedule is below its limit.
+    /// Keeps the `runs` whose database has no active job and whose schedule is below `MAX_JOBS_PER_SCHEDULE`.
     fn admit(&self, state: &State, mut runs: Vec<Task>) -> Vec<Task> {
         if runs.is_empty() {
             return runs;

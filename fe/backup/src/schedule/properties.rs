@@ -10,7 +10,7 @@ use coffer_fe_sql::ast::Properties;
 /// The largest `keep_*` or `full_every` count.
 const MAX_COUNT: u64 = 100_000;
 const MAX_VALUE_BYTES: usize = 64;
-/// A full backup may come 1% early, up to this much, so that start-up jitter does not postpone it by a whole slot.
+/// A full backup is due 1% early, up to this much, so that start-time jitter does not postpone it by a whole run.
 const MAX_FULL_EARLY_MS: u64 = 600_000;
 const KEYS: [&str; 11] = [
     TIME_ZONE,

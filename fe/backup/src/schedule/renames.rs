@@ -21,7 +21,7 @@ pub fn warnings(state: &State, old: &str, new: &str) -> Vec<String> {
     for schedule in state.schedules.values().filter(|_| !is_covered(old) && !is_covered(new)) {
         let prefix = label_part(&schedule.spec.name) + &label_part(new);
         let labels = state.ledger(schedule).into_iter().flat_map(|ledger| ledger.labels());
-        // The rest of a label is its time and a random suffix.
+        // After the prefix, a label has only a time, `_` and a random suffix. More underscores mean another database.
         if labels.filter_map(|label| label.strip_prefix(&prefix)).any(|rest| rest.matches('_').count() == 1) {
             warnings.push(format!(
                 "database '{new}' has no backup schedule: '{}' followed the database that had this name before; use CREATE \

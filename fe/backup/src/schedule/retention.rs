@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum Period {
     /// Every snapshot.
     Run,
-    /// Hours. A repeated hour counts twice.
+    /// Hours. An hour that a daylight-saving change repeats counts as two.
     Hour,
     Day,
     /// Weeks from Monday.
@@ -25,7 +25,7 @@ pub enum Period {
     Year,
 }
 
-/// Retention rules: each keeps the newest snapshot in each of the last N periods that have one. Empty keeps everything.
+/// Retention rules. Each keeps the newest snapshot of each of the last N periods that have one. No rules: keep all.
 pub type Policy = Vec<(Period, u64)>;
 
 /// A complete snapshot of the schedule.
@@ -40,7 +40,7 @@ pub struct Candidate {
     has_rows: bool,
 }
 
-/// The complete and readable snapshots that the schedule owns, by the current name of their database, newest first.
+/// The complete, readable snapshots that the schedule owns, grouped by their database's current name, newest first.
 pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeMap<String, Vec<Candidate>> {
     let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
     for one in listed {
@@ -69,8 +69,8 @@ pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeM
     all
 }
 
-/// The snapshots of one [`series`] to remove after `success`, oldest first. Fails unless that snapshot is in the series
-/// and has no known damage.
+/// The snapshots of one database's [`series`] that expire after the backup `success`, oldest first. Fails unless the
+/// snapshot of `success` is in the series and has no known damage.
 pub fn expired(
     series: &[Candidate],
     success: &Success,

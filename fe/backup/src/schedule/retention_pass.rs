@@ -25,7 +25,7 @@ const REPOSITORY: &str = "the repository";
 struct Report {
     /// The first problem.
     error: Option<String>,
-    /// Whether another pass may make more progress.
+    /// Whether to repeat the pass, because an error was transient or a snapshot was in use.
     retry: bool,
 }
 
@@ -67,14 +67,14 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     let listed = list(&open, schedule).await?;
     let news = ownership::after_listing(state, schedule, &listed);
     let ids = choose(state, schedule, listed, report)?;
-    // A listing that lacks the newest snapshot may lack others that still exist.
+    // Update the list of owned snapshots only if `choose` found no problem, since the listing may be incomplete.
     if let Some(news) = news.filter(|_| report.error.is_none()) {
         let (id, change) = (schedule.id.clone(), ScheduleChange::Ledger(news));
         context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
     }
     for id in ids {
         check_unchanged(context, schedule).await?;
-        // A lock can last for months, so leave the snapshot to the next run instead of retrying.
+        // An S3 Object Lock can last for months, so leave the snapshot to the next run instead of retrying.
         if let Some(lock) = within(REPOSITORY, open.snapshot_lock(&id)).await? {
             tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
             continue;
@@ -109,7 +109,7 @@ pub(super) async fn list(open: &Repository, schedule: &Schedule) -> Result<Vec<L
     within_more(REPOSITORY, more, open.summaries(labels)).await
 }
 
-/// The expired snapshots of all pending databases. A problem with one database does not affect the others.
+/// The expired snapshots of all databases that await retention. One database's problem does not affect the others.
 fn choose(state: &State, schedule: &Schedule, listed: Vec<Listed>, report: &mut Report) -> Result<Vec<SnapshotId>> {
     let policy = Options::parse(&schedule.spec.properties)?.policy;
     let mut by_database = series(state, schedule, listed);
@@ -124,7 +124,7 @@ fn choose(state: &State, schedule: &Schedule, listed: Vec<Listed>, report: &mut 
     Ok(ids)
 }
 
-/// Stop deleting once an ALTER or DROP was acknowledged, even by a newer leader.
+/// Fails if the schedule was dropped or its properties changed, even under a newer leader, so that deletion stops.
 async fn check_unchanged(context: &Context, schedule: &Schedule) -> Result<()> {
     context.meta.barrier().await?;
     let unchanged = context.meta.view(|state| {

@@ -6,8 +6,8 @@ use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarge
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 
-/// Whether the next continuous verification job should start. It waits for the run's other databases, unless a full
-/// run's worth of backups has already finished.
+/// Whether the next continuous verification job should start. It waits until none of the schedule's backups is queued
+/// or running, unless the backups finished since the last such job number at least the schedule's `targets`.
 pub(super) fn is_due(state: &State, schedule: &Schedule) -> bool {
     let is_active = |job| state.job(job).is_some_and(JobRef::is_active);
     let is_idle =
@@ -25,7 +25,7 @@ pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Op
     let rotation = &schedule.rotation;
     let elapsed_ms = now_ms.abs_diff(rotation.turn_ms.unwrap_or(schedule.created_ms));
     let period_ms = options.verify_every_ms?;
-    // After a whole period without a verification job, the packs before the cursor are due again too.
+    // After a whole period without a verification job, the packs before `rotation.position` are due again too.
     let first = if elapsed_ms >= period_ms { 0 } else { rotation.position };
     let last = last_position(first, elapsed_ms, period_ms);
     Some(VerifySpec {
@@ -37,8 +37,8 @@ pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Op
     })
 }
 
-/// The last pack position that this job verifies. It covers 1/N of all positions, where N is the number of whole
-/// `elapsed_ms` intervals in the period, so a full pass never exceeds the period.
+/// The last position in the pack check order (all of `u64`) for a job that starts at `first`. It covers 1/N of the
+/// positions, where N whole `elapsed_ms` intervals fit in the period, so a full pass never exceeds the period.
 fn last_position(first: u64, elapsed_ms: u64, period_ms: u64) -> u64 {
     let turns = (period_ms / elapsed_ms.max(1)).max(1);
     first.saturating_add(u64::MAX / turns)

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum concurrent retention passes. At most one per schedule waits, in arrival order.
+/// Maximum concurrent retention passes. Further ones, at most one per schedule, wait in arrival order.
 const MAX_RETENTION_PASSES: usize = 4;
 
 /// Run the schedules whenever this frontend leads, until `shutdown`.
@@ -63,7 +63,7 @@ async fn lead(context: &Context) {
     }
 }
 
-/// Returns the task and whether it is complete.
+/// Runs one step of a schedule. Returns the task and whether it is complete; if not, the planner retries it.
 async fn perform(context: Context, task: Task, planned_ms: u64, passes: Arc<Semaphore>) -> (Task, bool) {
     let result = match &task.step {
         Step::Advance { revision, fire } => {
@@ -88,7 +88,7 @@ async fn start(context: &Context, task: &Task, database: &str, ticket: u64, plan
     let (error, retry) = match submit(context, task, database, ticket, planned_ms).await {
         Ok(true) => return Ok(true),
         Ok(false) => (None, false),
-        // Another job, statement or leader came first.
+        // Lost a race with another job, statement or leader; the run stays queued and is planned again.
         Err(error) if matches!(error.kind(), ErrorKind::Conflict | ErrorKind::NotLeader) => return Err(error),
         Err(error) => {
             let retry = !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Invalid | ErrorKind::NotSupported);
@@ -101,7 +101,7 @@ async fn start(context: &Context, task: &Task, database: &str, ticket: u64, plan
     Ok(!retry)
 }
 
-/// Returns false if there is nothing to back up.
+/// Submits the backup job of a run, or writes its global snapshot. Returns false if there is nothing to back up.
 async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, planned_ms: u64) -> Result<bool> {
     let nonce = uuid::Uuid::new_v4().as_fields().0;
     let state = context.meta.view(State::clone);

@@ -84,7 +84,7 @@ pub(crate) fn request(
     {
         return Ok(None);
     }
-    // Empty snapshots would make retention expire the ones that the operator is about to restore.
+    // Refuse to back up an emptied database: retention would then expire the snapshots needed to restore it.
     if state.database(database)?.tables.is_empty() && target.success.as_ref().is_some_and(|success| success.had_tables)
     {
         return Err(Error::invalid(

@@ -117,7 +117,7 @@ fn end_jobs(state: &mut State) {
 
 #[test]
 fn cron_slots_follow_the_zone_through_daylight_saving_changes() {
-    // Berlin changes at 01:00 UTC on both days. Slots are in minutes after the start.
+    // Berlin's clocks change at 01:00 UTC after both start times. `slots` are the run times in minutes after the start.
     let (spring, autumn) = ("2024-03-30T23:59", "2024-10-26T23:59");
     for (cron, zone, start, slots) in [
         ("30 2 * * *", "Europe/Berlin", spring, [61, 1_471, 2_911]),
@@ -382,7 +382,7 @@ fn retention_expires_only_its_own_older_snapshots_after_an_intact_one() {
     listed[2].summary.as_mut().unwrap().schedule.as_mut().unwrap().id = "namesake".to_owned();
     listed[3].summary.as_mut().unwrap().database_id = 1;
     listed[4].damage = Some(Error::corrupt("bad info"));
-    // Taken before the database was recreated, and before it was renamed.
+    // Snapshot 5 was taken before the database was recreated, and snapshot 6 before it was renamed.
     listed[5].summary.as_mut().unwrap().database_id = 99;
     listed[6].summary.as_mut().unwrap().database = "old".to_owned();
     assert_eq!(expired(&listed, 7, &[(Period::Run, 1)], "UTC").unwrap(), [5, 6]);

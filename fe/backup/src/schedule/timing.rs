@@ -40,7 +40,7 @@ pub fn warnings(timing: Option<&Timing>, properties: &BTreeMap<String, String>) 
     quartz.into_iter().chain(properties.get(TIME_ZONE).and_then(|name| zone::ambiguity(name))).collect()
 }
 
-/// Quartz requires a `?` in one of the two day fields.
+/// Whether `text` looks like a Quartz cron expression with a numeric weekday, which Quartz numbers differently.
 fn has_quartz_weekday(text: &str) -> bool {
     let weekdays = text.split_whitespace().next_back().unwrap_or_default();
     text.contains('?') && weekdays.split([',', '-']).any(|day| day.starts_with(|first: char| first.is_ascii_digit()))
@@ -48,7 +48,7 @@ fn has_quartz_weekday(text: &str) -> bool {
 
 /// Rejects oversized steps. A step restarts with each cycle of its field, so minute `*/90` would run hourly.
 fn check_steps(text: &str) -> Result<()> {
-    // From the last field: day of week, month, day of month, hour, minute, second.
+    // The number of values in each cron field, last field first: weekday, month, day of month, hour, minute, second.
     const CYCLES: [u64; 6] = [7, 12, 31, 24, 60, 60];
     for (field, cycle) in text.split_whitespace().rev().zip(CYCLES) {
         let mut steps = field.split(',').filter_map(|item| item.split_once('/')?.1.parse::<u64>().ok());
@@ -62,7 +62,7 @@ fn check_steps(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The first scheduled run time after the schedule's cursor, in milliseconds since the epoch.
+/// The first scheduled run time after the schedule's `cursor_ms`, in Unix milliseconds.
 pub fn next_slot(schedule: &Schedule) -> Option<u64> {
     slot_after(schedule, schedule.cursor_ms)
 }
@@ -115,14 +115,14 @@ fn parse_cron(text: &str) -> Result<Cron> {
     if !text.is_ascii() {
         return Err(invalid("it contains non-ASCII characters"));
     }
-    // A year field would let a schedule end silently.
+    // Reject a seventh (year) field, with which a schedule would silently stop running.
     if !text.trim().starts_with('@') && !matches!(text.split_whitespace().count(), 5 | 6) {
         return Err(invalid("it must have 5 or 6 fields"));
     }
     text.parse::<Cron>().map_err(|error| invalid(error.to_string().trim_end_matches('.')))
 }
 
-/// The next matching wall-clock time.
+/// The first wall-clock time after `local_s` that matches `cron`, in the same unit as `to_local` returns.
 fn next_match(cron: &Cron, local_s: i64) -> Option<i64> {
     let local = DateTime::from_timestamp(local_s, 0)?.naive_utc();
     Some(cron.find_next_occurrence(&local, false).ok()?.and_utc().timestamp())
@@ -132,7 +132,7 @@ fn next_in_zone(cron: &Cron, zone_name: &str, after: i64) -> Option<i64> {
     let rules = zone::zone(zone_name).ok()?;
     let mut local = to_local(after, zone_name)?;
     let mut next = after;
-    // A repeated time maps to its first occurrence, which may have passed. A skipped time maps to the end of the gap.
+    // A local time that DST repeats maps to its first occurrence, which may be past; a skipped one, to the gap's end.
     while next <= after {
         local = next_match(cron, local)?;
         next = zone::to_utc_seconds(local.checked_mul(SECOND_US)?, rules)?;

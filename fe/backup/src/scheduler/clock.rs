@@ -5,7 +5,7 @@
 use coffer_stdx::time::now_ms;
 use std::time::Instant;
 
-/// A monotonic clock in milliseconds since the epoch.
+/// A monotonic clock in Unix milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     began: Instant,

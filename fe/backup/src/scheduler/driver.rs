@@ -40,7 +40,7 @@ pub(crate) async fn supervise(context: Context, board: ProgressBoard, shutdown: 
     context.meta.while_leading(&shutdown, || lead(&context, &board, &shutdown)).await;
 }
 
-/// Starts a driver for each open job. Dropping the future stops them all.
+/// Starts a driver for each job that is not yet cleaned up. Dropping the future stops them all.
 async fn lead(context: &Context, board: &ProgressBoard, shutdown: &Shutdown) {
     let mut applied = context.meta.applied();
     let token = shutdown.token();
@@ -86,7 +86,7 @@ fn drive_one(runner: Runner, job: JobId, token: CancellationToken, shutdown: &Sh
     })
 }
 
-/// The cancelled backups whose sweep is due, and the wall-clock time of the next sweep.
+/// The cancelled backups whose repeated repository cleanup (sweep) is due, and the time of the next one after that.
 fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
     let planned = state.backups.values().filter(|job| job.cleaned).filter_map(|job| match job.sweep {
         Sweep::At(at) => Some((job.id, at)),
@@ -100,7 +100,7 @@ fn open_jobs(state: &State) -> Vec<JobId> {
     state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id).collect()
 }
 
-/// A summary of the job record that detects changes relevant to planning: state, finished tasks and cleanup flag.
+/// A summary of a job record, compared to detect changes that need a new plan: state, progress count, cleanup flag.
 type Stamp = (u8, usize, bool);
 
 fn stamp(state: &State, job: JobId) -> Option<Stamp> {
@@ -286,7 +286,7 @@ impl Driver {
         }
     }
 
-    /// Executes the actions. Returns the latest time to plan again, or `None` to plan at once.
+    /// Executes the actions. Returns the time by which to plan again, or `None` to plan at once.
     async fn execute(&mut self, actions: Vec<Action>, seen: Stamp) -> Option<u64> {
         let mut wake = self.runner.clock.now_ms() + 3_600_000;
         let mut proposed = false;
@@ -305,7 +305,7 @@ impl Driver {
                         return None;
                     }
                     if cleaned {
-                        // A later sweep must repeat all cleanup tasks.
+                        // Forget the finished tasks, so that a repeated cleanup (`Command::Sweep`) reruns them.
                         self.memory = self.runner.new_memory();
                     }
                 }
@@ -350,7 +350,7 @@ impl Driver {
             Err(error) => (error.id(), Err(error)),
         };
         let Some(key) = self.keys.remove(&id) else { return };
-        // A stopped task may have been started again since.
+        // Ignore the result of a task that was stopped, even if a new task with the same key is running.
         if self.handles.get(&key).is_none_or(|handle| handle.id() != id) {
             return;
         }

@@ -13,7 +13,7 @@ pub(crate) const BEFORE: &str = "";
 /// File suffix that pauses a job after its state's tasks have started.
 pub(crate) const BEGUN: &str = ".begun";
 
-/// Waits while the hold file for the job's state exists.
+/// Waits while `dir` has a file named after the job's state plus the suffix `when`. An empty `dir` disables this.
 pub(crate) async fn wait(dir: &Path, when: &str, state: impl Fn() -> Option<&'static str>) {
     while !dir.as_os_str().is_empty()
         && let Some(name) = state()

@@ -1,8 +1,8 @@
 //! An index, by tablet, of the manifests of a snapshot that is being restored.
 //!
 //! A manifest part lists up to four times as many tablets as a download task, so several tasks need each part. The
-//! leader reads the parts once, when the first download starts, and sends each task its tablets' records. A task reads
-//! a part itself only for records beyond the limits below, or when its peer fails. A new leader rebuilds the index.
+//! leader reads the parts once, when the first download starts, and sends each task its tablets' records. A backend
+//! reads a part itself only for records over the size limits, or if a peer copy fails. A new leader rebuilds the index.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
 use coffer_proto::v1;
@@ -36,7 +36,7 @@ pub(crate) struct Index {
     damage: Option<Error>,
 }
 
-/// The index of one job, once it has been read.
+/// A lazily read cache of one restore job's manifest `Index`.
 #[derive(Debug, Default)]
 pub(crate) struct ManifestIndexes(Mutex<Arc<OnceCell<Arc<Index>>>>);
 
@@ -89,7 +89,7 @@ impl Reader<'_> {
             }
         }
         if index.damage.is_some() {
-            // An unmounted file system looks like missing parts. Rule that out, because the index is cached.
+            // An unmounted file system also looks like missing parts; fail then, so that no damage is cached.
             self.repository.check_there().await?;
         }
         Ok(index)
@@ -110,7 +110,7 @@ impl Reader<'_> {
 }
 
 impl Index {
-    /// Adds to a task the parts in `names` that list its tablets, and the records of tablets that have no peer.
+    /// Adds to `work` the `names` of the parts that list its tablets, and cached records of tablets without a peer.
     pub(crate) fn describe(&self, names: &[String], work: &mut v1::DownloadTablets) -> Result<()> {
         let (mut parts, mut room) = (BTreeSet::new(), TASK_RECORD_BYTES);
         for tablet in &mut work.tablets {

@@ -96,7 +96,7 @@ impl Runner {
                 self.send(job, task.key, backend, id, work).await.map(|_| Fact::Done)
             }
             (Key::Meta, _) => with_timeout(self.write_meta(job)).await.map(Fact::Meta),
-            // Object Lock takes two requests per pack, so only the job's timeout bounds this task.
+            // With S3 Object Lock the commit makes two requests per pack, so only the job's timeout bounds it.
             (Key::Info, _) if self.locks(job) => self.write_info(job).await.map(|()| Fact::Done),
             (Key::Info, _) => with_timeout(self.write_info(job)).await.map(|_| Fact::Done),
             (Key::Leftovers, _) => with_timeout(self.remove_leftovers(job)).await.map(|()| Fact::Done),
@@ -147,7 +147,7 @@ impl Runner {
         let found = self.repository(repository)?;
         self.context.meta.view(|state| {
             let host = state.backends.get(&backend).map_or(self.context.config.host.as_str(), |b| &b.host);
-            // Part numbers are unique across backends, so they spread tasks over the brokers.
+            // Pass the task number to choose the broker: it is unique within the job, so tasks spread over brokers.
             let spec = self.context.backends.storage_spec(state, &found, host, u64::from(part_of(key)))?;
             // Tag every broker request, including the backend's, with the job and task.
             let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
@@ -176,7 +176,7 @@ impl Runner {
         let tablets =
             task.tablets.iter().map(|(tablet, version)| v1::TabletVersion { tablet_id: tablet.0, version: *version });
         let work = Work::MakeSnapshot(v1::MakeSnapshot { job_id: job.0, tablets: tablets.collect() });
-        // Each attempt has different tablets, so it needs its own id.
+        // Each attempt may have different tablets, so it needs its own task id to avoid a cached result.
         let id = format!("snapshot/{job}/{}", self.context.backends.unique());
         match self.send(job, task.key, backend, id, work).await? {
             Some(Output::Snapshot(made)) => {
@@ -190,7 +190,7 @@ impl Runner {
                 if sizes.is_empty()
                     && let Some(first) = first_made(task, &failures)
                 {
-                    // An older backend reports only totals.
+                    // An older backend reports only totals, so attribute them all to the first tablet.
                     sizes.insert(
                         first,
                         Counts { bytes: made.bytes, files: made.files, rows: made.rows, deleted_rows: 0 },
@@ -235,7 +235,7 @@ impl Runner {
         }
     }
 
-    /// Removes the links on every live backend that may have them. Any that remain are released when the job ends.
+    /// Removes the tablets' snapshot hard links on all live backends. Any that remain are removed when the job ends.
     async fn unlink(&self, job: JobId, task: &Task) -> Result<Fact> {
         let wanted: HashSet<TabletId> = task.tablets.iter().map(|(tablet, _)| *tablet).collect();
         let mut holders: BTreeMap<BackendId, Vec<u64>> = BTreeMap::new();
@@ -257,7 +257,7 @@ impl Runner {
     }
 }
 
-/// The number of a transfer task; 0 for other tasks.
+/// The number of an upload, download or check task; 0 for other tasks.
 fn part_of(key: Key) -> u32 {
     if let Key::Upload(part) | Key::Download(part) | Key::Check(part) = key { part } else { 0 }
 }

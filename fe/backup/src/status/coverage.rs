@@ -34,7 +34,7 @@ pub enum Status {
     Unknown,
     /// The last attempt failed, tables are left out, or the repository has other damaged snapshots.
     Warning,
-    /// None of the above.
+    /// The database has a backup, and no other status applies.
     Ok,
     /// There is nothing to back up.
     Empty,
@@ -71,7 +71,7 @@ pub struct Newest {
     pub listed: Result<Listed, String>,
 }
 
-/// The recorded backups in repositories that exist, including those that were dropped and created again.
+/// A database's recorded backups in the registered repositories, even in one that was dropped and created again.
 fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = PastBackup> + use<'a> {
     state.backup_history.get(&database.id).into_iter().flat_map(|history| {
         state.repositories.values().flat_map(|repository| {
@@ -90,7 +90,7 @@ pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
             timestamp,
         })
         .collect();
-    // Backups by Coffer 0.1.0 are only in the job list.
+    // Add the finished jobs too, because Coffer 0.1.0 recorded its backups only in the job list.
     let jobs = state.backups.values().filter(|job| job.db == database.id);
     all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| Candidate {
         finished_ms: job.times.finished,
@@ -174,14 +174,14 @@ fn integrity(state: &State, newest: &Newest) -> Option<(Status, String)> {
     if others > 0 {
         return Some((Status::Warning, format!("Damaged snapshots at the repository's last verification: {others}")));
     }
-    // `missing_tables` checks the tables that a schedule leaves out.
+    // Warn only about a partial manual backup; `missing_tables` checks the tables that a schedule leaves out.
     listed.summary.as_ref().filter(|summary| summary.partial && summary.schedule.is_none())?;
     Some((Status::Warning, "The newest backup holds only part of the database".to_owned()))
 }
 
 /// Findings for non-empty tables that have no partition in any backup.
 fn missing_tables(state: &State, database: &Database) -> Vec<(Status, String)> {
-    // Coffer 0.1.0 recorded no history.
+    // Without a history (Coffer 0.1.0 recorded none), it is unknown which tables were backed up.
     if history(state, database).next().is_none() {
         return Vec::new();
     }
@@ -215,7 +215,7 @@ fn missing_tables(state: &State, database: &Database) -> Vec<(Status, String)> {
     missing.into_iter().map(describe).collect()
 }
 
-/// A scheduled backup is overdue halfway between the first slot that it missed and the next one.
+/// A finding if the backup is overdue: halfway between a missed scheduled run and the next, or by age if unscheduled.
 fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -> Option<(Status, String)> {
     let deadlines = schedules(state, database).filter(|schedule| !schedule.paused).filter_map(|schedule| {
         let due = timing::slot_after(schedule, finished_ms)?;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LastJobs {
-    /// When the newest BACKUP with rows finished, milliseconds since the epoch.
+    /// When the newest BACKUP that was not metadata-only finished, in Unix milliseconds.
     pub backed_up_ms: Option<u64>,
     /// Whether the newest BACKUP was cancelled.
     pub backup_cancelled: Option<bool>,
@@ -30,7 +30,7 @@ impl LastJobs {
 /// The last jobs of every database that had one, by database name.
 pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     let mut last: BTreeMap<DbId, LastJobs> = BTreeMap::new();
-    // Failed jobs push successful ones out of the job list, but not out of the history.
+    // Start from the history, because failed jobs can push the last successful one out of the job list.
     for (db, history) in &state.backup_history {
         last.entry(*db).or_default().backed_up_ms = history.newest().map(|past| past.finished_ms);
     }

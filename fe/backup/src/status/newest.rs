@@ -14,7 +14,7 @@ use std::time::Duration;
 const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(5);
 const PER_LABEL: Duration = Duration::from_millis(20);
 
-/// Finds each database's newest backup that still exists, falling back to older ones round by round.
+/// Finds each database's newest backup that still exists. If one is gone from its repository, tries the next older.
 pub async fn find_newest(context: &Context, state: &State) -> BTreeMap<DbId, Newest> {
     let mut open: BTreeMap<DbId, _> =
         state.databases.values().map(|db| (db.id, coverage::candidates(state, db).into_iter())).collect();

@@ -28,9 +28,9 @@ pub struct JobProgress {
     pub tasks: BTreeMap<Key, TaskProgress>,
     /// Bytes of the finished downloads or checks reported to this leader.
     pub downloaded: u64,
-    /// Files linked so far.
+    /// Files in the tablet snapshots created so far.
     pub files: u64,
-    /// Bytes linked so far.
+    /// Bytes in the tablet snapshots created so far.
     pub bytes: u64,
     /// Bytes transferred by running tasks.
     pub moving: u64,
@@ -119,7 +119,7 @@ impl ProgressBoard {
         Some(shown)
     }
 
-    /// Updates a job from its driver's state. `moved` is the recorded byte count; `None` until the transfer begins.
+    /// Updates a job from its driver's state. `moved` is the bytes of finished transfers; `None` if not transferring.
     pub fn publish(&self, job: JobId, memory: &Memory, moved: Option<u64>) {
         let mut jobs = self.jobs();
         let board = jobs.entry(job).or_default();

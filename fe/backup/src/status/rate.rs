@@ -5,9 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Length of the sliding window. Small packs count only once stored, so a shorter window would be jumpy.
+/// Length of the sliding window. A small pack counts only once it is stored, so a shorter window would fluctuate.
 pub(crate) const WINDOW: Duration = Duration::from_secs(15);
-/// Minimum interval between samples, which limits them to about thirty.
+/// Minimum interval between samples, which limits a `WINDOW` to about thirty.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Recent samples: the time since the start, and the bytes transferred by then.
@@ -24,7 +24,7 @@ impl Rate {
     /// Adds a sample. Of the samples older than the window, only the newest is kept.
     pub(crate) fn add_sample(&mut self, at: Duration, bytes: u64) {
         if self.samples.back().is_some_and(|(_, before)| bytes < *before) {
-            // A task restarted; discard the samples.
+            // The total went down, so a task restarted; discard the samples.
             self.samples.clear();
         }
         self.samples.push_back((at, bytes));

@@ -3,7 +3,7 @@
 /// Maximum bytes per task. Kept small because a failed task is repeated in full.
 const MAX_BYTES: u64 = 1 << 30;
 const MAX_PACKS: usize = 1_000;
-/// The blob lists of a task must fit in one message. A single pack always does.
+/// Maximum blobs per task, so that its blob lists fit in one gRPC message. A single pack always fits.
 const MAX_BLOBS: usize = 32_000;
 
 /// Splits `packs` into consecutive batches: at least `wanted`, given enough packs. `size` returns (bytes, blobs).

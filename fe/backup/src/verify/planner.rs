@@ -1,4 +1,4 @@
-//! The verification planner: list packs, have backends check them, and conclude.
+//! The verification planner: lists packs, has backends check them, then rechecks failed ones and records the result.
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::Facts;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// A checkpoint is written once this many more bytes have been checked, or a hundredth of the job if that is more.
 const CHECKPOINT_BYTES: u64 = 1 << 30;
-/// With more suspects than this no checkpoint is written, and a new leader repeats the work since the last one.
+/// Maximum failed packs in a checkpoint. Beyond that none is written, and a new leader resumes from the last one.
 const MAX_RECORDED_SUSPECTS: usize = 10_000;
 
 /// The next actions of a job that is not over.

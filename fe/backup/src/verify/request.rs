@@ -11,7 +11,7 @@ use coffer_repo::verify::{Depth, Request, Scope, Selection};
 
 const MILLION: u32 = 1_000_000;
 
-/// Checks a VERIFY or REPAIR statement. `salt` is random.
+/// Validates a VERIFY or REPAIR statement and builds its job spec. The random `salt` picks the packs of a sample.
 pub fn spec(statement: &Verify, repository: RepositoryId, default_timeout_s: u64, salt: u64) -> Result<VerifySpec> {
     let mut left = lower_keys(&statement.properties);
     let timeout_s = timeout(left.remove("timeout"), default_timeout_s)?;

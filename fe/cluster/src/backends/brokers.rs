@@ -32,12 +32,12 @@ pub struct BrokerStatus {
     /// A lower bound on the broker's clock skew in milliseconds: positive if ahead, negative if behind. `None` if not
     /// reported.
     pub clock_ahead_ms: Option<i64>,
-    /// By rate limit key, whether the broker has active (uploads, downloads).
+    /// For each rate limit key, whether the broker has (uploads, downloads) running under that limit.
     pub in_use: BTreeMap<String, (bool, bool)>,
 }
 
-/// The minimum clock skew, given that the broker's clock read `told` at some time within the ping timeout before the
-/// local time `heard`.
+/// A lower bound on how far the broker's clock is ahead, from the time `told` in its reply, which arrived at the local
+/// time `heard` after at most `PING_TIMEOUT`. `None` if `told` is 0 (not reported).
 fn ahead_ms(told: u64, heard: u64) -> Option<i64> {
     let asked = heard.saturating_sub(PING_TIMEOUT.as_millis() as u64);
     let (certain, sign) = if told > heard { (told - heard, 1) } else { (asked.saturating_sub(told), -1) };
@@ -102,7 +102,7 @@ impl Brokers {
         was != broker.alive
     }
 
-    /// Counts the (upload, download) activity under a rate limit among a group's live brokers and the one at `address`.
+    /// The (upload, download) activity under rate limit `key` of the live brokers in group `name` and of `address`.
     pub(super) fn work(&self, name: &str, address: &str, key: &str) -> (Activity, Activity) {
         let first = (name.to_owned(), String::new());
         let known = self.known();

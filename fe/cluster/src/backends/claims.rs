@@ -1,7 +1,7 @@
 //! Determines which tablets and jobs the replicated state still needs on backends. Pure.
 //!
-//! A tablet is claimed by the catalog, by a backup (whose pinned versions must stay readable even after DROP TABLE), or
-//! by a running restore. An unclaimed tablet is garbage if this state allocated its id; otherwise it is left alone.
+//! A tablet is claimed (needed) by the catalog, by a backup (whose versions must stay readable even after DROP TABLE),
+//! or by a running restore. An unclaimed tablet is garbage if this state allocated its id; otherwise it is left alone.
 
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -19,7 +19,7 @@ impl Claims {
         Claims { next_id: state.next_id, tablets: state.claimed_tablets() }
     }
 
-    /// The tablets in `held` that are garbage.
+    /// The tablets in `held` that nothing needs any more and whose ids this state allocated.
     pub fn garbage(&self, held: impl IntoIterator<Item = TabletId>) -> Vec<TabletId> {
         held.into_iter().filter(|tablet| tablet.0 < self.next_id && !self.tablets.contains(tablet)).collect()
     }
@@ -31,12 +31,12 @@ pub fn stale_jobs(state: &State, held: &[JobId]) -> Vec<JobId> {
     held.iter().filter(|job| job.0 < state.next_id && !runs(job)).copied().collect()
 }
 
-/// A number that changes whenever the set of claimed tablets may have shrunk.
+/// A hash that changes whenever some tablet may have stopped being needed (see `State::claimed_tablets`).
 pub fn fingerprint(state: &State) -> u64 {
     let mut sum = 0u64;
     let mut add = |id: u64| sum = sum.wrapping_add((id ^ (id >> 7)).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     for partition in state.databases.values().flat_map(|db| db.tables.values()).flat_map(|t| t.partitions.values()) {
-        // Truncating and restoring give a partition new tablets.
+        // Hash the first tablet's id, because a truncate or restore gives a partition new tablets.
         add(partition.tablets.first().map_or(partition.id.0, |tablet| tablet.id.0));
     }
     state.bin.keys().for_each(|dropped| add(*dropped));

@@ -49,7 +49,7 @@ struct Links {
     leadership: Leadership,
 }
 
-/// Keeps the links in step with leadership and the catalog, until shutdown.
+/// Keeps a `Link` (control stream) open to each catalog backend while this frontend leads, until shutdown.
 pub(super) async fn supervise(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
     let mut applied = meta.applied();
     let mut leadership = meta.leadership();
@@ -171,7 +171,7 @@ impl Link {
             failures = if registered { 0 } else { failures + 1 };
             if registered {
                 tracing::warn!(backend = %self.id, address = %self.address, %error, "lost a backend");
-                // Having no subscribers is fine.
+                // Sending fails only if nobody subscribes to the events, which is fine.
                 let _ = self.hub.events.send(Event::Down { backend: self.id });
             } else {
                 tracing::debug!(backend = %self.id, address = %self.address, %error, "cannot reach a backend");
@@ -239,7 +239,7 @@ impl Link {
         self.hub.registry.up(self.id, said);
         self.hub.registry.jobs_held(self.id, &said.jobs);
         let staged = said.staged_transactions.iter().copied().map(TransactionId).collect();
-        // Having no subscribers is fine.
+        // Sending fails only if nobody subscribes to the events, which is fine.
         let _ = self.hub.events.send(Event::Up { backend: self.id, staged });
     }
 
@@ -273,7 +273,7 @@ impl Link {
                     }
                 }
                 () = notify.notified(), if !ready => (),
-                // Limits change with every transfer, so coalesce Hellos: a slow backend gets only the latest.
+                // Rate limits change with every transfer, so coalesce Hellos: a slow backend gets only the latest.
                 changed = self.common.changed(), if greeted => {
                     changed.map_err(|_| Error::cancelled("this frontend stops"))?;
                     greeted = false;

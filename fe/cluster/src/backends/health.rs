@@ -1,7 +1,7 @@
 //! Repository health checks. Each repository is opened periodically, by the same path that statements use.
 //!
 //! All are checked when the list of repositories changes, when a backend or broker goes up or down, and every
-//! `repository_check_s`. The results are only for SHOW REPOSITORIES; nothing waits for them.
+//! `repository_check_s`. SHOW REPOSITORIES and the job planners read the results; nothing waits for a check.
 
 use super::Backends;
 use coffer_fe_meta::catalog::cluster::Repository;
@@ -102,7 +102,7 @@ async fn check_repository(meta: &Meta, backends: &Backends, repository: &Reposit
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
         let (store, credential) = crate::protection::connect(&spec, &access).await?;
         let open = coffer_repo::Repository::open_with(store, &repository.remote_name, &credential).await?;
-        // Jobs work without the key object, so its loss would otherwise go unnoticed until the cluster is lost too.
+        // Jobs use the catalog's copy of the key, so a lost key object would otherwise go unnoticed until it is needed.
         open.check_keys().await?.into_iter().next().map_or(Ok(()), |(_, problem)| Err(problem))
     };
     let late = || Error::timeout(format!("no answer within {} s", CHECK_TIMEOUT.as_secs()));

@@ -97,7 +97,7 @@ mod tests {
                 && hosts.same_machine("::1", "[::1]")
         );
         assert!(!hosts.same_machine("be1", "be2") && !hosts.same_machine("be1", "10.0.0.6"));
-        // DNS is down; then a name is removed from the catalog.
+        // A failed lookup keeps the known addresses; removing the name from the catalog forgets them.
         hosts.learn(&names, BTreeMap::new());
         assert!(hosts.same_machine("be1", "10.0.0.5"));
         hosts.learn(&BTreeSet::new(), BTreeMap::new());

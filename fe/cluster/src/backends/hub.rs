@@ -1,4 +1,4 @@
-//! State shared by the backend links, the reconciler and the broker pingers.
+//! State shared by the backend control streams, the garbage collector (`reconcile`) and the broker ping tasks.
 
 use super::brokers::Brokers;
 use super::health::Health;
@@ -57,7 +57,7 @@ impl Hub {
     pub(super) fn new(config: Arc<Config>) -> Hub {
         let (key, inner) = config.metadata_key_paths();
         let keyring = Keyring::at(key).or_at(inner);
-        // Load the key before any repository is opened. `key_management` reports errors.
+        // Load the key before any repository is opened. Errors are ignored here because `key_management` reports them.
         let _ = keyring.load();
         Hub {
             config,
@@ -79,7 +79,7 @@ impl Hub {
         format!("{}-{}", self.serial.0, self.serial.1.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// One process's even share of a repository's rate limit; `None` if no limit was ever set.
+    /// A repository's rate limit, divided evenly among its live brokers or backends; `None` if no limit was ever set.
     pub(super) fn limit(&self, state: &State, repository: &Repository) -> Option<v1::RateLimit> {
         let limits = repository.limits?;
         let carriers = match &repository.access {

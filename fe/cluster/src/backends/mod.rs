@@ -107,7 +107,7 @@ impl Backends {
         Some(disks.iter().fold((0, 0), |sum, disk| (sum.0 + disk.total_bytes, sum.1 + disk.available_bytes)))
     }
 
-    /// On a follower, stores the leader's list of live backends. The leader ignores the list.
+    /// Stores the leader's list of live backends, which is used only while this frontend is a follower.
     pub fn heard(&self, alive: Vec<v1::BackendAddress>) {
         *self.hub.remote.write().unwrap_or_else(PoisonError::into_inner) = alive;
     }
@@ -117,12 +117,12 @@ impl Backends {
         self.hub.registry.presence(backend)
     }
 
-    /// The stream loads of each backend.
+    /// The stream loads that each backend reports it is coordinating.
     pub fn coordinated(&self) -> Vec<Coordinated> {
         self.hub.registry.coordinated()
     }
 
-    /// The addresses of the backends that have registered since this frontend became the leader.
+    /// The addresses of the backends that registered with this leader or, on a follower, that the leader reports live.
     pub fn addresses(&self) -> Vec<v1::BackendAddress> {
         self.hub.addresses()
     }
@@ -136,12 +136,12 @@ impl Backends {
         self.hub.registry.replica(tablet, backend)
     }
 
-    /// Calls `with` on a consistent view of all replica states.
+    /// Calls `with` with a lookup function over a consistent view of all replica states.
     pub fn look<T>(&self, with: impl FnOnce(&dyn Fn(TabletId, BackendId) -> Replica) -> T) -> T {
         self.hub.registry.look(with)
     }
 
-    /// Protects a replica from being dropped as surplus while data is copied to it. `None` if a drop is in progress.
+    /// Keeps `reconcile` from dropping a replica that the catalog does not list yet. `None` if a drop is in progress.
     pub fn keep(&self, tablet: TabletId, backend: BackendId) -> Option<CopyGuard> {
         self.hub.replica_locks.keep((tablet, backend))
     }
@@ -151,7 +151,7 @@ impl Backends {
         self.hub.registry.sums(tablets)
     }
 
-    /// Waits up to `limit` until a connection to each backend has succeeded or failed. A new leader has tried none yet.
+    /// Waits up to `limit` until a connection attempt to each backend has ended; a new leader has not made any yet.
     pub async fn acquainted(&self, backends: &[BackendId], limit: Duration) {
         if !self.connected {
             return;
@@ -164,7 +164,7 @@ impl Backends {
                 }
             }
         };
-        // Backends not reached by then count as dead.
+        // A timeout is not an error: backends that were not reached count as dead.
         let _ = tokio::time::timeout(limit, wait).await;
     }
 
@@ -184,7 +184,7 @@ impl Backends {
     }
 
     /// The storage spec of a repository, to open with [`crate::protection::connect`]. Live brokers come first,
-    /// preferring those on the host `near`; `turn` rotates equal ones to spread the load.
+    /// preferring those on the host `near`; `turn` rotates equally preferred brokers to spread the load.
     pub fn storage_spec(
         &self,
         state: &State,
@@ -197,7 +197,7 @@ impl Backends {
         crate::protection::with_properties(spec, self.hub.keyring.open(&repository.properties)?)
     }
 
-    /// The addresses of a broker, in the order of [`Backends::storage_spec`].
+    /// The addresses of the broker group `name`, ordered as in [`Backends::storage_spec`].
     pub fn broker_addresses(&self, state: &State, name: &str, near: &str, turn: u64) -> Result<Vec<String>> {
         storage::addresses(&self.hub.brokers, &state.brokers, name, near, turn)
     }

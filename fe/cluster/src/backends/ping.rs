@@ -146,7 +146,7 @@ impl Pinger {
             .filter_map(|repository| self.hub.limit_at(state, repository, name.as_str(), address.as_str()))
             .collect();
         let own = state.brokers.get(name).and_then(|group| group.limits.get(address));
-        // Version the limit per address: brokers track versions by key, and each has its own limit.
+        // Each broker has its own limit, so version it under a per-address key, but send it under the cluster id.
         request.own = own.map(|limits| {
             let said = self.hub.rates.announce(&format!("{}/{name}/{address}", state.cluster_id), *limits);
             RateLimit { key: state.cluster_id.clone(), ..said }

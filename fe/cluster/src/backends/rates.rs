@@ -18,7 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The low bits of a version hold the counter; the higher bits hold the term.
 const COUNT_BITS: u32 = 32;
 
-/// An idle process keeps an even share divided by this number.
+/// An idle process's share of a rate limit is the even share divided by this number.
 const IDLE_PART: u64 = 20;
 
 /// Activity under a limit in one direction: the number of processes, how many are active, and whether the one whose
@@ -36,7 +36,7 @@ impl Activity {
         self.at_work += u64::from(is_at_work);
     }
 
-    /// The asking process's share of `limit`. A nonzero limit never yields 0, which would mean unlimited.
+    /// The share of `limit` for the process that `asker` describes. Never 0 (unlimited) unless `limit` is 0.
     pub(super) fn share(self, limit: u64) -> u64 {
         if limit == 0 {
             return 0;
@@ -68,7 +68,7 @@ struct Announced {
 }
 
 impl Announced {
-    /// The limit to announce to an address, or to all if it is empty, with a version above `than`.
+    /// The limit for `address` (all if empty). Its version is raised if `share` changed, or to exceed `than`.
     fn announce(&mut self, key: &str, address: &str, share: RateLimits, than: Option<u64>) -> RateLimit {
         let slot = (key.to_owned(), address.to_owned());
         let holds = |limit: &&RateLimit| {

@@ -1,9 +1,9 @@
 //! Garbage collection on backends: the leader compares their reports with the replicated state.
 //!
-//! Unclaimed tablets are dropped after each full tablet report, and soon after the claimed set may have shrunk (DROP,
-//! TRUNCATE, the end of a job). When a backend registers, its ended or unknown jobs are released; for a cancelled
-//! backup the repository is swept again too. Both steps are safe to repeat or to miss. Surplus replicas of claimed
-//! tablets are checked periodically ([`super::redundant_replicas`]).
+//! Tablets that no table or job needs are dropped after each full tablet report, and soon after DROP, TRUNCATE or the
+//! end of a job. When a backend registers, the files of its ended or unknown jobs are removed; for a cancelled backup
+//! the repository cleanup is repeated too. Both steps are safe to repeat or to miss. Replicas that the catalog does not
+//! list for a needed tablet are checked periodically ([`super::redundant_replicas`]).
 
 use super::claims::{Claims, fingerprint, stale_jobs};
 use super::hub::Hub;
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 const DROP_BATCH: usize = 10_000;
 /// Timeout for a drop task. After a timeout, the backend's next report triggers a retry.
 const DROP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Minimum interval between checks for unclaimed tablets, since the state changes often.
+/// Minimum interval between checks for unneeded tablets, since the state changes often.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SURPLUS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -70,7 +70,7 @@ async fn run(meta: Meta, hub: Arc<Hub>) {
     }
 }
 
-/// Drops unclaimed tablets on these backends concurrently. Failures are retried after the next report.
+/// Drops the unneeded tablets on the `due` backends concurrently. Failures are retried after the next report.
 async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
     if due.is_empty() {
         return;
@@ -92,7 +92,7 @@ async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
 
 async fn drop_surplus_replica(backends: &Backends, place @ (tablet, backend): ReplicaKey) {
     if let Some(_guard) = backends.hub.replica_locks.try_begin_drop(place) {
-        // The `surplus/` id makes the backend finish this drop before it starts a copy of the tablet.
+        // The task id prefix `surplus/` makes the backend finish this drop before it starts a copy of the tablet.
         drop_tablets(backends, backend, format!("surplus/{tablet}/{}", backends.unique()), vec![tablet]).await;
     }
 }
@@ -115,7 +115,7 @@ async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(DROP_TIMEOUT, work).await.map_err(late)?
 }
 
-/// Releases the ended jobs that backends reported when they registered.
+/// Removes the files of the ended jobs that backends reported holding.
 async fn release(meta: &Meta, backends: &Backends) {
     let held = backends.hub.registry.take_jobs_held();
     let stale = meta
@@ -124,7 +124,7 @@ async fn release(meta: &Meta, backends: &Backends) {
     futures::future::join_all(releases.map(|(backend, job)| release_one(meta, backends, backend, job))).await;
 }
 
-/// Sweeps a cancelled backup again: a backend partitioned from the leader may have kept uploading after the cleanup.
+/// Repeats a cancelled backup's repository cleanup: a backend cut off from the leader may have kept uploading.
 async fn sweep_after(meta: &Meta, job: JobId) {
     let is_cancelled = |job: &BackupJob| job.state == BackupState::Cancelled && job.cleaned;
     if meta.view(|state| state.backups.get(&job).is_some_and(is_cancelled))
@@ -141,7 +141,7 @@ async fn release_one(meta: &Meta, backends: &Backends, backend: BackendId, job: 
             tracing::info!(%backend, job = job.0, "released the files of an ended job");
             sweep_after(meta, job).await;
         }
-        // The backend reports the job again when it next registers.
+        // No retry is needed here, because the backend reports the job again when it next registers.
         Err(error) if backends.presence(backend) != Presence::Up => {
             tracing::debug!(%backend, job = job.0, %error, "a backend left before a job was released");
         }

@@ -15,19 +15,19 @@ use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// How long a replica must be surplus before it is dropped. Its readers have switched to other replicas by then.
+/// How long an unlisted replica must be droppable before it is dropped, so that its readers can switch to others.
 const SURPLUS_GRACE: Duration = Duration::from_secs(10);
 /// Maximum replicas dropped from one backend at a time.
 const MAX_DROPS: usize = 64;
 
-/// Tracks when each replica became surplus.
+/// Tracks since when each replica that the catalog does not list has been safe to drop.
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
     since: HashMap<ReplicaKey, Instant>,
 }
 
 impl Surplus {
-    /// Records the surplus replicas `found` and returns those to drop now.
+    /// Records the droppable replicas `found` and returns those whose `SURPLUS_GRACE` has passed.
     fn due(&mut self, found: Vec<ReplicaKey>, now: Instant) -> Vec<ReplicaKey> {
         let mut before = std::mem::take(&mut self.since);
         let seen = |place: ReplicaKey| (place, before.remove(&place).unwrap_or(now));
@@ -82,7 +82,7 @@ impl UnlistedReplica<'_> {
 /// The replicas that neither the catalog nor a job needs, on backends that are not being decommissioned. Pure. It
 /// visits all tablets, so call it without holding a lock.
 fn unlisted_replicas(state: &State, mut held: Vec<ReplicaKey>) -> Vec<UnlistedReplica<'_>> {
-    // Replicas on a decommissioned backend disappear with it.
+    // Skip backends that are being decommissioned; their replicas disappear with them.
     held.retain(|(_, backend)| state.backends.get(backend).is_some_and(|known| !known.decommissioned));
     held.sort_unstable();
     let mut found = Vec::new();

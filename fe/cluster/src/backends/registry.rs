@@ -24,10 +24,10 @@ pub enum Presence {
     Unknown,
 }
 
-/// The stream loads that a backend coordinates.
+/// The stream loads that a backend is coordinating, as far as the leader knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Coordinated {
-    /// The loads' transaction ids, from the last heartbeat.
+    /// The transaction ids of the loads, from the backend's last heartbeat.
     Loads(Vec<u64>),
     /// The backend runs an earlier release, or has not sent its first heartbeat.
     NotReported,
@@ -101,7 +101,7 @@ struct BackendEntry {
     loads: Option<v1::CoordinatedLoads>,
     tablets: HashMap<TabletId, v1::TabletStat>,
     arriving: HashMap<TabletId, v1::TabletStat>,
-    /// Tablet updates from task results since the last full report. The report in flight may predate them.
+    /// Tablet updates from task results since the last full report, kept because the next report may predate them.
     advanced: HashMap<TabletId, v1::TabletStat>,
 }
 
@@ -120,7 +120,7 @@ pub struct Registry {
     report_arrived: Notify,
 }
 
-/// Reports that the reconciler has not processed yet.
+/// Tablet and job reports from backends that `reconcile` has not processed yet.
 #[derive(Debug, Default)]
 struct Reported {
     tablets: BTreeSet<BackendId>,
@@ -283,7 +283,7 @@ impl Registry {
         });
     }
 
-    /// Waits until a full report arrives or a backend reports held jobs.
+    /// Waits until a full tablet report arrives, or a backend reports jobs for which it holds files.
     pub async fn report_arrived(&self) {
         self.report_arrived.notified().await;
     }
@@ -317,7 +317,7 @@ impl Registry {
         });
     }
 
-    /// The tablets of a backend that is up.
+    /// The tablets that a backend reported; empty if it is down.
     pub fn tablets(&self, backend: BackendId) -> Vec<TabletId> {
         match self.known().get(&backend) {
             Some(known) if known.status.alive => known.tablets.keys().copied().collect(),
@@ -350,7 +350,7 @@ impl Registry {
         }
     }
 
-    /// The stream loads of each backend.
+    /// The stream loads that each backend is coordinating.
     pub fn coordinated(&self) -> Vec<Coordinated> {
         let of = |known: &BackendEntry| match &known.loads {
             _ if !known.status.alive => Coordinated::Unreachable,
@@ -368,7 +368,7 @@ impl Registry {
         replica(&self.known(), tablet, backend)
     }
 
-    /// Calls `with` on a consistent view of all replica states. This blocks backend updates, so keep it short.
+    /// Calls `with` with a lookup function for replica states. Blocks backend updates meanwhile, so keep it short.
     pub fn look<T>(&self, with: impl FnOnce(&dyn Fn(TabletId, BackendId) -> Replica) -> T) -> T {
         let all = self.known();
         with(&|tablet, backend| replica(&all, tablet, backend))

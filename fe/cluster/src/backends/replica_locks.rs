@@ -20,7 +20,7 @@ struct Marks {
     dropping: HashSet<ReplicaKey>,
 }
 
-/// A guard that protects a replica from being dropped as surplus.
+/// A guard that keeps a replica from being dropped while it is being copied and the catalog does not list it.
 #[derive(Debug)]
 pub struct CopyGuard {
     locks: Arc<ReplicaLocks>,
@@ -50,7 +50,7 @@ impl ReplicaLocks {
     }
 }
 
-/// Refuses copies to a replica while it lives. The drop may be cancelled at any await, when the leader's term ends.
+/// Blocks copies to a replica while it exists. A guard, because losing leadership can cancel the drop at any await.
 pub(super) struct DropGuard<'a> {
     locks: &'a ReplicaLocks,
     place: ReplicaKey,

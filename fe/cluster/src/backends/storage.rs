@@ -7,8 +7,8 @@ use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
-/// A broker's sort key; `None` if it is dead. Brokers with free memory come first, then those with queued requests,
-/// then untried ones.
+/// A broker's sort key; `None` if it is dead. Brokers without queued requests come first, then those with queued
+/// requests, then those not yet pinged. Within each class, brokers on the machine of `near` come first.
 fn rank(brokers: &Brokers, name: &str, address: &str, near: &str) -> Option<(u8, u8)> {
     let tried = match brokers.status(name, address) {
         Some(status) if status.alive => u8::from(status.waiting > 0),
@@ -35,7 +35,7 @@ pub(super) fn spec(
     Ok(spec)
 }
 
-/// The usable addresses of a broker, best first.
+/// The addresses of the broker group `name` that are not known to be dead, best first.
 pub(super) fn addresses(
     brokers: &Brokers,
     groups: &BTreeMap<String, BrokerGroup>,

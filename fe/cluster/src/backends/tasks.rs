@@ -1,8 +1,8 @@
 //! Pending tasks, by backend and id.
 //!
-//! A backend's link takes its messages from here in order ([`Tasks::next`]), and resends all unfinished tasks after a
-//! reconnect. Dropping a task's last [`Handle`] cancels it on the backend, even if that is currently down. The queues
-//! are bounded by the callers' concurrency.
+//! A backend's control stream takes its messages from here ([`Tasks::next`]), and resends all unfinished tasks after a
+//! reconnect. Dropping a task's last [`Handle`] cancels it on the backend, even if the backend is currently down. The
+//! queues are bounded by the callers' concurrency.
 
 use coffer_proto::ids::BackendId;
 use coffer_proto::{status, v1};
@@ -23,7 +23,7 @@ pub struct TaskState {
 
 #[derive(Debug)]
 struct Pending {
-    /// Distinguishes this run of the id from an earlier one whose handle is still alive.
+    /// Distinguishes this task from an earlier one with the same id whose `Handle` is still alive.
     serial: u64,
     work: v1::task::Work,
     sent: bool,
@@ -51,9 +51,9 @@ struct Inner {
 #[derive(Debug, Clone)]
 pub struct Tasks {
     inner: Arc<Mutex<Inner>>,
-    /// Changes when a cancelled task ended.
+    /// Signalled when a cancelled task has ended.
     ended: watch::Sender<()>,
-    /// Changes when a rate-limited transfer starts or ends.
+    /// Signalled when a rate-limited transfer starts or ends.
     carrying: watch::Sender<()>,
 }
 
@@ -78,7 +78,7 @@ impl Handle {
     }
 
     pub async fn changed(&mut self) {
-        // The sender lives in the queue until a result was sent, and the result is read before waiting again.
+        // Ignore a closed channel: the sender is dropped only after a result, which the caller reads next.
         let _ = self.state.changed().await;
     }
 }
@@ -170,12 +170,12 @@ impl Tasks {
         }
     }
 
-    /// Changes whenever the result of [`Tasks::carriers`] may have changed.
+    /// A receiver that is signalled whenever the result of [`Tasks::carriers`] may have changed.
     pub fn carrying(&self) -> watch::Receiver<()> {
         self.carrying.subscribe()
     }
 
-    /// The backends with direct transfers under the rate limit `key`, each with (has uploads, has downloads).
+    /// The backends with transfers under rate limit `key` that use no broker, each with (has uploads, has downloads).
     pub fn carriers(&self, key: &str) -> BTreeMap<BackendId, (bool, bool)> {
         let inner = self.inner();
         let of = |queue: &Queue| {
@@ -191,7 +191,7 @@ impl Tasks {
             .collect()
     }
 
-    /// The notifier that wakes a backend's link when there is a message to send.
+    /// The notifier that wakes a backend's control stream when there is a message to send.
     pub fn notify(&self, backend: BackendId) -> Arc<Notify> {
         Arc::clone(&self.inner().queues.entry(backend).or_default().notify)
     }
@@ -200,7 +200,7 @@ impl Tasks {
         self.inner().queues.get(&backend).is_some_and(|queue| !queue.cancels.is_empty() || !queue.unsent.is_empty())
     }
 
-    /// The next message for a backend: cancels first, since a cancelled id may be running again.
+    /// The next message for a backend. Cancels come first, since a cancelled id may have been resubmitted.
     pub fn next(&self, backend: BackendId, term: u64) -> Option<v1::leader_message::Kind> {
         let mut inner = self.inner();
         let queue = inner.queues.get_mut(&backend)?;
@@ -222,7 +222,7 @@ impl Tasks {
         }
     }
 
-    /// Changes when a cancelled task ended.
+    /// A receiver that is signalled when a cancelled task has ended.
     pub fn ended(&self) -> watch::Receiver<()> {
         self.ended.subscribe()
     }
@@ -276,14 +276,14 @@ impl Tasks {
     }
 }
 
-/// For a direct transfer with a rate limit: the limit's key, and whether it is an upload.
+/// For a rate-limited transfer that uses no broker: the limit's key, and whether it is an upload.
 fn limited(work: &v1::task::Work) -> Option<(&str, bool)> {
     let (storage, is_upload) = match work {
         v1::task::Work::Upload(work) => (work.storage.as_ref()?, true),
         v1::task::Work::Download(work) => (work.storage.as_ref()?, false),
         _ => return None,
     };
-    // Brokers report their own activity.
+    // Skip transfers through brokers, because brokers report their own activity.
     let limit = storage.limit.as_ref().filter(|_| storage.brokers.is_empty())?;
     Some((limit.key.as_str(), is_upload))
 }

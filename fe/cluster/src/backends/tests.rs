@@ -165,7 +165,7 @@ async fn a_task_survives_a_stream_that_breaks() {
 
 #[tokio::test]
 async fn unclaimed_tablets_are_dropped_and_stale_jobs_released() {
-    // The backend gets a new cluster's first id, so no tablet in the catalog has that id.
+    // The fake reports a tablet with a new cluster's first id. The backend gets that id, so no table has the tablet.
     let fake = Fake { tablet: coffer_fe_meta::state::FIRST_ID, ..Fake::default() };
     let (_meta, backends, backend, _shutdown) = start_with(&fake).await;
     let wanted = ["drop [10001]".to_owned(), "release 9000".to_owned()];

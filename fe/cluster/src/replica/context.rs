@@ -27,7 +27,7 @@ impl Replicas {
         &self.holds
     }
 
-    /// Increases whenever a lost replica may have been replaced. Committed loads must then be published to the new replica.
+    /// A counter that rises when a lost replica may have been replaced, so committed loads must be published again.
     pub fn moved(&self) -> u64 {
         self.moved.load(Ordering::Relaxed)
     }

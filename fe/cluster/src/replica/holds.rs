@@ -1,7 +1,7 @@
 //! Briefly blocks new loads into tables whose final replica copies are being made.
 //!
-//! Holds exist only in the leader's memory and are lost on fail-over. A load that slips past one merely delays the
-//! replica swap (`meta::apply::decommission`).
+//! A `Hold` (such a block) exists only in the leader's memory and is lost on fail-over. A load that starts despite one
+//! merely delays the replica swap (`meta::apply::decommission`).
 
 use coffer_proto::ids::TableId;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Maximum wait for a hold, after which the load begins anyway.
+/// The longest that a load waits for its table to be unblocked; after that it begins anyway.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 
 /// The tables whose new loads are currently blocked.
@@ -44,7 +44,7 @@ impl Holds {
         !self.held.borrow().is_empty()
     }
 
-    /// Wait until a table is not held.
+    /// Waits until new loads into `table` are not blocked, for at most `MAX_WAIT`.
     pub async fn wait(&self, table: TableId) {
         let mut held = self.held.subscribe();
         let free = held.wait_for(|held| !held.contains_key(&table));

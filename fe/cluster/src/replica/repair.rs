@@ -1,10 +1,10 @@
 //! Detects damaged, missing and lagging replicas, and repairs them from healthy ones.
 //!
-//! A replica that reports itself bad is copied at once. A missing or lagging one gets until the next scan, during which
-//! the publisher resends what it missed. If it has not advanced by then (its rows never arrived, or the load is
-//! forgotten), it is copied too. A lagging replica with loads still being published gets longer
-//! ([`MAX_LAGGING_SCANS`]). Only replicas on live backends that have reported are considered, and only sources at the
-//! visible version; without a source, a bad replica is left as is.
+//! A replica that reports itself bad is replaced with a copy at once. A missing or lagging one has until the next scan
+//! to catch up, while the leader republishes the loads that it missed. If it has not advanced by then (its rows never
+//! arrived, or the load's record is gone), it is replaced too. A lagging replica with loads still being published gets
+//! longer ([`MAX_LAGGING_SCANS`]). Only replicas on live backends that have reported are considered, and only sources
+//! that have the visible version; without a source, a bad replica is left as is.
 //!
 //! Faults are queued, and the next copy starts as soon as one ends, so a backend that lost its disks is rebuilt at full
 //! copy speed.
@@ -30,7 +30,7 @@ const MAX_COPIES: usize = 32;
 const MAX_COPIES_PER_BACKEND: usize = 4;
 /// Timeout after which a copy is restarted.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// Scans after which a replica that is stuck at one version is copied, even though loads are being published to it.
+/// Scans after which a replica stuck at one version is repaired, even though loads are being published to it.
 const MAX_LAGGING_SCANS: u32 = 6;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
@@ -85,7 +85,7 @@ impl Repairs {
             tracing::info!(%tablet, %backend, version, ?found, ?sources, "repairing a replica");
             let work =
                 v1::CloneTablet { tablet_id: tablet.0, table_id: table.0, partition_id: partition.0, version, sources };
-            // Use a new id each time, because the same replica may need repair again.
+            // Use a new task id, or the backend would answer a second repair of this replica with its cached result.
             let id = format!("clone/{tablet}/{}", backends.unique());
             let backends = backends.clone();
             self.tasks.spawn(async move {
@@ -115,7 +115,7 @@ impl Repairs {
             let looks = self.suspects.get(&fault.place).map_or(0, |(_, looks)| *looks);
             let stuck = match fault.found {
                 Replica::Bad => true,
-                // Publishing a load cannot bring back a missing replica.
+                // Do not wait longer for pending loads: publishing one cannot bring back a missing replica.
                 Replica::Missing => looks >= 1,
                 Replica::At(_) | Replica::Unknown if publishing(fault.table, fault.place.1) => {
                     looks >= MAX_LAGGING_SCANS
@@ -140,7 +140,7 @@ impl Repairs {
             if room == 0 || *onto >= MAX_COPIES_PER_BACKEND {
                 return false;
             }
-            // Put a free source first: the backend uses the first one unless it fails.
+            // Put a source with spare copy capacity first: the backend uses the first one unless it fails.
             let free = |source: &BackendId| from.get(source).is_none_or(|busy| *busy < MAX_COPIES_PER_BACKEND);
             let Some(first) = fault.sources.iter().position(free) else { return false };
             fault.sources.rotate_left(first);

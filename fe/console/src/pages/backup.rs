@@ -27,7 +27,7 @@ async fn render(visit: &Visit, error: Option<&Error>) -> Response {
 async fn content(visit: &Visit) -> Result<Markup> {
     let fields = &visit.fields;
     let database = fields.required("database")?;
-    // This read fails if the database does not exist.
+    // Run only to check that the database exists; the result is unused.
     visit.read(&sql::jobs("BACKUP", database)).await?;
     let table = visit.read("SHOW REPOSITORIES").await?;
     let writable: Vec<&str> =

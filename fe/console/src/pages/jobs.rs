@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Maximum databases whose jobs are read for one page. Those with a running job come first.
+/// Maximum databases whose jobs are read for one page. Databases with a running job are read first.
 const MAX_DATABASES: usize = 100;
 const MAX_DAMAGED_PARTITIONS: usize = 20;
 
@@ -59,7 +59,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
                 continue;
             }
             match visit.read(&sql::jobs(kind, database.get("DbName"))).await {
-                // The database was dropped in the meantime.
+                // The database was dropped after `SHOW PROC '/jobs'` listed it.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 read => tables.push((kind, read?)),
             }

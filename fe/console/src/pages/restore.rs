@@ -1,4 +1,4 @@
-//! Shows what a restore would change, and submits it once the operator has confirmed exactly that.
+//! Shows what a restore would change, and submits the restore once the operator has confirmed that exact plan.
 
 use super::snapshot;
 use crate::cluster::{Row, Table};
@@ -10,7 +10,7 @@ use coffer_stdx::Result;
 use maud::{Markup, html};
 use std::collections::HashSet;
 
-/// The field with the fingerprint of the plan that the operator saw.
+/// The form field that holds the [`fingerprint`] of the plan that the operator confirmed.
 const CONFIRMED: &str = "confirmed";
 const MAX_PLAN_ROWS: usize = 1_000;
 
@@ -32,7 +32,7 @@ async fn decide(visit: &Visit) -> Result<Response> {
     Ok(page.render(visit, Ok(review(visit, &statement, &plan, &fingerprint))))
 }
 
-/// Hashes the statement and the objects it creates, replaces and drops. Sizes may change without reconfirmation.
+/// Hashes the statement and the objects it creates, replaces and drops. Omits sizes, which may change after a review.
 fn fingerprint(statement: &str, plan: &Table) -> String {
     let mut hasher = blake3::Hasher::new();
     let cells = plan.rows().flat_map(|row| ["Action", "Type", "Table", "Partition"].map(|column| row.get(column)));

@@ -27,12 +27,12 @@ struct Object {
     partition_names: Option<Vec<String>>,
 }
 
-/// The snapshot page. A POST comes from the review page and carries the choices made so far.
+/// The snapshot page. A POST comes from the restore review page and carries the restore form's earlier input.
 pub(crate) async fn page(visit: Visit) -> Response {
     with_error(&visit, None).await
 }
 
-/// Renders the page with the form's choices and the error that rejected them.
+/// Renders the snapshot page with the restore form's input and, if the input was rejected, the error.
 pub(super) async fn with_error(visit: &Visit, error: Option<&Error>) -> Response {
     let title = format!("Snapshot {}", visit.fields.get("label"));
     Page { section: Section::Repositories, title: &title, refresh: None }.render_form(

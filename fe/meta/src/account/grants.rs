@@ -118,7 +118,7 @@ fn is(scope: &Scope, name: &str, table: Option<&str>) -> bool {
 pub struct Role {
     #[serde(default)]
     pub grants: Grants,
-    /// The id of the cluster that the role was copied from. Later copies from that cluster replace or drop it.
+    /// The id of the cluster that the role was copied from, if any. Later copies from there replace or drop the role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<String>,
 }
@@ -130,7 +130,7 @@ pub struct User {
     pub sha1: Option<[u8; 20]>,
     /// SHA256(SHA256(password)); `None` for the empty password.
     pub sha256: Option<[u8; 32]>,
-    /// Set by builds that predate privileges: the user had full access, and keeps it.
+    /// Whether the user has full access because it was created by a build that predates privileges.
     #[serde(default)]
     pub admin: bool,
     /// Privileges granted directly to the user.
@@ -141,14 +141,14 @@ pub struct User {
     /// Distinguishes the account from earlier and later ones of the same name. A cluster's initial accounts have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The id of the cluster that the account was copied from. Later copies from that cluster replace or drop it.
+    /// The id of the cluster that the account was copied from. Later copies from there replace or drop the account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<String>,
 }
 
 impl User {
-    /// The account identity that a session stores, such as `eve@10.%#10042`. It does not match a later account of the
-    /// same name.
+    /// The account identity that a session stores: `key` plus the account's id, such as `eve@10.%#10042`. It does not
+    /// match a later account of the same name.
     pub fn ticket(&self, key: &str) -> String {
         self.id.map_or_else(|| key.to_owned(), |id| format!("{key}#{id}"))
     }

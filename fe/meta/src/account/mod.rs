@@ -1,8 +1,8 @@
-//! Accounts: who may log in from where, their privileges, and what those allow. Pure.
+//! Accounts: who may log in from where, their privileges, and what those privileges allow. Pure.
 //!
-//! An account is a user name and a host pattern, such as `'eve'@'10.%'`. A user may have several, and the best match
-//! for the client's address is used. An account's privileges come from its own grants and its roles. Nothing here reads
-//! a clock or socket, so every frontend reaches the same decisions.
+//! An account is a user name and a host pattern, such as `'eve'@'10.%'`. A user may have several accounts, and the best
+//! match for the client's address is used. An account's privileges come from its own grants and its roles. Nothing here
+//! reads a clock or socket, so every frontend reaches the same decisions.
 //!
 //! Modules, bottom to top: `pattern`, `privilege` | `grants` | `rights` | this file.
 
@@ -169,12 +169,12 @@ pub struct Who {
     pub user: String,
     /// The address of the client, without its port.
     pub host: String,
-    /// The [`User::ticket`] of the authenticated account; if absent, the best match is used.
+    /// The [`User::ticket`] of the authenticated account. If `None`, the best match for `user` and `host` is used.
     pub account: Option<String>,
 }
 
 impl Who {
-    /// The key of the account that the password was checked against.
+    /// The [`AccountName::key`] of the account that the client authenticated as, if known.
     pub fn key(&self) -> Option<&str> {
         self.account.as_deref()?.split('#').next()
     }

@@ -46,7 +46,7 @@ impl<'a> Rights<'a> {
         Rights { parts: Vec::new() }
     }
 
-    /// The grants that these privileges consist of.
+    /// The grant sets that are combined here: the account's own, and those of its roles.
     pub fn parts(&self) -> &[&'a Grants] {
         &self.parts
     }
@@ -106,7 +106,7 @@ impl<'a> Rights<'a> {
     }
 }
 
-/// Whether a privilege makes objects visible. NODE and USAGE do not concern data.
+/// Whether a privilege makes databases and tables visible. NODE and USAGE do not, because they do not concern data.
 fn grants_visibility(privilege: &Privilege) -> bool {
     !matches!(privilege, Privilege::Node | Privilege::Usage)
 }

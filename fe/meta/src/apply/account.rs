@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 pub(super) fn change(state: &mut State, change: &AccountChange) -> Result<Outcome> {
     let outcome = apply(state, change)?;
-    // A local change detaches a copied account from its source cluster, so that a later copy does not undo it.
+    // Clear `copied_from`, so that a later copy from the source cluster does not undo this local change.
     if let Some(origin) = origin_of_changed(state, change) {
         *origin = None;
     }

@@ -1,4 +1,4 @@
-//! Records what a backup stored: its totals after the upload, and its place in the history when it finishes.
+//! Records a backup's totals after its upload, and adds the backup to its database's history when it finishes.
 
 use crate::catalog::job::BackupState;
 use crate::catalog::recycle_bin::Dropped;
@@ -7,7 +7,7 @@ use crate::state::State;
 use coffer_proto::ids::{JobId, PartitionId};
 use std::collections::BTreeSet;
 
-/// Called after each state change of a backup.
+/// Call after each state change of a backup: records its totals at SAVE_META, and its history entry at FINISHED.
 pub(super) fn after_step(state: &mut State, id: JobId) {
     let Some(job) = state.backups.get_mut(&id).filter(|_| state.rules >= feature_version::INCREMENTAL) else { return };
     if let BackupState::SaveMeta { manifests } = &job.state {

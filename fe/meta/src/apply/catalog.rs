@@ -103,7 +103,7 @@ pub(super) fn drop_table(state: &mut State, db: DbId, table: TableId) -> Result<
     Ok(Outcome::Done)
 }
 
-/// Truncate partitions. They get new ids too, so a load that is still open has the old ids and fails at commit.
+/// Replace partitions with empty ones that have new ids, so a load that is still open fails at commit.
 pub(super) fn truncate(
     state: &mut State,
     db: DbId,
@@ -264,8 +264,8 @@ pub(super) fn known_table_mut(state: &mut State, db: DbId, table: TableId) -> Re
     known_database_mut(state, db)?.tables.get_mut(&table).ok_or_else(|| error::unknown_table(&table.to_string()))
 }
 
-/// After TRUNCATE, allow renaming key columns again if the table has no rows, and thus no stored DELETE, either live or
-/// in the recycle bin.
+/// After TRUNCATE, clear `had_deletes` if the table is empty and has no partitions in the recycle bin. No stored DELETE
+/// then names a key column, so key columns may be renamed again.
 fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
     let is_empty = known_table(state, db, table)?.partitions.values().all(|one| one.committed_version == FIRST_VERSION);
     let in_bin = state.bin.values().any(|entry| entry.what.place().1 == Some(table));

@@ -65,7 +65,7 @@ pub(super) fn add_brokers(state: &mut State, name: &str, addresses: &[String]) -
     Ok(Outcome::Done)
 }
 
-/// Drop brokers. An empty `addresses` drops the name itself; listing all addresses leaves the name with none.
+/// Drop the brokers at `addresses`, keeping their group `name` even if empty. With no `addresses`, drop the group.
 pub(super) fn drop_brokers(state: &mut State, name: &str, addresses: &[String]) -> Result<Outcome> {
     let group = state.brokers.get_mut(name).ok_or_else(|| Error::not_found(format!("Unknown broker name({name})")))?;
     if let Some(address) = addresses.iter().find(|address| !group.addresses.contains(address)) {
@@ -234,7 +234,7 @@ mod tests {
         let mut free = Sample::new();
         free.ok(&drop(free.repository, false));
         assert!(free.state.repositories.is_empty());
-        // A cancelled job gets a limited time to clean up.
+        // While a cancelled job is cleaning up, the repository can be dropped only with `leave` set.
         let error = crate::catalog::job::JobError { kind: "CANCELLED".to_owned(), message: "user".to_owned() };
         sample.ok(&Command::CancelJob { job, error, now_ms: 1 });
         sample.refuses(&drop(sample.repository, false), ErrorKind::Conflict, "is being cleaned up in this repository");

@@ -20,7 +20,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
     if before.past.seen() != change.seen {
         return Err(Error::conflict(format!("table '{}' was changed concurrently; try again", known.name)));
     }
-    // DELETE conditions name key columns, and a DELETE may have committed after the rename was checked.
+    // Stored DELETEs name key columns, and one may have committed since the leader validated this rename.
     let keys = |schema: &Schema| {
         schema.columns.iter().filter(|column| column.key).map(|column| column.name.clone()).collect::<Vec<_>>()
     };
@@ -62,7 +62,7 @@ fn free_of_backup(state: &State, table: &Table) -> Result<()> {
     }
 }
 
-/// Give `with` the name of `table`. If `swap`, `table` gets the other name; otherwise it moves to the recycle bin.
+/// Give table `with` the name of `table`. Then `table` gets the old name of `with` if `swap`, or else is recycled.
 pub(super) fn replace(
     state: &mut State,
     db: DbId,

@@ -2,8 +2,8 @@
 //!
 //! A copy replaces a replica only if nothing was loaded since it was made: the copy has the partition's visible
 //! version, no commit is waiting to become visible, and the table has no open load, which would still write to the old
-//! replicas. So the copy has every acknowledged row, and no row is acknowledged on a removed replica. Swaps that fail
-//! these checks are skipped, and the leader copies again.
+//! replicas. So the copy has every acknowledged row, and no row is acknowledged on a removed replica. A replacement
+//! that fails these checks is skipped, and the leader copies again.
 //!
 //! A committed load may be waiting for a lost replica; the copy then has the committed version and lets the load become
 //! visible. Partitions in the recycle bin are also copied at the committed version.
@@ -91,7 +91,7 @@ enum Place {
     Bin(u64),
 }
 
-/// The location of the replica's partition, if the copy may replace the replica now.
+/// Check whether `swap` is safe to apply now. If so, returns the location of its partition.
 fn fits(state: &State, swap: &ReplicaSwap, busy: &Busy) -> Option<Place> {
     let leaves = swap.adds() || swap.lost || state.backends.get(&swap.from)?.decommissioned;
     let stays = !state.backends.get(&swap.to)?.decommissioned;
@@ -166,7 +166,7 @@ mod tests {
         Command::Drain(DrainChange::Decommission { backends: backends.to_vec(), on })
     }
 
-    /// Swaps that move a partition's replicas from the first backend to copies on the third, at `version`.
+    /// Commands that replace partition `name`'s replicas on the first backend with copies on the third, at `version`.
     fn swaps(sample: &Sample, name: &str, version: u64) -> Vec<ReplicaSwap> {
         let partition = sample.table().partition(name).unwrap();
         let (from, to) = (sample.backends[0], sample.backends[2]);

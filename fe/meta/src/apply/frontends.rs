@@ -46,7 +46,7 @@ pub(super) fn add(state: &mut State, addresses: &[(String, u16)], observer: bool
     Ok(Outcome::Done)
 }
 
-/// Let a frontend join. Only one process may use an id; its token identifies it.
+/// Let a frontend join as `id`. The first `token` claims the id, and processes with another token are refused.
 pub(super) fn join(state: &mut State, id: u64, token: &str) -> Result<Outcome> {
     let cluster = state.cluster_id.clone();
     let frontend = state.frontends.get_mut(&id).ok_or_else(|| unknown(id))?;

@@ -18,7 +18,7 @@ pub(super) fn restore(state: &mut State, restore: &GlobalRestore, now_ms: u64) -
     check_new("user", &restore.new_users, &next.users)?;
     next.roles.extend(restore.new_roles.clone().into_iter().chain(restore.replaced_roles.clone()));
     for (key, user) in restore.new_users.iter().chain(&restore.replaced_users) {
-        // A replaced account keeps its id and with it its sessions, one of which may be running this statement.
+        // A replaced account keeps its id so that its sessions stay valid; one of them may be running this statement.
         let id = next.users.get(key).map(|old| old.id).unwrap_or_else(|| Some(next.take_id()));
         let roles = user.roles.iter().filter(|role| next.is_role(role)).cloned().collect();
         next.users.insert(key.clone(), User { id, roles, ..user.clone() });

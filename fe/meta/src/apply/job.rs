@@ -1,6 +1,6 @@
 //! Backup jobs, and what all job types share: cancellation, cleanup and history.
 //!
-//! A job keeps its tables, and thus its claim on their tablets, until it is cleaned up.
+//! A job keeps its copy of its tables until it is cleaned up, which stops backends from deleting their tablets.
 
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::table::Table;
@@ -100,7 +100,7 @@ pub(super) fn check_tablets(state: &State, tablets: usize, verb: &str) -> Result
     )))
 }
 
-/// The current tables of a backup, each with only the requested partitions.
+/// Copies of the tables that `objects` names (all if it is empty), each with only the requested partitions.
 fn pinned_tables(
     database: &crate::catalog::database::Database,
     objects: &[(String, Vec<String>)],
@@ -145,7 +145,7 @@ pub(super) fn advance_backup(
     let job = backup_mut(state, id)?;
     in_state(id, job.state.name(), from)?;
     let (at, next) = (job.state.step(), to.step());
-    // A state may repeat for re-planning: snapshot holders or parts change when a backend is lost.
+    // These two states may repeat, because losing a backend changes the snapshot locations or the upload tasks.
     let replan = at == next && matches!(to, BackupState::UploadSnapshot { .. } | BackupState::Uploading { .. });
     let snapshot_again = matches!(to, BackupState::Snapshoting)
         && matches!(job.state, BackupState::UploadSnapshot { .. } | BackupState::Uploading { .. });
@@ -165,7 +165,7 @@ pub(super) fn advance_backup(
     Ok(Outcome::Done)
 }
 
-/// Add warnings about replicas that a backup skipped.
+/// Add warnings about the replicas that a backup skipped, ignoring duplicates.
 pub(super) fn warn_backup(state: &mut State, id: JobId, passed_over: &[String]) {
     let Ok(job) = backup_mut(state, id) else { return };
     for text in passed_over {
@@ -215,7 +215,7 @@ pub(super) fn cancel(state: &mut State, id: JobId, cause: &JobError, now_ms: u64
             (&mut job.times, &mut job.error)
         }
         JobMut::Restore(job) => {
-            // From COMMITTING onward the tables are already switched, so there is nothing left to cancel.
+            // From COMMITTING onward the restored tables are in the catalog, so there is nothing left to cancel.
             if job.state.is_over() || job.state == RestoreState::Committing {
                 return over(&job.label, job.state.name());
             }
@@ -277,9 +277,9 @@ pub(super) fn plan_sweep(state: &mut State, id: JobId, sweep: Sweep) -> Result<O
     Ok(Outcome::Done)
 }
 
-/// Mark a cancelled backup as not cleaned, so that a driver picks it up again and sweeps its repository.
+/// Mark a cancelled backup as not cleaned, so that the scheduler cleans up its repository objects a second time.
 pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
-    // A backup from before a metadata recovery may have finished without this state recording it.
+    // Skip backups from before a metadata recovery: one may have finished although this state says otherwise.
     if id.0 < state.recovery.epoch() {
         return Ok(Outcome::Done);
     }
@@ -294,8 +294,8 @@ pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Keep only the newest jobs of a database. Jobs that are running or still own data are always kept. Cancelled backups
-/// that may have leftovers in their repository have a separate limit.
+/// Keep only the newest ended jobs of a database. Jobs that are running or still own data are always kept. Cancelled
+/// backups that may have left objects in their repository have a separate limit.
 pub(super) fn forget_old_jobs(state: &mut State, db: DbId) {
     keep_newest(state, limits::MAX_SWEPT_JOBS_PER_DATABASE, |job| {
         job.database() == Some(db) && job.is_cleaned() && !job.is_done()
@@ -311,7 +311,7 @@ pub(super) fn keep_newest(state: &mut State, count: usize, matches: impl Fn(JobR
     state.remove_jobs(|job| old.contains(&job.id()));
 }
 
-/// Reject a command from a stale driver, which expects the job in another state.
+/// Fail unless the job's state `is` equals `expected`. This rejects commands based on an outdated view of the job.
 pub(super) fn in_state(id: JobId, is: &str, expected: &str) -> Result<()> {
     if is == expected { Ok(()) } else { Err(Error::conflict(format!("job {id} is {is}, not {expected}"))) }
 }
@@ -381,7 +381,7 @@ mod tests {
         let pinned = &sample.state.backups[&job].tables[0];
         assert_eq!(pinned.partitions.keys().copied().collect::<Vec<_>>(), [p1]);
         assert_eq!(pinned.partitions[&p1].visible_version, 2);
-        // The backup's claim on the tablets outlives the table.
+        // The backup keeps the tablets from being deleted, even after the table is dropped.
         sample.ok(&Command::DropTable { db: sample.db, table: sample.table });
         assert_eq!(sample.state.claimed_tablets().len(), 2);
     }

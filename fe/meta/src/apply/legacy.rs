@@ -7,13 +7,13 @@ use crate::error::{Error, Result};
 /// Maximum number of entries with the same kind, parent and name.
 const NAMESAKES: usize = 3;
 
-/// The same-named entries to evict for a new one, oldest first.
+/// The ids to evict to make room for a new same-named entry. `by_age` has `(drop time, id)` pairs, oldest first.
 pub(super) fn pushed_out(by_age: &[(u64, u64)]) -> Vec<u64> {
     let extra = (by_age.len() + 1).saturating_sub(NAMESAKES);
     by_age[..extra].iter().map(|(_, id)| *id).collect()
 }
 
-/// Reject exchanging a table's data while a committed load is not yet visible.
+/// Reject swapping a table's partition with a recycled one while a committed load is not yet visible.
 pub(super) fn free_of_loads(table: &Table) -> Result<()> {
     if table.partitions.values().all(Partition::is_settled) {
         return Ok(());

@@ -31,7 +31,7 @@ pub(super) fn recover(
         Dropped::Database(database) => recover_database(state, database, name)?,
         Dropped::Table { db, table } => recover_table(state, db, table, name)?,
         Dropped::Partition { db, table, partition } => {
-            // Log entries from earlier builds have no time, and never exchanged partitions.
+            // Log entries from earlier builds have `now_ms` 0, and must not swap partitions when they are replayed.
             if now_ms > 0 && known_table(state, db, table)?.partition_columns.is_empty() {
                 exchange(state, db, table, partition, name, now_ms)?;
             } else {
@@ -97,8 +97,8 @@ fn has_room(database: &Database) -> Result<()> {
     Err(Error::limit(format!("database '{}' has {most} tables, which is the limit", database.name)))
 }
 
-/// Recover the partition of an unpartitioned table, which must always have exactly one: the current partition moves to
-/// the bin, and the one that a restore replaced comes back.
+/// Recover the partition of an unpartitioned table. Such a table always has exactly one, so its current partition moves
+/// to the recycle bin in exchange for `partition`, which a restore had replaced.
 fn exchange(
     state: &mut State,
     db: DbId,
@@ -339,7 +339,7 @@ mod tests {
         assert_eq!(sample.table().partitions.len(), 2);
         sample.ok(&Command::JobCleaned { job });
         sample.ok(&drop);
-        // An erase planned before the database was recovered and dropped again does not remove it.
+        // An erase planned before the database was recovered and dropped again does not remove the new bin entry.
         sample.ok(&define(Definition::Erase { entries: vec![db.0], upto_ms: Some(0) }));
         assert_eq!(sample.state.bin.len(), 1);
         sample.ok(&define(Definition::Erase { entries: vec![db.0, 1], upto_ms: Some(1) }));

@@ -15,14 +15,14 @@ use coffer_ddl::properties::NEXT_ID;
 use coffer_proto::ids::{JobId, PartitionId, TransactionId};
 use std::collections::BTreeMap;
 
-/// An epoch's first id is the time in microseconds, so two imports of one export get different ids. A cluster issues far
-/// fewer than a million ids per second, and the ids stay exact in JSON until the year 2255.
+/// Converts the time to an epoch's first id, in microseconds, so that two imports of one export get different ids. A
+/// cluster issues far fewer than a million ids per second, and the ids stay exact in JSON until the year 2255.
 const IDS_PER_MS: u64 = 1_000;
 /// Number of ids to skip if the clock is behind the ids already issued.
 const IDS_SKIPPED: u64 = 1_000_000_000;
 
-/// Makes a state safe to use even though backends and repositories may hold the results of later changes. The offline
-/// tools call it when this frontend becomes the only one.
+/// Makes a recovered state safe to use, although backends and repositories may hold changes made after it was saved.
+/// The offline tools call this when they make a frontend the only one in its cluster.
 pub fn begin_epoch(state: &mut State, now_ms: u64) {
     use_rules(state, feature_version::KNOWN);
     let by_clock = now_ms.saturating_mul(IDS_PER_MS);
@@ -47,26 +47,26 @@ pub fn begin_epoch(state: &mut State, now_ms: u64) {
     };
 }
 
-/// End all running jobs. A backup may have finished after this state was saved, so none is cleaned up in its
-/// repository; PRUNE removes the leftovers of unfinished ones.
+/// End all running jobs. A backup may have finished after this state was saved, so no backup's objects are deleted from
+/// its repository; PRUNE removes the leftovers of unfinished backups.
 fn end_jobs(state: &mut State, now_ms: u64) {
     let message = "the metadata was recovered while the job was running. A backup may have finished all the same, see SHOW \
                    SNAPSHOT; otherwise submit the job again";
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message: message.to_owned() };
     for id in state.active_jobs().map(JobRef::id).collect::<Vec<JobId>>() {
-        // Fails for a restore that has already switched its tables and only has to clean up.
+        // Ignore the error for a restore that has already installed its tables and only has to clean up.
         let _ = cancel_job(state, id, &error, now_ms);
     }
     state.backups.values_mut().for_each(|backup| backup.sweep = Sweep::Over);
     for id in state.backups.values().filter(|backup| !backup.cleaned).map(|backup| backup.id).collect::<Vec<_>>() {
-        // Cannot fail, as the job has ended.
+        // `cleaned` cannot fail, because the job has ended.
         let _ = job::cleaned(state, id);
     }
 }
 
 fn abort_all(state: &mut State, loads: &[TransactionId], now_ms: u64) {
     for id in loads {
-        // This fails for a load that has been committed since.
+        // Ignore the error for a load that has committed in the meantime.
         let _ = transaction::abort(state, *id, "the metadata was recovered during the load; send it again", now_ms);
     }
 }
@@ -88,7 +88,7 @@ pub(super) fn settle(state: &mut State, settlement: &Settlement) -> Result<Outco
     Ok(Outcome::Done)
 }
 
-/// Rolls partitions forward, and moves AUTO_INCREMENT counters past the values that later loads may have taken.
+/// Advances the partitions in `moves` to their replicas' versions, and raises AUTO_INCREMENT counters past used ids.
 fn update_tables(state: &mut State, moves: &BTreeMap<PartitionId, &RollForward>, settlement: &Settlement) {
     let State { databases, bin, recovery, .. } = state;
     let epoch = recovery.epoch;
@@ -113,11 +113,11 @@ fn update_tables(state: &mut State, moves: &BTreeMap<PartitionId, &RollForward>,
     }
     for table in tables {
         for partition in table.partitions.values_mut() {
-            // The later versions may be DELETEs.
+            // The versions that a partition advances over may be DELETEs, so assume that they are.
             table.had_deletes |= advance(partition);
         }
         if let Some(next) = table.next_id().filter(|_| settlement.loaded.contains(&table.id)) {
-            // If users pushed the counter beyond the clock, the best available protection is a fixed margin.
+            // Jump to the clock-based `epoch`; if users pushed the counter beyond it, skip a fixed margin instead.
             let next = if next < epoch { epoch } else { next.saturating_add(IDS_SKIPPED) };
             table.properties.insert(NEXT_ID.to_owned(), next.to_string());
         }

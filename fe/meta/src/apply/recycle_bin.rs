@@ -1,8 +1,7 @@
 //! Moves objects into the recycle bin and erases them from it.
 //!
-//! Tablets of recycled objects stay claimed, so that backends keep them. Entries with the same name do not evict each
-//! other below a high limit: after several restores over one table, the original is still there, and it may be in no
-//! repository.
+//! Backends keep the tablets of recycled objects. Entries with the same name evict each other only at a high limit, so
+//! that after several restores over one table the original is still there; it may have no backup in any repository.
 
 use super::catalog::{free_to_drop, known_database, known_database_mut, known_table};
 use super::legacy;
@@ -31,8 +30,8 @@ pub(super) fn put(state: &mut State, what: Dropped, now_ms: u64) {
     state.bin.insert(what.id(), BinEntry { what, dropped_ms: now_ms });
 }
 
-/// Before a table takes a name, raise its AUTO_INCREMENT counter above those of other tables with that name: the one it
-/// replaces and those in the recycle bin. Their ids must not be reissued.
+/// Before a table takes a name, raise its AUTO_INCREMENT counter to the highest of the other tables with that name, so
+/// that their ids are not reissued. These are the table that it replaces and those in the recycle bin.
 pub(super) fn continue_ids(state: &State, db: DbId, table: &mut Table) {
     let Some(own) = table.next_id().filter(|_| state.rules >= feature_version::RECOVERY) else { return };
     let Some(database) = state.databases.get(&db) else { return };
@@ -93,7 +92,7 @@ pub(super) fn erase(state: &mut State, entries: &[u64], upto_ms: Option<u64>) ->
     Ok(Outcome::Done)
 }
 
-/// Remove entries and their recycled children. A database's transactions are removed too.
+/// Remove `entries` from the bin, with the entries of their tables and partitions and a database's transactions.
 fn forget(state: &mut State, entries: &[u64]) {
     for id in entries {
         let Some(entry) = state.bin.remove(id) else { continue };
@@ -106,19 +105,19 @@ fn forget(state: &mut State, entries: &[u64]) {
     }
 }
 
-/// Partitions with loads that are not visible, and their visible versions.
+/// The visible version of each partition in `what` that has committed loads that are not visible yet.
 pub(super) fn behind(what: &Dropped) -> BTreeMap<PartitionId, u64> {
     let behind = what.partitions().filter(|partition| !partition.is_settled());
     behind.map(|partition| (partition.id, partition.visible_version)).collect()
 }
 
-/// Like [`behind`], for all entries in the bin.
+/// Like [`unpublished_partitions`], for all entries in the bin.
 pub(super) fn all_behind(state: &State) -> BTreeMap<PartitionId, u64> {
     state.bin.values().flat_map(|entry| behind(&entry.what)).collect()
 }
 
-/// The behaviour before [`feature_version::WHOLE_BIN`]: an object that a restore replaced was lost if it had an
-/// unpublished load. Returns a job warning for each lost object.
+/// Recycle the objects that a restore replaced, as before [`feature_version::WHOLE_BIN`]: an object with an unpublished
+/// load is lost instead. Returns a job warning for each lost object.
 pub(super) fn legacy_recycle(state: &mut State, gone: Vec<Dropped>, now_ms: u64) -> Vec<String> {
     let (back, lost): (Vec<Dropped>, Vec<Dropped>) = gone.into_iter().partition(is_settled);
     back.into_iter().for_each(|one| put(state, one, now_ms));

@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::limits;
 use crate::state::State;
 
-/// Merge properties (an empty value removes one) and limits into a repository.
+/// Merge the properties and rate limits of `change` into a repository. An empty value removes a property.
 pub(super) fn alter(state: &mut State, change: &AlteredRepository) -> Result<Outcome> {
     let found = state.repositories.get_mut(&change.repository);
     let repository = found.ok_or_else(|| Error::not_found("Repository does not exist"))?;
@@ -27,7 +27,7 @@ pub(super) fn alter(state: &mut State, change: &AlteredRepository) -> Result<Out
     Ok(Outcome::Done)
 }
 
-/// Change the rate limits of the brokers with this name; all of them if `addresses` is empty.
+/// Change the rate limits of the brokers at `addresses` in group `name`, or of the whole group if none is listed.
 pub(super) fn alter_brokers(
     state: &mut State,
     name: &str,

@@ -1,4 +1,4 @@
-//! Restore jobs: assigns ids to the plan, and switches all restored tables atomically in one log entry.
+//! Restore jobs: assigns ids to the planned tables, and installs them all atomically in one log entry (the *switch*).
 
 use super::catalog::known_database;
 use super::job::{check_tablets, forget_old_jobs, in_state, invalid_transition, unknown};
@@ -106,7 +106,7 @@ fn check_target(state: &State, target: &RestoreTarget) -> Result<()> {
     Ok(())
 }
 
-/// Check that the table that a target extends or replaces exists; for a new table, that its name is unused.
+/// Check that the table that `target` extends or replaces exists, or for a new table that its name is unused.
 fn free_place(database: &Database, target: &RestoreTarget) -> Result<()> {
     let name = &target.table.name;
     match target.into.or(target.replaces) {
@@ -125,7 +125,7 @@ fn free_for_view(database: &Database, target: &RestoreView) -> Result<()> {
     Ok(())
 }
 
-/// The target with new ids, in order: table, then each partition followed by its tablets.
+/// A copy of `target` with new ids, assigned in order: the table, then each partition followed by its tablets.
 fn with_ids(state: &mut State, target: &RestoreTarget) -> RestoreTarget {
     let id = target.into.unwrap_or_else(|| TableId(state.take_id()));
     let mut tablets = Vec::new();
@@ -139,7 +139,7 @@ fn with_ids(state: &mut State, target: &RestoreTarget) -> RestoreTarget {
         }
         partitions.insert(made.id, made);
     }
-    // `check_target` has seen that every index is in range.
+    // `check_target` has verified that every index is in range.
     let sources = target.sources.iter().map(|(index, source)| (tablets[index.0 as usize], *source)).collect();
     let table = Table { id, partitions, ..target.table.clone() };
     RestoreTarget { table, into: target.into, sources, replaces: target.replaces }
@@ -174,7 +174,7 @@ pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep,
     Ok(Outcome::Done)
 }
 
-/// Install all targets atomically.
+/// Install all of the job's restored tables and views in the catalog, atomically.
 fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
@@ -191,7 +191,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let mut warnings = Vec::new();
     for mut target in targets {
         let restored: Vec<PartitionId> = target.table.partitions.keys().copied().collect();
-        // A mirror follows its source, which drops the same partitions, so they are not exempt from retention.
+        // Turn off partition retention if it would drop restored partitions, unless a `mirror` must match its source.
         let mut spare = |table: &mut Table| {
             warnings.extend(
                 (!options.mirror).then(|| partition_retention::spare_restored(table, &restored, now_ms)).flatten(),
@@ -243,7 +243,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     dispose(state, id, gone, now_ms)
 }
 
-/// Erase the objects that the catalog switch removed, or move them to the recycle bin.
+/// Erase the objects that a restore replaced or dropped, or move them to the recycle bin.
 fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (options, database) = (&job.options, known_database(state, job.db)?);
@@ -274,8 +274,8 @@ fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Res
     Ok(())
 }
 
-/// Whether a standby would lose data that did not come from its source: this is its first restore, or it was opened and
-/// loaded since the last one. A switch gives a table and its partitions the same timestamp, which any load changes.
+/// Whether `gone` has data that a standby did not get from its source: this is its first restore, or it was loaded
+/// since the last one. A restore gives a table and its partitions equal timestamps, and any load changes them.
 fn is_own_data(database: &Database, gone: &[Dropped]) -> bool {
     let was_loaded = |one: &Dropped| {
         let Dropped::Table { table, .. } = one else { return false };
@@ -291,13 +291,13 @@ fn prepare_for(existing: &mut Table, restored: &Table, rules: u32) {
     if let Some((here, there)) = existing.next_id().zip(restored.next_id()) {
         existing.properties.insert(coffer_ddl::properties::NEXT_ID.to_owned(), here.max(there).to_string());
     }
-    // If the stored columns differ, the backends have already rewritten the files for this table.
+    // Merge the column histories, unless the stored columns differ: then backends have already rewritten the files.
     if rules < feature_version::COLUMN_HISTORY || existing.schema.first_storage_mismatch(&restored.schema).is_none() {
         existing.schema.take_files_of(&restored.schema);
     }
 }
 
-/// Whether the tables and views still fit into the database.
+/// Check that the restored tables and views still fit the database. `alone` means that no old partition is kept.
 fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[RestoreView], alone: bool) -> Result<()> {
     for target in targets {
         free_place(database, target).map_err(|error| match target.into.or(target.replaces) {
@@ -311,7 +311,7 @@ fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[Restore
     views.iter().try_for_each(|target| free_for_view(database, target))
 }
 
-/// Hands the objects that the switch removed to the job for erasure, bypassing the recycle bin.
+/// Hands the objects that a restore replaced or dropped to its job for erasure, bypassing the recycle bin.
 fn purge(state: &mut State, id: JobId, gone: Vec<Dropped>) {
     let mut purged: BTreeMap<TableId, Table> = BTreeMap::new();
     for one in gone {
@@ -334,7 +334,7 @@ fn purge(state: &mut State, id: JobId, gone: Vec<Dropped>) {
     }
 }
 
-/// The warning for a replaced object whose load stayed unpublished while the leader waited (see `job::restore`).
+/// The warning for a replaced object with a committed load that did not become visible while the restore waited.
 fn unpublished_load_warning(gone: &Dropped) -> String {
     format!(
         "{} '{}', which the restore replaced or dropped, is in the recycle bin with a load that too few of its \
@@ -344,7 +344,7 @@ fn unpublished_load_warning(gone: &Dropped) -> String {
     )
 }
 
-/// The target with all replica moves applied.
+/// A copy of `target` with its replicas on the backends that `job.moves` assigns them to.
 fn placed(job: &RestoreJob, target: &RestoreTarget) -> RestoreTarget {
     let mut target = target.clone();
     if !job.moves.is_empty() {
@@ -359,7 +359,7 @@ fn is_among(partitions: &Map<PartitionId, Partition>, name: &str) -> bool {
     partitions.values().any(|partition| partition.name.eq_ignore_ascii_case(name))
 }
 
-/// Check a table that may have changed since the submit: same columns, and no overlapping partitions.
+/// Check that `existing` still has the target's columns and, unless `alone`, keeps no overlapping partition.
 fn check_still_compatible(existing: &Table, target: &RestoreTarget, alone: bool) -> Result<()> {
     let changed = |what: &str| {
         let name = &existing.name;
@@ -386,8 +386,8 @@ fn check_still_compatible(existing: &Table, target: &RestoreTarget, alone: bool)
     Ok(())
 }
 
-/// Move a lost backend's replicas to other backends. Once activation has begun it is too late to download again, so the
-/// remaining replicas must suffice.
+/// Move a restore's replicas from the lost backend `from` to other backends. In COMMIT it is too late to download
+/// again, so `to` must be empty and the remaining replicas must suffice.
 pub(super) fn move_replicas(
     state: &mut State,
     id: JobId,
@@ -444,8 +444,8 @@ pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32], bytes: 
     Ok(Outcome::Done)
 }
 
-/// Return from COMMIT to DOWNLOADING. No table is switched yet, and tablets that other tasks activated stay claimed by
-/// the job.
+/// Return from COMMIT to DOWNLOADING, with the parts in `done` still finished. This is safe because no table is
+/// installed yet, and the job keeps the tablets that are already active from being deleted.
 pub(super) fn download_again(state: &mut State, id: JobId, done: &[u32]) -> Result<Outcome> {
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
     in_state(id, job.state.name(), RestoreState::Commit.name())?;

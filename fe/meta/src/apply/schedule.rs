@@ -116,13 +116,13 @@ pub(super) fn insert<'a>(state: &'a mut State, id: &str, spec: &ScheduleSpec, no
     known(state, id)
 }
 
-/// Gives each schedule a ledger that covers the snapshots it has taken so far.
+/// Gives each schedule a [`Ledger`] (record of its snapshots) that covers the snapshots it has taken so far.
 pub(super) fn open_ledgers(state: &mut State) {
     let ledger = |schedule: &Schedule| Ledger { inherited: schedule.sequence, ..Ledger::default() };
     state.ledgers = state.schedules.iter().map(|(id, schedule)| (id.clone(), ledger(schedule))).collect();
 }
 
-/// Applies `change` to a schedule's ledger. Does nothing before feature version 10, which introduced ledgers.
+/// Applies `change` to a schedule's [`Ledger`]. Does nothing before feature version 10, which introduced ledgers.
 fn with_ledger(state: &mut State, id: &str, change: impl FnOnce(&mut Ledger)) {
     if let Some(ledger) = state.ledgers.get_mut(&id.to_owned()) {
         change(ledger);
@@ -165,7 +165,7 @@ pub(super) fn pause_for_recovery(state: &mut State) {
 }
 
 fn alter(schedule: &mut Schedule, timing: Option<&Timing>, properties: &BTreeMap<String, String>, now_ms: u64) {
-    // A script that keeps setting the same interval must not keep postponing the next run.
+    // Ignore an unchanged timing, or a script that keeps setting it would keep postponing the next run.
     let timing = timing.filter(|timing| **timing != schedule.spec.timing);
     if let Some(timing) = timing {
         schedule.spec.timing = timing.clone();
@@ -223,7 +223,7 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     Ok(Outcome::Created(job))
 }
 
-/// Records whether a scheduled backup has any row left after its DELETEs.
+/// Records in the schedule's [`Ledger`] whether DELETEs have removed every row of a scheduled backup.
 pub(super) fn record_rows(state: &mut State, id: JobId, counts: &Counts) {
     let Some(job) = state.backups.get(&id) else { return };
     let ledger = job.schedule.as_ref().and_then(|run| state.ledgers.get_mut(&run.id));
@@ -257,11 +257,11 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
     record_success(schedule, &database, success);
 }
 
-/// Makes retention and verification due.
+/// Records a successful backup of `database`, and makes the schedule's retention and verification due.
 fn record_success(schedule: &mut Schedule, database: &str, success: Success) {
     let Some(target) = schedule.targets.get_mut(database) else { return };
     (target.success, target.error) = (Some(success), None);
-    // Without a retention policy, the pass only clears the previous error.
+    // Run retention even without a policy if an earlier run failed, just to clear that error.
     target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();
     schedule.rotation.backups += u64::from(schedule.spec.verifies());
 }

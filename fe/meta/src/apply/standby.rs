@@ -36,8 +36,8 @@ pub(super) fn alter_if(
     }
 }
 
-/// Sets database properties. A restore is checked only when it starts, so the read-only and standby flags cannot change
-/// while one can still modify the database.
+/// Sets database properties. A restore is checked against the read-only and standby flags only when it starts, so those
+/// flags cannot change while a restore can still modify the database.
 pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<String, String>) -> Result<Outcome> {
     if state.rules < feature_version::STANDBY {
         return catalog::set_database(state, db, properties);
@@ -74,7 +74,7 @@ fn add_labels(state: &mut State, db: DbId, labels: &[String]) -> Result<Outcome>
     if !database.is_standby() {
         return Err(Error::conflict(format!("Cannot add load labels: database '{}' is not a standby", database.name)));
     }
-    // The running restore would activate labels of loads that its snapshot lacks.
+    // A running restore would activate the new labels, although its snapshot lacks their loads.
     check_no_restore(state, database)?;
     let new = labels.iter().filter(|label| !database.pending_labels.contains_key(label)).count();
     if database.pending_labels.len() + new > limits::MAX_PENDING_LABELS {
@@ -90,7 +90,7 @@ fn add_labels(state: &mut State, db: DbId, labels: &[String]) -> Result<Outcome>
     Ok(Outcome::Done)
 }
 
-/// Runs in the entry that switches a restore's tables, so a standby's rows, labels and recovery point change together.
+/// Updates a standby's load labels and snapshot properties, in the same log entry that installs the restored tables.
 pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
     let Some(job) = state.restores.get(&job).filter(|_| state.rules >= feature_version::STANDBY) else { return };
     let Some(database) = state.databases.get_mut(&job.db).filter(|database| database.is_standby()) else { return };

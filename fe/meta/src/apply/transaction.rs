@@ -70,14 +70,14 @@ pub(super) fn begin(
     Ok(Outcome::Created(id.0))
 }
 
-/// The restore that blocks loads into every partition of a table. Partly blocked loads are checked at commit.
+/// A restore that blocks loads, if every partition of `table` is blocked. Other cases are checked at commit.
 fn blocking_restore<'a>(state: &'a State, table: &Table) -> Option<&'a crate::catalog::job::RestoreJob> {
     let mut jobs = table.partitions.values().map(|partition| state.restore_over(table.id, partition));
     let first = jobs.next()??;
     jobs.all(|job| job.is_some()).then_some(first)
 }
 
-/// The partitions and tablets that received rows, and the backends that missed theirs.
+/// The partitions and tablets that received rows, and the backends that did not receive their share.
 pub(super) struct LoadTargets<'a> {
     pub partitions: &'a [PartitionId],
     pub tablets: &'a [TabletId],
@@ -196,7 +196,7 @@ pub(super) fn commit(
 }
 
 /// Commits a DELETE as versions without rows that hide the matching older rows. The predicate refers to columns by
-/// name, so the commit is refused if the schema has changed since `seen`.
+/// name, so the commit is refused if the table's schema fingerprint no longer equals `seen`.
 pub(super) fn commit_delete(
     state: &mut State,
     id: TransactionId,
@@ -270,7 +270,7 @@ pub(super) fn abort(state: &mut State, id: TransactionId, reason: &str, now_ms: 
             transaction.state = TransactionState::Aborted { reason: reason.to_owned(), at_ms: now_ms };
             if transaction.creates_table {
                 let (db, table) = (transaction.db, transaction.table);
-                // The drop is refused if the table is gone or a job uses it. The abort succeeds either way.
+                // Ignore the error if the table is gone or a job uses it; the abort succeeds either way.
                 let _ = super::catalog::drop_table(state, db, table);
             }
             Ok(Outcome::Done)
@@ -304,8 +304,8 @@ fn has_unpublished_version(versions: &[(PartitionId, u64)], behind: &BTreeMap<Pa
     versions.iter().any(|(partition, version)| behind.get(partition).is_some_and(|visible| visible < version))
 }
 
-/// Reopens the loads that became visible while these partitions were in the recycle bin, so that the recovered
-/// partitions publish them too.
+/// Returns to COMMITTED the loads that became visible while the partitions in `behind` were in the recycle bin, so that
+/// the loads are published to the recovered partitions too.
 pub(super) fn reopen_for_recovered(state: &mut State, behind: &BTreeMap<PartitionId, u64>) {
     if behind.is_empty() {
         return;
@@ -456,7 +456,7 @@ mod tests {
         let kept = &sample.state.transactions[&load];
         assert_eq!((kept.deadline_ms, kept.precommitted_ms, kept.state.is_open()), (99, 15, true));
         assert_eq!(sample.table().partitions[&p1].committed_version, 1);
-        // The commit uses the precommit's partitions and ignores its own.
+        // The commit uses the partitions recorded by the precommit, and ignores those in the commit command.
         assert_eq!(sample.ok(&commit(load, vec![])), Outcome::Versions(vec![(p1, 2)]));
         let done = &sample.state.transactions[&load];
         assert_eq!((&done.tablets[..], &done.missed[..]), (&[TabletId(7)][..], &[BackendId(9)][..]));

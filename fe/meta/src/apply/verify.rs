@@ -90,7 +90,7 @@ fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
     Ok(job)
 }
 
-/// Call after any job has ended; does nothing unless it is a VERIFY or REPAIR job.
+/// Record an ended job's result in its repository's health and its schedule. Only affects VERIFY and REPAIR jobs.
 pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let Some(job) = state.verifications.get(&id).cloned() else { return };
     let at_ms = job.times.finished;
@@ -106,7 +106,7 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
             (None, error) => Some(format!("was cancelled: {}", error.as_ref().map_or("", |error| &error.message))),
         };
         schedule.verify_error = problem.map(|problem| Failure::new(&format!("job {id} {problem}"), at_ms));
-        // Only a finished job advances the rotation, so a cancelled job's packs are checked again.
+        // Only a finished job advances the schedule's pack position, so a cancelled job's packs are checked again.
         if let (Some(_), Share::Turn { last, .. }) = (&job.result, job.spec.share) {
             let rotation = &mut schedule.rotation;
             rotation.position = last.wrapping_add(1);

@@ -14,7 +14,7 @@ use coffer_proto::ids::DbId;
 pub(super) fn check(state: &State, command: &Command) -> Result<()> {
     match command {
         Command::CreateRestore(new) => check_restore(state, new),
-        // A client that retries must learn that its load already exists.
+        // If the label exists, let `begin` report that instead, so that a retrying client learns that its load exists.
         Command::BeginTransaction { db, label, .. } => {
             state.check_writable(*db).or_else(|refusal| state.transaction_by_label(*db, label).map(drop).ok_or(refusal))
         }
@@ -22,8 +22,8 @@ pub(super) fn check(state: &State, command: &Command) -> Result<()> {
     }
 }
 
-/// A standby accepts only its owner's restores, and other databases reject those: a late one would otherwise overwrite
-/// a database that has been opened for writes.
+/// A standby accepts only restores that name its `standby_owner`. Other databases reject such restores, because a late
+/// one would overwrite a former standby that has been opened for writes.
 fn check_restore(state: &State, new: &NewRestore) -> Result<()> {
     match (new.standby_owner(), state.databases.get(&new.db)) {
         (Some(owner), Some(database)) => check_owner(database, owner),

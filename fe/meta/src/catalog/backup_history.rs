@@ -1,7 +1,7 @@
 //! The recent successful backups of a database: the bases of its next incremental backup.
 //!
-//! A record also proves lineage. It is part of this state, so its snapshot was taken from an ancestor of this state. A copied
-//! or rolled-back cluster may issue the same ids and versions again, but it has no record of the other branch's backups.
+//! A record also proves that its snapshot was taken from an earlier state of this same cluster. A copied or rolled-back
+//! cluster may issue the same ids and versions again, but has no record of the backups of the diverged history.
 
 use crate::catalog::cluster::Repository;
 use crate::catalog::job::BackupJob;
@@ -9,29 +9,29 @@ use coffer_proto::ids::{JobId, PartitionId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Maximum repositories in the history, and thus maximum long-lived compaction boundaries per tablet.
+/// Maximum repositories in the history. Each one can keep a compaction boundary in every tablet for a long time.
 const MAX_REPOSITORIES: usize = 8;
-/// Backups per repository that are remembered in case newer ones are dropped.
+/// Number of backups remembered per repository, as fallback bases in case newer snapshots are dropped.
 const RECENT_BACKUPS: usize = 8;
 /// Maximum records per repository, including older backups that are still the newest of some partition.
 const MAX_BACKUPS: usize = 256;
-/// A backup stops being a compaction boundary after this time.
+/// After this long, compaction may merge across the versions that a backup stored.
 const BOUNDARY_LIFETIME_MS: u64 = 35 * 86_400_000;
 
 /// A finished backup with rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastBackup {
     pub job: JobId,
-    /// Its repository, which may have been dropped since.
+    /// The backup's repository, which may have been dropped since.
     pub repository: RepositoryId,
-    /// The repository's folder, which identifies it if it is dropped and created again.
+    /// The repository's storage path, which identifies the repository even if it is dropped and created again.
     pub folder: String,
     pub label: String,
     pub timestamp: String,
-    /// Distinguishes the snapshot from another one with the same label and timestamp.
+    /// The job's pack prefix, which distinguishes the snapshot from another one with the same label and timestamp.
     pub pack_prefix: String,
-    /// False if the backends' rows may come from a diverged history, so that only files with equal hashes may be
-    /// reused.
+    /// Whether equal tablet ids and versions still imply equal rows. If false, as after a metadata recovery, only files
+    /// with equal hashes may be reused.
     pub same_lineage: bool,
     pub finished_ms: u64,
     /// Number of backups to this repository so far that contained changes.
@@ -60,8 +60,8 @@ impl BackupHistory {
         self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder).cloned().collect()
     }
 
-    /// Whether the snapshot was certainly not taken by this cluster state: it has no record, although the repository's
-    /// records are complete for its time.
+    /// Whether this cluster certainly did not take the given snapshot: the history has no record of it, although the
+    /// records for `repository` are complete back to `timestamp`.
     pub fn lacks(&self, repository: &Repository, label: &str, timestamp: &str) -> bool {
         let folder = folder(repository);
         let recent = self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder);
@@ -69,13 +69,13 @@ impl BackupHistory {
             && !self.0.iter().any(|past| past.label == label && past.timestamp == timestamp)
     }
 
-    /// The version of a partition that was last backed up to each repository.
+    /// The compaction boundaries of `partition`: the version last backed up to each repository, unless it has expired.
     pub fn boundaries(&self, partition: PartitionId, now_ms: u64) -> impl Iterator<Item = u64> {
         let current = self.0.iter().filter(move |past| now_ms.saturating_sub(past.finished_ms) < BOUNDARY_LIFETIME_MS);
         current.filter_map(move |past| past.versions.get(&partition).copied())
     }
 
-    /// Limits reuse from these backups to files with equal hashes.
+    /// Clears `same_lineage` in all records, so that later backups reuse only files with equal hashes.
     pub fn break_lineage(&mut self) {
         self.0.iter_mut().for_each(|past| past.same_lineage = false);
     }

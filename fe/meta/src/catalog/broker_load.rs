@@ -10,11 +10,11 @@ pub struct BrokerLoadJob {
     /// The user who submitted the job.
     pub user: String,
     pub comment: String,
-    /// The share of rows that may be filtered, as a decimal number.
+    /// The maximum fraction of rows that may be rejected as invalid, as a decimal number.
     pub max_filter_ratio: String,
     /// When the files were listed and reading began, in milliseconds; 0 while the job is pending.
     pub started_ms: u64,
-    /// How many readers share the files.
+    /// The number of parallel readers among which the files are divided.
     pub readers: u64,
     pub files: u64,
     /// Total size of the files.

@@ -37,8 +37,8 @@ pub struct Frontend {
     /// Whether the frontend replicates the log without voting.
     pub observer: bool,
     pub added_ms: u64,
-    /// The join token from the metadata directory of the process that claimed this id; `None` until one joins. No other
-    /// process may claim the id, because it would not know the first one's votes.
+    /// The join token from the metadata directory of the process that claimed this id; `None` until a process joins. No
+    /// other process may claim the id, because it would not know which Raft votes the first one cast.
     pub token: Option<String>,
 }
 

@@ -7,24 +7,24 @@ use coffer_proto::ids::{DbId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// With the value `true`, the database refuses writes.
+/// Property key: if its value is `true`, the database refuses writes.
 pub const READ_ONLY: &str = "read_only";
-/// With the value `true`, the database refuses all writes except the restores of its owner.
+/// Property key: if its value is `true`, the database refuses all writes except restores by its [`STANDBY_OWNER`].
 pub const STANDBY: &str = "standby";
-/// A property of both a standby and a RESTORE. The restore is accepted only if the two are equal.
+/// Property key on a standby database and on a RESTORE. The standby accepts the restore only if the values are equal.
 pub const STANDBY_OWNER: &str = "standby_owner";
 /// The label of the snapshot that a standby holds.
 pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
 /// The timestamp of the snapshot that a standby holds.
 pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
-/// Records that a cutover verified a copy of this read-only database. Removed when the database becomes writable.
+/// Property key set once a migration has verified its copy of this read-only database. Removed when writes resume.
 pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
-/// Prefix of the property in which a migration records its last pass.
+/// Prefix of the property in which a migration records its latest copy of this database.
 const COPIED_PREFIX: &str = "cofferctl.copied.";
 /// `cofferctl migrate` keeps its state in properties with this prefix.
 const MIGRATION_PREFIX: &str = "cofferctl.";
 
-/// The properties that belong in a snapshot: all but those that describe the role of this copy of the database.
+/// The properties to store in a snapshot: all except this copy's read-only, standby and migration state.
 pub fn portable(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_local = |key: &str| {
         [READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP].contains(&key)
@@ -50,7 +50,7 @@ pub struct Database {
     /// Database properties. `replication_num` and `replication_allocation` are the defaults for its tables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
-    /// For a standby, the labels of the loads contained in its next restore.
+    /// For a standby, the labels of the source's loads that its next restore will contain.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub pending_labels: Map<String, ()>,
 }
@@ -80,7 +80,7 @@ impl Database {
         self.properties.keys().any(|key| key.starts_with(COPIED_PREFIX))
     }
 
-    /// Whether a cutover has moved this database to another cluster and left it read-only.
+    /// Whether a completed migration has moved this database to another cluster and left it read-only here.
     pub fn has_moved(&self) -> bool {
         self.is_read_only() && self.properties.contains_key(MOVED_TO)
     }

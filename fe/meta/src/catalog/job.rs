@@ -12,18 +12,18 @@ use std::collections::BTreeMap;
 /// Why a job failed or was cancelled. Only the first cause is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobError {
-    /// `coffer_stdx::ErrorKind` name.
+    /// The name of the `coffer_stdx::ErrorKind`.
     pub kind: String,
     pub message: String,
 }
 
-/// The time of each job milestone, in milliseconds; 0 until it is reached.
+/// When each job milestone was reached, in Unix milliseconds; 0 until then.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTimes {
     pub created: u64,
-    /// When the metadata was read and the restore planned. Restores only.
+    /// When the snapshot's metadata was read and the restore planned. Restores only.
     pub meta_prepared: u64,
-    /// When all snapshots were taken (backup) or all backends were prepared (restore).
+    /// When all backends had hard-linked their files (backup) or prepared their directories (restore).
     pub snapshot_finished: u64,
     /// When the upload (backup) or download (restore) finished.
     pub transfer_finished: u64,
@@ -52,14 +52,14 @@ pub struct BackupJob {
     /// The schedule that started the job, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduledRun>,
-    /// The selected tables and partitions as of submission, which pins their versions. Cleared when the job ends.
+    /// The selected tables and partitions as of submission, with the versions to back up. Cleared when the job ends.
     pub tables: Vec<Table>,
     /// The selected views as of submission.
     #[serde(default)]
     pub views: Vec<View>,
     pub state: BackupState,
     pub times: JobTimes,
-    /// Bytes in the snapshots, as far as known.
+    /// Total size of the backed-up files, as far as known.
     pub bytes: u64,
     pub files: u64,
     pub rows: u64,
@@ -67,10 +67,10 @@ pub struct BackupJob {
     pub error: Option<JobError>,
     /// Whether the job's files have been removed from the backends and, if it was cancelled, from the repository.
     pub cleaned: bool,
-    /// `content = metadata_only`: tables without their rows.
+    /// `content = metadata_only`: the job backs up table definitions without rows.
     #[serde(default)]
     pub metadata_only: bool,
-    /// `type = incremental`.
+    /// `type = incremental`: the job reuses blobs of earlier snapshots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incremental: bool,
     /// Whether ON or EXCLUDE left out part of the database.
@@ -88,7 +88,7 @@ pub struct BackupJob {
     /// For a cancelled job, the state of the follow-up sweep of its repository.
     #[serde(default)]
     pub sweep: Sweep,
-    /// Milliseconds of the timeout used so far, as recorded by successive leaders, each with its own clock.
+    /// Milliseconds of the timeout used so far. Each leader measures its share with its own clock and adds it.
     #[serde(default)]
     pub used_ms: u64,
 }
@@ -100,7 +100,7 @@ pub enum Sweep {
     /// No sweep is scheduled.
     #[default]
     No,
-    /// A sweep is due at this time, in milliseconds since the epoch.
+    /// A sweep is due at this time, in Unix milliseconds.
     At(u64),
     /// The sweep is complete and no objects can remain.
     Over,
@@ -111,7 +111,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl BackupJob {
-    /// The partitions whose files the job backs up: those that have had at least one load.
+    /// The partitions whose files the job backs up: those with at least one load, and none under `metadata_only`.
     pub fn loaded_partitions(&self) -> impl Iterator<Item = (&Table, &Partition)> {
         let tables = self.tables.iter().filter(|_| !self.metadata_only);
         let all = tables.flat_map(|table| table.partitions.values().map(move |partition| (table, partition)));
@@ -154,18 +154,18 @@ impl BackupJob {
 /// The states of a backup job, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupState {
-    /// Accepted, versions pinned.
+    /// The job is accepted, and the partition versions to back up are fixed.
     Pending,
     /// Backends hard-link the tablets' files.
     Snapshoting,
-    /// All snapshots exist, and the backend that holds each tablet's snapshot is recorded.
+    /// Every tablet is hard-linked, and the backend that holds its links is recorded.
     UploadSnapshot {
         /// Tablets by backend.
         holders: Vec<(BackendId, Vec<TabletId>)>,
     },
     /// Upload tasks run.
     Uploading {
-        /// The upload tasks by number, which is also the number of the manifest part.
+        /// The upload tasks by number. Each task writes the manifest part with the same number.
         parts: BTreeMap<u32, UploadPart>,
     },
     /// All data is uploaded; `__meta` is being written.
@@ -180,7 +180,7 @@ pub enum BackupState {
         /// File name of `__meta`.
         meta: String,
     },
-    /// The snapshot exists.
+    /// The snapshot is committed in the repository.
     Finished,
     /// Failed or cancelled, see `error`.
     Cancelled,
@@ -198,10 +198,10 @@ pub struct UploadPart {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestPart {
     pub name: String,
-    /// Size of the file.
+    /// Size of the manifest part itself.
     pub bytes: u64,
     pub tablets: u64,
-    /// Total size of the listed blobs.
+    /// Total size of the blobs that the part lists.
     pub data_bytes: u64,
     /// The part of `data_bytes` that earlier backups uploaded.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -223,7 +223,7 @@ pub struct RestoreJob {
     pub repository: RepositoryId,
     /// The repository's name when the job was submitted.
     pub repository_name: String,
-    /// RestoreObjs, as JSON text for SHOW.
+    /// The RestoreObjs column of SHOW RESTORE, as JSON text.
     pub objects: String,
     /// The statement's properties.
     pub properties: BTreeMap<String, String>,
@@ -263,10 +263,10 @@ pub struct RestoreJob {
     /// Milliseconds of the timeout used so far; see [`BackupJob::used_ms`].
     #[serde(default)]
     pub used_ms: u64,
-    /// Where the bytes of each finished download task came from. Summed into one entry at the end.
+    /// Where the bytes of each finished download task came from. Summed into one entry when the job ends.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<u32, RestoredBytes>,
-    /// The tables removed by the catalog switch under `purge_replaced`. The job keeps their tablets until running
+    /// The tables that the job replaced or dropped under `purge_replaced`. The job keeps their tablets until running
     /// queries have had time to end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub purged: Vec<Table>,
@@ -279,7 +279,7 @@ pub struct RestoredBytes {
     pub downloaded: u64,
     /// Copied from another replica.
     pub peer_copied: u64,
-    /// Already on the backend.
+    /// Taken from files that the backend already had.
     pub reused: u64,
 }
 
@@ -296,21 +296,21 @@ impl std::iter::Sum for RestoredBytes {
 /// How the replicas of a restore get their files. Cleared when the job ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferPlan {
-    /// For each tablet of the targets in order, the position of the replica that reads the repository. Empty if the
-    /// manifests were not read at submit.
+    /// For each target tablet in order, the index of the replica that downloads from the repository. Empty if the
+    /// manifests were not read at submission.
     pub readers: Vec<u32>,
     /// For each snapshot partition, the local partitions that may have its files, best first. A partition is identified
     /// by its first tablet id; a local partition's tablet ids are consecutive.
     pub donors: BTreeMap<TabletId, Vec<TabletId>>,
-    /// Identifies the snapshot in the backup history.
+    /// The snapshot's pack id prefix, used to find the snapshot in the database's backup history.
     pub pack_prefix: String,
     /// A hash of the id of the cluster that took the snapshot.
     pub source_cluster: u64,
 }
 
 impl TransferPlan {
-    /// The key that backends report for replicas restored from this snapshot tablet, so that a later restore finds
-    /// them.
+    /// A key that identifies the snapshot's tablet `source` across clusters. Backends report it for the replicas
+    /// restored from that tablet, so that a later restore can reuse their files.
     pub fn source_key(&self, source: TabletId) -> u64 {
         self.source_cluster ^ source.0
     }
@@ -322,27 +322,27 @@ pub struct RestoreOptions {
     /// `allow_load`: overwritten tables accept loads until COMMIT. Rows loaded into overwritten partitions are lost.
     #[serde(default)]
     pub allow_load: bool,
-    /// `clean_partitions`: the catalog switch drops those partitions of restored tables that are not being restored.
+    /// `clean_partitions`: drop the existing partitions of restored tables that the job does not restore.
     #[serde(default)]
     pub clean_partitions: bool,
-    /// `clean_tables`: the tables that the catalog switch drops, chosen at submission.
+    /// `clean_tables`: the tables to drop when the restore commits, chosen at submission.
     #[serde(default)]
     pub drop_tables: Vec<TableId>,
     /// Whether replaced and dropped objects go to the recycle bin.
     #[serde(default)]
     pub recycle: bool,
-    /// `clean_tables`: the views that the catalog switch drops.
+    /// `clean_tables`: the views to drop when the restore commits.
     #[serde(default)]
     pub drop_views: Vec<TableId>,
-    /// Whether loads into everything that the switch removes are refused from COMMIT on, so that all of it, including
-    /// views, can go to the recycle bin. False in jobs of earlier versions.
+    /// Whether loads into the tables and partitions that the restore removes are refused from COMMIT on, so that all
+    /// removed objects, including views, can go to the recycle bin. False in jobs of earlier releases.
     #[serde(default)]
     pub settles: bool,
-    /// History periods to reserve on existing tables at the switch, so that dynamic partitioning does not drop the
-    /// restored partitions.
+    /// Periods to add to `reserved_history_periods` of existing tables when the restore commits, so that dynamic
+    /// partitioning does not drop the restored partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserves: Vec<(TableId, String)>,
-    /// `mirror`: the switch removes every table and view of the database, whatever its name or kind.
+    /// `mirror`: the restore removes every existing table and view of the database, whatever its name or kind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
     /// `purge_replaced`: replaced and dropped objects are erased permanently.
@@ -354,7 +354,7 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Whether the job needs [`STANDBY`](crate::feature_version::STANDBY).
+    /// Whether these options need feature version [`STANDBY`](crate::feature_version::STANDBY).
     pub fn needs_standby_rules(&self) -> bool {
         self.mirror || self.purge || self.transfer.is_some()
     }
@@ -372,7 +372,7 @@ pub struct ReplicaMove {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreView {
     pub view: View,
-    /// Whether it replaces an existing view of the same name.
+    /// Whether the restored view replaces an existing view of the same name.
     #[serde(default)]
     pub replaces: bool,
 }
@@ -385,7 +385,7 @@ pub struct RestoreTarget {
     pub into: Option<TableId>,
     /// Pairs of a new tablet and its source tablet in the snapshot.
     pub sources: Vec<(TabletId, TabletId)>,
-    /// `atomic_restore`: the existing table that the new one replaces entirely. Excludes `into`.
+    /// `atomic_restore`: the existing table that the new one replaces entirely. Never set together with `into`.
     #[serde(default)]
     pub replaces: Option<TableId>,
 }
@@ -403,7 +403,7 @@ impl RestoreTarget {
 }
 
 impl RestoreJob {
-    /// Whether the catalog switch overwrites or drops a partition, alone or with its table.
+    /// Whether committing this restore overwrites or drops `partition`, alone or with its table.
     pub fn removes_partition(&self, table: TableId, partition: &Partition) -> bool {
         let taken = |target: &RestoreTarget| {
             let mut restored = target.table.partitions.values();
@@ -415,15 +415,15 @@ impl RestoreJob {
         self.options.drop_tables.contains(&table) || self.targets.iter().any(taken)
     }
 
-    /// Whether the job currently blocks loads into a partition: throughout if it overwrites the partition without
-    /// `allow_load`, and during COMMIT if the switch removes the partition.
+    /// Whether the job currently blocks loads into a partition that it will overwrite or drop: throughout when
+    /// restoring into an existing table without `allow_load`, and during COMMIT if `options.settles` is set.
     pub fn keeps_loads_out(&self, table: TableId, partition: &Partition) -> bool {
         let closing = self.options.settles && self.state == RestoreState::Commit;
         let overwrites = || !self.options.allow_load && self.targets.iter().any(|target| target.into == Some(table));
         !self.state.is_over() && (closing || overwrites()) && self.removes_partition(table, partition)
     }
 
-    /// The backends that hold a tablet after all moves.
+    /// The backends that hold `tablet` after applying `moves`.
     pub fn replicas(&self, tablet: &Tablet) -> Vec<BackendId> {
         let mut replicas = tablet.replicas.clone();
         for moved in &self.moves {
@@ -444,15 +444,15 @@ pub enum RestoreState {
     Pending,
     /// Backends check space and make directories.
     Snapshoting,
-    /// Ready to send downloads.
+    /// The backends are prepared; the download tasks have yet to be sent.
     Download,
     Downloading {
-        /// Numbers of finished tasks; the plan is a pure function of the record.
+        /// Numbers of the finished download tasks. The tasks are derived from the job record, so numbers are stable.
         done: Vec<u32>,
     },
     /// All replicas are complete in the job's directories; backends move them into place.
     Commit,
-    /// The catalog has switched in one log entry; backends drop the replaced tablets.
+    /// One log entry has put the restored objects into the catalog; backends drop the replaced tablets.
     Committing,
     Finished,
     /// Failed or cancelled, see `error`.

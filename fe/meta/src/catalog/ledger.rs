@@ -1,5 +1,5 @@
-//! The snapshots that a schedule may expire. A copied or rolled-back cluster has the same schedule id as the original, so
-//! the tag in a snapshot does not prove that this state took it.
+//! A schedule's ledger: the snapshots that its retention may delete. A copied or rolled-back cluster has the same
+//! schedule id as the original, so the id in a snapshot does not prove that this cluster took the snapshot.
 
 use crate::catalog::map::Map;
 use crate::limits;
@@ -30,7 +30,7 @@ impl Ledger {
         self.entry(label).is_some_and(|entry| entry.sequence == sequence)
     }
 
-    /// Whether the schedule issued this sequence number before it had a ledger.
+    /// Whether the schedule issued `sequence` before feature version 10, when its snapshots were not yet recorded.
     pub fn inherits(&self, sequence: u64) -> bool {
         sequence <= self.inherited
     }
@@ -44,7 +44,7 @@ impl Ledger {
         self.snapshots.keys().map(String::as_str)
     }
 
-    /// How many snapshots the last retention pass found that the schedule could adopt.
+    /// How many snapshots the last retention pass found that are not in this ledger but could be adopted.
     pub fn unowned(&self) -> u64 {
         self.unowned
     }
@@ -58,7 +58,7 @@ impl Ledger {
         self.snapshots.get(&label.to_owned())
     }
 
-    /// Records a snapshot. At the limit the oldest entry is evicted, and its snapshot is kept until it is adopted.
+    /// Records a snapshot. At the limit, evicts the oldest entry, whose snapshot then never expires unless adopted.
     pub(crate) fn record(&mut self, label: &str, sequence: u64) {
         self.snapshots.insert(label.to_owned(), Entry { sequence, all_deleted: false });
         if self.snapshots.len() > limits::MAX_LEDGER_SNAPSHOTS

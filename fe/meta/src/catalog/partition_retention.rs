@@ -12,7 +12,7 @@ pub const LIVE_NUMBER: &str = "partition_live_number";
 pub const RETENTION_COUNT: &str = "partition.retention_count";
 pub const KEYS: [&str; 2] = [LIVE_NUMBER, RETENTION_COUNT];
 
-/// The property that is set, and its count. A count below 1 keeps everything.
+/// The retention property that is set, and its count. `None` if unset or below 1, which keeps every partition.
 pub fn limit(properties: &BTreeMap<String, String>) -> Option<(&'static str, usize)> {
     KEYS.into_iter().find_map(|key| Some((key, properties.get(key)?.trim().parse().ok().filter(|count| *count > 0)?)))
 }
@@ -38,7 +38,7 @@ pub fn expired(table: &Table, now_ms: u64) -> Vec<PartitionId> {
     past.iter().rev().skip(count).map(|partition| partition.id).collect()
 }
 
-/// Turns retention off if it would drop one of the restored partitions, and returns the warning for that.
+/// Turns retention off if it would drop one of the `restored` partitions, and then returns a warning.
 pub(crate) fn spare_restored(table: &mut Table, restored: &[PartitionId], now_ms: u64) -> Option<String> {
     let (key, count) = limit(&table.properties)?;
     expired(table, now_ms).iter().find(|id| restored.contains(id))?;

@@ -25,7 +25,7 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// The first id of the epoch, which also names it. 0 if the metadata was never recovered.
+    /// The epoch's number, which is the first id allocated in it. 0 if the metadata was never recovered.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -34,7 +34,7 @@ impl Recovery {
         self.started_ms
     }
 
-    /// Whether a backend has yet to report its replicas. Until then they may hold rows of a diverged history.
+    /// Whether `backend` has yet to report its replicas in this epoch. Until then they may hold unrecorded loads.
     pub fn awaits(&self, backend: BackendId) -> bool {
         self.waiting.contains(&backend)
     }
@@ -49,12 +49,12 @@ impl Recovery {
         self.rolled_forward.iter().map(|(id, version)| (*id, *version))
     }
 
-    /// Whether a table kept the column changes that were made after the metadata was saved.
+    /// Whether `table` kept column changes that are newer than the recovered metadata.
     pub fn has_altered(&self, table: TableId) -> bool {
         self.altered.contains(&table)
     }
 
-    /// Whether the partition's version may still move forward, because no replica of one of its tablets has been reported.
+    /// Whether the recovery may still raise the partition's version, because a tablet has no reported replica yet.
     pub fn is_undecided(&self, partition: &Partition) -> bool {
         let is_unseen = |tablet: &Tablet| tablet.replicas.iter().all(|backend| self.awaits(*backend));
         !self.waiting.is_empty() && self.lineages.contains_key(&partition.id) && partition.tablets.iter().any(is_unseen)
@@ -84,7 +84,7 @@ impl Lineage {
         forks.map(|first| first.saturating_sub(1)).fold(limit, u64::min)
     }
 
-    /// This lineage up to `version`, continued by `epoch`.
+    /// A copy of this lineage up to `version`, in which `epoch` issues all later versions.
     pub(crate) fn branch(&self, version: u64, epoch: u64) -> Lineage {
         let kept = self.0.iter().copied().filter(|(_, first)| *first <= version);
         Lineage(kept.chain([(epoch, version + 1)]).collect())

@@ -1,4 +1,4 @@
-//! Backup schedules: their definitions and the progress of their runs. Times are milliseconds since the epoch.
+//! Backup schedules: their definitions and the progress of their runs. Times are Unix milliseconds.
 
 pub use crate::compat::in_schedule::*;
 
@@ -20,13 +20,13 @@ pub struct Schedule {
     pub id: String,
     pub spec: ScheduleSpec,
     pub created_ms: u64,
-    /// Whether the schedule is paused, so that its time slots are skipped.
+    /// Whether the schedule is paused, so that its scheduled runs are skipped.
     pub paused: bool,
-    /// The time from which EVERY counts.
+    /// The time from which the intervals of an EVERY schedule are counted.
     pub origin_ms: u64,
-    /// Slots up to this time have been handled.
+    /// Scheduled run times up to this one have been queued or skipped.
     pub cursor_ms: u64,
-    /// Incremented by every statement and every change of `cursor_ms`.
+    /// Incremented by every statement on this schedule and by every change of `cursor_ms`.
     pub revision: u64,
     /// The sequence number of the newest job.
     pub sequence: u64,
@@ -37,7 +37,7 @@ pub struct Schedule {
     /// The progress of continuous verification.
     #[serde(default, skip_serializing_if = "is_idle")]
     pub rotation: Rotation,
-    /// What the last verification found, or why it failed.
+    /// The damage that the last verification found, or why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_error: Option<Failure>,
 }
@@ -54,7 +54,7 @@ impl Schedule {
             || self.targets.values().any(|target| target.error.is_some())
     }
 
-    /// The databases that await retention, each with its last success.
+    /// The databases for which retention has yet to run, each with its last successful backup.
     pub fn pending_retention(&self) -> impl Iterator<Item = (&str, &Success)> {
         let pending = self.targets.iter().filter(|(_, target)| target.retention_pending);
         pending.filter_map(|(name, target)| Some((name.as_str(), target.success.as_ref()?)))
@@ -66,10 +66,10 @@ impl Schedule {
 pub struct ScheduleSpec {
     /// Unique and case-sensitive.
     pub name: String,
-    /// `None` for all databases. A name rather than an id, so that a recreated database stays protected.
+    /// The database to back up; `None` for all. A name rather than an id, so that a recreated database is covered.
     pub database: Option<String>,
     pub repository: RepositoryId,
-    /// ON or EXCLUDE.
+    /// The objects that the ON or EXCLUDE clause selects.
     pub selection: Selection,
     pub timing: Timing,
     /// Validated properties with lower-case keys.
@@ -91,9 +91,9 @@ impl ScheduleSpec {
 pub struct Selection {
     /// Whether `named` lists what to leave out.
     pub exclude: bool,
-    /// ON (ALL TABLES).
+    /// Whether the statement has ON (ALL TABLES).
     pub all_tables: bool,
-    /// ON (ALL VIEWS).
+    /// Whether the statement has ON (ALL VIEWS).
     pub all_views: bool,
     /// Tables and views, each with its partitions; an empty partition list means all.
     pub named: Vec<(String, Vec<String>)>,
@@ -112,7 +112,7 @@ pub enum Timing {
 /// The progress of one database under one schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// Set while a run is queued: the revision that queued it.
+    /// Set while a run is queued: the [`Schedule::revision`] at which it was queued.
     pub ticket: Option<u64>,
     /// The newest job, running or ended.
     pub job: Option<JobId>,
@@ -124,11 +124,11 @@ pub struct Target {
     pub full_ms: Option<u64>,
     /// Successful incremental backups since the last full one.
     pub incrementals: u64,
-    /// Whether retention has yet to complete for `success`.
+    /// Whether retention has yet to complete after the run in `success`.
     pub retention_pending: bool,
 }
 
-/// A run that finished.
+/// A successful run of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Success {
     /// Whether the snapshot has any table.

@@ -67,7 +67,7 @@ impl Partition {
         self.committed_version <= self.visible_version
     }
 
-    /// Whether a tablet has fewer replicas than `replication_num`, because that was raised.
+    /// Whether `tablet` has fewer replicas than `replication_num`, as it does after `replication_num` is raised.
     pub fn lacks_replicas(&self, tablet: &Tablet) -> bool {
         tablet.replicas.len() < self.replication_num as usize
     }
@@ -76,7 +76,7 @@ impl Partition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tablet {
     pub id: TabletId,
-    /// Distinct backends, in placement order.
+    /// The distinct backends that hold a replica, in placement order.
     pub replicas: Vec<BackendId>,
 }
 

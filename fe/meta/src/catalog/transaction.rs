@@ -21,7 +21,7 @@ pub struct Transaction {
     /// transactions are published in this order.
     #[serde(default)]
     pub sequence: u64,
-    /// An id allocated when the load became visible; 0 before that, and under earlier feature versions.
+    /// An id taken when the load became visible, to order it against backups; else 0, as under old feature versions.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub visible_sequence: u64,
     /// Precommit time in milliseconds; 0 if there was no precommit.
@@ -30,8 +30,8 @@ pub struct Transaction {
     /// Commit time in milliseconds; 0 if uncommitted or committed by an earlier release.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub committed_ms: u64,
-    /// The tablets that received rows. Publishing must fail on a replica that lacks them. The list is kept as long as
-    /// the transaction, so that a replica that lost its disk is never rebuilt from empty versions.
+    /// The tablets that received rows. Publishing must fail on a replica that lacks those rows. The list is kept as
+    /// long as the transaction, so that a replica that lost its disk is never rebuilt from empty versions.
     #[serde(default)]
     pub tablets: Vec<TabletId>,
     /// Backends excluded from the load because they failed or were too slow. Their rows may be incomplete and are
@@ -41,7 +41,7 @@ pub struct Transaction {
     /// The rows to delete from older versions; [`Predicate::ALL`] for an overwrite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete: Option<Predicate>,
-    /// CREATE TABLE AS SELECT: an abort drops the table.
+    /// Whether this is the load of a CREATE TABLE AS SELECT, so that an abort drops the table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub creates_table: bool,
     /// The Broker Load job that owns this transaction.
@@ -50,7 +50,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// A unique number for a visible load. A backup contains the load if this number is below its job id.
+    /// Orders a visible load against backups: one with a higher job id contains the load. `None` unless visible.
     pub fn visible_position(&self) -> Option<u64> {
         let is_visible = matches!(self.state, TransactionState::Visible { .. });
         is_visible.then(|| self.visible_sequence.max(self.sequence).max(self.id.0))
@@ -79,7 +79,7 @@ pub enum TransactionState {
         rows: u64,
         at_ms: u64,
     },
-    /// A majority of replicas of every tablet has published.
+    /// A majority of the replicas of every tablet has published the rows, so queries see them.
     Visible {
         /// The committed versions. Lagging backends are still asked to publish them.
         versions: Vec<(PartitionId, u64)>,

@@ -1,4 +1,4 @@
-//! The record of a VERIFY or REPAIR job. Times are milliseconds since the epoch.
+//! The record of a VERIFY or REPAIR job. Times are Unix milliseconds.
 
 use crate::catalog::job::{JobError, JobTimes};
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -43,14 +43,14 @@ pub enum VerifyTarget {
     Schedule { id: String, name: String },
 }
 
-/// What is done with a pack.
+/// What the job does with each selected pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VerifyMode {
-    /// Check its size.
+    /// Check only the pack's size.
     Quick,
     /// Read every byte.
     Full,
-    /// Read every byte, and rewrite it if it is damaged.
+    /// Read every byte, and rewrite the pack if it is damaged.
     Repair,
 }
 
@@ -63,8 +63,8 @@ pub enum Share {
         parts_per_million: u32,
         salt: u64,
     },
-    /// The pack positions that one job of a schedule's continuous verification checks. `cycle` is `None` for the first
-    /// job of a pass, which starts at position 0.
+    /// One job of a schedule's continuous verification: the packs whose position (a hash of the pack id) is in
+    /// `first..=last`. `cycle` is `None` for the first job of a pass, which starts at position 0.
     Turn {
         first: u64,
         last: u64,
@@ -76,7 +76,7 @@ pub enum Share {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cycle {
     pub since_ms: u64,
-    /// When the newest snapshot at that time was committed, by the store's clock.
+    /// The commit time, by the store's clock, of the newest snapshot when the pass started.
     pub committed_ms: u64,
 }
 
@@ -92,10 +92,10 @@ pub enum VerifyState {
     Cancelled,
 }
 
-/// The progress that survives a fail-over.
+/// The progress of a verification, from which a new leader resumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// Every selected pack before this position has been checked.
+    /// Every selected pack whose position (a hash of its id) is below this value has been checked.
     pub position: u64,
     /// The ids of the packs that failed the check.
     pub suspects: BTreeSet<String>,
@@ -103,7 +103,7 @@ pub struct Checkpoint {
     pub checked_bytes: u64,
     /// The size of all selected packs.
     pub total_bytes: u64,
-    /// When the newest snapshot that the job first saw was committed, by the store's clock.
+    /// The commit time, by the store's clock, of the newest snapshot when the job first listed the repository.
     pub committed_ms: u64,
 }
 
@@ -135,15 +135,15 @@ pub struct DamagedObject {
     pub snapshots: Vec<String>,
     /// The partitions that cannot be restored, as `database.table.partition`.
     pub partitions: Vec<String>,
-    /// Whether the lists of names were truncated.
+    /// Whether `snapshots` or `partitions` was truncated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
 
-/// The latest results for one repository. They outlive the job records.
+/// The latest verification results for one repository. They outlive the job records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryHealth {
-    /// When the last job finished.
+    /// When the last VERIFY or REPAIR job finished.
     pub checked_ms: u64,
     /// Finish time of the last job that completed a read of every byte in its scope.
     pub verified_ms: Option<u64>,
@@ -151,18 +151,18 @@ pub struct RepositoryHealth {
     pub damaged_snapshots: u64,
 }
 
-/// A schedule's continuous verification.
+/// The progress of a schedule's continuous verification, in which each job checks the next range of packs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
-    /// Successful backups since the last job started.
+    /// Successful backups since the last verification job started.
     pub backups: u64,
-    /// The newest job.
+    /// The newest verification job.
     pub job: Option<JobId>,
-    /// The pack position at which the next job starts.
+    /// The pack position (a hash of the pack id) at which the next job starts.
     pub position: u64,
-    /// The pass in progress.
+    /// The current pass over all packs.
     pub cycle: Option<Cycle>,
-    /// When the last finished job started.
+    /// When the last finished verification job started.
     pub turn_ms: Option<u64>,
 }
 
@@ -182,7 +182,7 @@ impl VerifyJob {
         }
     }
 
-    /// The label that the job checks; empty if it checks several.
+    /// The snapshot label that the job checks; empty if it checks a whole repository or schedule.
     pub fn label(&self) -> &str {
         match &self.spec.target {
             VerifyTarget::Snapshot { label, .. } => label,
@@ -198,7 +198,7 @@ impl VerifyJob {
         }
     }
 
-    /// The pass over all packs that this job belongs to.
+    /// The pass over all packs that this job belongs to; `None` for a quick or sampled check.
     pub fn cycle(&self) -> Option<Cycle> {
         let own =
             self.checkpoint.as_ref().map(|at| Cycle { since_ms: self.times.created, committed_ms: at.committed_ms });
@@ -210,7 +210,7 @@ impl VerifyJob {
         }
     }
 
-    /// The pass that is complete once this job finishes.
+    /// The pass over all packs that this job completes, if the job covers the last pack position.
     pub fn completed_cycle(&self) -> Option<Cycle> {
         self.cycle().filter(|_| !matches!(self.spec.share, Share::Turn { last, .. } if last < u64::MAX))
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VerifyChange {
     Create(VerifySpec),
-    /// Records progress. The first checkpoint ends PENDING; one behind the recorded checkpoint is ignored.
+    /// Records progress. The first checkpoint moves the job out of PENDING; an outdated one is ignored.
     Checkpoint {
         job: JobId,
         checkpoint: Checkpoint,
@@ -31,16 +31,16 @@ pub struct GlobalRestore {
     pub replaced_users: BTreeMap<String, User>,
     pub repositories: Vec<NewRepository>,
     pub schedules: Vec<RestoredSchedule>,
-    /// Drops the copied users and roles whose originals are gone.
+    /// Commands that drop the users and roles copied from another cluster whose originals no longer exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drops: Vec<AccountChange>,
 }
 
-/// A schedule to create paused.
+/// A restored schedule. It is created in the paused state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredSchedule {
     pub id: String,
-    /// The repository's name, since the same command may create it. Overrides the id in `spec`.
+    /// The repository by name, since the same command may create the repository. Overrides the id in `spec`.
     pub repository: String,
     pub spec: ScheduleSpec,
 }

@@ -1,17 +1,17 @@
-//! The contents of the commands that reconcile backends after a recovery, and that change a schedule's ledger.
+//! Commands that reconcile backends after a metadata recovery, or change which snapshots a schedule owns.
 
 use crate::catalog::recovery::Lineage;
 use coffer_proto::ids::{BackendId, PartitionId, TableId, TransactionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What the leader concluded from the replicas of some backends. A partition's version is fixed once a replica
-/// of each of its tablets has been reported.
+/// The changes that the leader derived from the replicas that `backends` reported after a metadata recovery. A
+/// partition's version is final once a replica of each of its tablets has been reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settlement {
     pub backends: Vec<BackendId>,
     pub forward: Vec<RollForward>,
-    /// Tables with an AUTO_INCREMENT column that took loads after the metadata was saved.
+    /// Tables with an AUTO_INCREMENT column that have loads newer than the recovered metadata.
     pub loaded: BTreeSet<TableId>,
     /// Tables that have just adopted the newer schema of their replicas.
     pub altered: Vec<TableId>,
@@ -20,7 +20,7 @@ pub struct Settlement {
     pub now_ms: u64,
 }
 
-/// A partition that takes a later version from its replicas, because compaction has merged away the recovered one.
+/// A partition that advances to its replicas' version, because compaction merged away the version in the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollForward {
     pub partition: PartitionId,
@@ -28,11 +28,11 @@ pub struct RollForward {
     pub lineage: Lineage,
 }
 
-/// A change to the snapshots that a schedule may expire.
+/// A change to a schedule's ledger, the list of snapshots that its retention may delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LedgerChange {
-    /// Adopts snapshots, given as labels with their sequence numbers.
+    /// Adds existing snapshots to the ledger, given as labels with their sequence numbers.
     Adopt(Vec<(String, u64)>),
     /// The result of a retention pass: the labels that are gone, and the number of snapshots the schedule could adopt.
     Listed { gone: Vec<String>, unowned: u64 },

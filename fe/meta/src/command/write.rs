@@ -14,7 +14,7 @@ pub const WRITE_CONFLICT: u16 = 1213;
 pub enum Write {
     /// Creates a table and begins its first load. Aborting that load drops the table. Returns the transaction id.
     CreateTableAs { table: NewTable, label: String, deadline_ms: u64 },
-    /// Commits rows and removes older ones in the same version.
+    /// Commits new rows and deletes existing rows, both in one version.
     CommitRewrite(Rewrite),
     /// Reserves consecutive AUTO_INCREMENT ids and returns the first.
     ReserveIds {
@@ -34,7 +34,7 @@ pub struct Rewrite {
     pub partitions: Vec<(PartitionId, u64)>,
     /// The existing rows to delete from those partitions.
     pub remove: Option<Predicate>,
-    /// [`coffer_table::Past::seen`] of the columns that were read.
+    /// Fingerprint ([`coffer_table::Past::seen`]) of the schema that the statement read, to detect column changes.
     pub seen: (u32, u64),
     pub rows: u64,
     /// Tablets that got rows.

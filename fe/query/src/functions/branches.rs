@@ -49,7 +49,7 @@ fn common_fraction(mut fractions: impl Iterator<Item = Option<u8>>) -> Option<u8
     fractions.try_fold(0, |most, digits| Some(digits?.max(most)))
 }
 
-/// Convert values to their common type. Returns its fractional digits if it is a DATETIME(n).
+/// Converts `values` to their common type. If that type is a DATETIME(n), returns n.
 pub(crate) fn unify(values: Vec<&mut Expr>, schema: &DFSchema) -> Result<Option<u8>> {
     let common = common_type(values.iter().map(|value| kind(value, schema)))?;
     let digits = (common == DATETIME).then(|| common_fraction(values.iter().map(|value| fraction(value, schema))));
@@ -110,7 +110,7 @@ pub(crate) fn recursion(query: RecursiveQuery) -> Result<LogicalPlan> {
         .map(LogicalPlan::RecursiveQuery)
 }
 
-/// Casts a column to `target`. A DATETIME declares exactly `digits` fractional digits, or none.
+/// Casts a column to `target`. A DATETIME result is declared with `digits` fractional digits, or undeclared if `None`.
 fn conform(column: Expr, target: &DataType, digits: Option<u8>, schema: &DFSchema) -> Expr {
     if *target == DATETIME {
         resolve(column, Target::DateTime(digits), schema)
@@ -119,7 +119,7 @@ fn conform(column: Expr, target: &DataType, digits: Option<u8>, schema: &DFSchem
     }
 }
 
-/// Stands in for a function that returns one of its arguments, until their types are final.
+/// A placeholder for a function such as `coalesce` that returns one of its arguments, used until their types are final.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Choice {
     name: &'static str,

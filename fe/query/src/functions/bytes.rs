@@ -65,7 +65,7 @@ fn concat_ws(args: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// `write` appends the value of a row, or returns false for NULL.
+/// Builds one concatenated value per row. `write` appends a row's value to the buffer, or returns false for NULL.
 fn join_rows(args: &[ArrayRef], write: fn(&[BinaryArray], usize, &mut Vec<u8>) -> bool) -> Result<ArrayRef> {
     let parts = args.iter().map(|part| Ok(cast(part, &DataType::Binary)?.as_binary::<i32>().clone()));
     let parts = parts.collect::<Result<Vec<_>>>()?;
@@ -97,7 +97,7 @@ impl Encoding {
     }
 }
 
-/// Text that is not valid in the encoding becomes NULL.
+/// Implements `to_binary`. Text that is not valid in the given encoding becomes NULL.
 fn decode(args: &[ArrayRef]) -> Result<ArrayRef> {
     let values = args[0].as_string::<i32>().iter().zip(args[1].as_string::<i32>()).map(|(text, encoding)| {
         let Some((text, encoding)) = text.zip(encoding) else { return Ok(None) };

@@ -1,6 +1,6 @@
-//! Conversions as expressions. [`Conversion`] is a function that accepts any type, so that a statement can be planned
-//! before its types are final; [`resolve`] then drops it where it changes nothing, which keeps conditions on plain columns
-//! usable for pushdown and pruning. Pure.
+//! Type conversions as expressions. [`Conversion`] is a function that accepts any type, so that a statement can be
+//! planned before its types are final. [`resolve`] later omits each conversion that changes nothing, which keeps
+//! conditions on plain columns usable for pushdown and pruning. No I/O.
 
 use super::clocks::times_of_day;
 use super::integers;
@@ -37,9 +37,9 @@ pub(crate) enum Target {
     Date,
     /// A time of day.
     Time,
-    /// DATETIME(n), or one without declared digits.
+    /// DATETIME(n), or with `None` a DATETIME whose fractional digits are not declared.
     DateTime(Option<u8>),
-    /// Text read as a load reads it. Invalid text is an error if `strict`, else NULL.
+    /// A value of `kind`, parsed from text as in a load. Invalid text is an error if `strict`, else NULL.
     Parsed {
         kind: ColumnType,
         strict: bool,
@@ -96,11 +96,11 @@ pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
 
 /// The type of an expression; NULL if it has none, which DataFusion reports later.
 pub(crate) fn kind(expr: &Expr, schema: &DFSchema) -> DataType {
-    // Asking DataFusion would visit all operands again for each operator of a chain.
+    // Integer operator chains are always BIGINT. `get_type` would revisit all operands for each added operator.
     if integers::is_chain(expr) { DataType::Int64 } else { expr.get_type(schema).unwrap_or(DataType::Null) }
 }
 
-/// The fractional digits of an expression as a DATETIME, if all its values have the same.
+/// The fractional digits that `expr` has as a DATETIME; `None` if their number is unknown or varies between rows.
 pub(crate) fn fraction(expr: &Expr, schema: &DFSchema) -> Option<u8> {
     match kind(expr, schema) {
         DataType::Timestamp(..) => declared_fraction(&expr.to_field(schema).ok()?.1),
@@ -112,7 +112,7 @@ pub(crate) fn fraction(expr: &Expr, schema: &DFSchema) -> Option<u8> {
     }
 }
 
-/// Convert an expression whose type is final.
+/// Converts `expr`, whose type is final, to `target`. Returns `expr` itself if the conversion would change nothing.
 pub(crate) fn resolve(expr: Expr, target: Target, schema: &DFSchema) -> Expr {
     let source = kind(&expr, schema);
     let digits = if has_date(&source) { fraction(&expr, schema) } else { None };
@@ -144,7 +144,7 @@ pub(crate) fn rewrite(expr: Expr, schema: &DFSchema) -> Expr {
 /// `strict`.
 fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Expr {
     let finish = if strict { cast } else { try_cast };
-    // A decimal literal becomes the nearest DOUBLE, which dividing by a power of ten can miss.
+    // Parse a decimal literal to get the nearest DOUBLE. Arrow divides by a power of ten, which can be less exact.
     if let (Expr::Literal(ScalarValue::Decimal128(Some(digits), _, scale), _), DataType::Float64) = (&expr, target)
         && let Ok(nearest) = format!("{digits}e{}", -i32::from(*scale)).parse::<f64>()
     {
@@ -192,13 +192,13 @@ pub(crate) fn array_as_text<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<&'a
 /// Adapts conversions to the two places where DataFusion's optimizer recognizes only its own casts.
 pub(crate) fn for_optimizer(mut expr: Expr, schema: &DFSchema) -> Expr {
     match &mut expr {
-        // A join key is projected next to its column, so it needs a name of its own.
+        // Show the conversion in its expression's name, or a converted join key would clash with its source column.
         Expr::ScalarFunction(call) => {
             if let Some(conversion) = call.func.inner().downcast_ref::<Conversion>() {
                 call.func = Arc::new(ScalarUDF::from(Conversion { named: true, ..conversion.clone() }));
             }
         }
-        // An aggregating subquery is decorrelated only on `column = outer` or `CAST(column) = outer`.
+        // DataFusion decorrelates an aggregating subquery only on `column = outer` or `CAST(column) = outer`.
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right })
             if left.contains_outer() != right.contains_outer() =>
         {
@@ -300,7 +300,7 @@ impl ScalarUDFImpl for Conversion {
 }
 
 impl Parameter {
-    /// The implicit conversion of an argument.
+    /// The implicit conversion for an argument of this parameter type; `None` if any type is accepted.
     pub(crate) fn target(self) -> Option<Target> {
         match self {
             Parameter::Text => Some(Target::Text(None)),

@@ -167,7 +167,7 @@ fn each_hash(array: &ArrayRef, each: &mut impl FnMut(usize, u64)) -> Result<()> 
         DataType::Binary => texts(array.as_binary::<i32>().iter(), each),
         DataType::LargeBinary => texts(array.as_binary::<i64>().iter(), each),
         DataType::BinaryView => texts(array.as_binary_view().iter(), each),
-        // Arrow's printed form has no quotes, so it is the same for `["a, b"]` and `["a", "b"]`.
+        // Hash Coffer's text of a nested value: Arrow's lacks quotes, so `["a, b"]` and `["a", "b"]` would collide.
         kind if kind.is_nested() => {
             for (row, text) in to_text(array, None)?.iter().enumerate() {
                 each(row, text.map_or_else(null, |text| XxHash64::oneshot(OTHER, text.as_bytes())));

@@ -1,6 +1,6 @@
-//! Comparisons between different types, as MySQL makes them. A literal takes the type of the other side where that loses
-//! nothing, so that the condition can be pushed down. Datetimes are compared in microseconds (DataFusion's nanoseconds end
-//! in 2262), and a DOUBLE with a decimal as DOUBLE. Pure.
+//! Comparisons between different types, by MySQL's rules. A literal takes the type of the other operand if that loses
+//! nothing, so that the condition can be pushed down. Datetimes are compared in microseconds, because DataFusion's
+//! nanoseconds end in the year 2262. A DOUBLE and a decimal are compared as DOUBLEs. No I/O.
 
 use super::casts::{Target, cast_to, kind, resolve};
 use super::clocks::{SPAN, span};
@@ -20,8 +20,8 @@ use std::sync::Arc;
 /// Placeholder name for a subquery's column in the outer schema, where its real name may clash.
 const SUBQUERY_COLUMN: &str = "column of the subquery";
 
-/// Converts the operands of comparisons that DataFusion would refuse to plan. Others are converted once types are
-/// final.
+/// Converts the operands of comparisons that DataFusion would refuse to plan. The operands of all other comparisons are
+/// converted later, once their types are final.
 #[derive(Debug)]
 pub(crate) struct Comparisons;
 
@@ -65,7 +65,7 @@ pub(crate) fn align_with_subquery(value: &mut Expr, rows: &mut Subquery, schema:
     Ok(())
 }
 
-/// The members of `(a, b)`.
+/// The members of `expr` if it is a tuple such as `(a, b)`.
 fn tuple(expr: &mut Expr) -> Option<&mut Vec<Expr>> {
     match expr {
         Expr::ScalarFunction(call) if call.func.name() == "struct" => Some(&mut call.args),

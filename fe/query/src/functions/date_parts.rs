@@ -119,7 +119,7 @@ impl ScalarUDFImpl for Part {
         }
     }
 
-    // Use DataFusion's own `year`, whose comparisons it rewrites to a column range that prunes partitions.
+    // Replace `year` with DataFusion's `date_part`, whose comparisons become column ranges that can prune partitions.
     fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
         if self.name != "year" {
             return Ok(ExprSimplifyResult::Original(args));

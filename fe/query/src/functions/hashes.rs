@@ -51,7 +51,7 @@ fn digest<D: Digest>(bytes: &[u8]) -> String {
     hex::encode(D::digest(bytes))
 }
 
-/// The hash of each argument is the seed of the next.
+/// Implements `murmur_hash3_32`. The hash of each argument is the seed for the next one.
 fn murmur(args: &[ArrayRef]) -> Result<ArrayRef> {
     let mut hashes = vec![Some(MURMUR_SEED); args[0].len()];
     for column in args {

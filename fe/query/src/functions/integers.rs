@@ -18,7 +18,7 @@ const OUT_OF_RANGE: u16 = 1690;
 /// Decimals of up to this precision cannot overflow 128 bits in a sum of 10^18 rows.
 const SAFE_PRECISION: u8 = 20;
 
-/// Whether to replace DataFusion's operator, which wraps results and shift counts and simplifies `NULL ^ NULL` to 0.
+/// Whether `op` needs [`checked`]. DataFusion wraps results and shift counts, and simplifies `NULL ^ NULL` to 0.
 pub(crate) fn replaces(op: Operator) -> bool {
     use Operator::{BitwiseAnd, BitwiseOr, BitwiseShiftLeft, BitwiseShiftRight, BitwiseXor, Minus, Multiply, Plus};
     matches!(op, Plus | Minus | Multiply | BitwiseAnd | BitwiseOr | BitwiseXor | BitwiseShiftLeft | BitwiseShiftRight)
@@ -45,7 +45,7 @@ fn chain(expr: &Expr) -> Option<&Chain> {
     call.func.inner().downcast_ref()
 }
 
-/// Operators applied from left to right. One call holds them all, because planning deeply nested calls is slow.
+/// Checked BIGINT operators applied left to right. One call holds them all, because planning nested calls is slow.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Chain {
     name: String,
@@ -117,7 +117,7 @@ pub(crate) fn accumulator_type(kind: &DataType) -> Option<DataType> {
     }
 }
 
-/// Widen a value to its [`accumulator_type`], or narrow the result of `aggregate` back.
+/// Widens a value to its [`accumulator_type`], or narrows the result of `aggregate` back to `target`.
 pub(crate) fn resized(value: Expr, target: DataType, aggregate: &str) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
     ScalarUDF::from(Resize { target, aggregate: aggregate.to_owned(), signature }).call(vec![value])

@@ -132,18 +132,18 @@ fn encode(values: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new((0..values.len()).map(document).collect::<StringArray>()))
 }
 
-/// The member of an object, as [`unwrapped`] gives it.
+/// The member `name` of a JSON object, converted to text by [`unwrapped`].
 pub(super) fn member(document: &str, name: &str) -> Option<String> {
     unwrapped(serde_json::from_str::<BTreeMap<String, &RawValue>>(document).ok()?.get(name)?)
 }
 
-/// The element of an array at the index that `choose` derives from its length, as [`unwrapped`] gives it.
+/// The element of a JSON array, converted to text by [`unwrapped`]. `choose` maps the array's length to the index.
 pub(super) fn element(document: &str, choose: impl Fn(usize) -> Option<usize>) -> Option<String> {
     let elements: Vec<&RawValue> = serde_json::from_str(document).ok()?;
     unwrapped(elements.get(choose(elements.len())?)?)
 }
 
-/// A string without its quotes, `null` as NULL, and anything else as written, so that numbers keep all their digits.
+/// A JSON value as SQL text: strings unquoted, `null` as `None`, the rest verbatim so that numbers keep all digits.
 fn unwrapped(value: &RawValue) -> Option<String> {
     serde_json::from_str::<Option<String>>(value.get()).unwrap_or_else(|_| Some(value.get().to_owned()))
 }

@@ -73,7 +73,7 @@ impl ExprPlanner for FieldAccess {
         qualifier: Option<&TableReference>,
         names: &[String],
     ) -> Result<PlannerResult<Vec<Expr>>> {
-        // On a text column, `a.b` is more likely a mistyped table alias than a JSON member.
+        // Handle only nested columns: if `a` is text, `a.b` is more likely a mistyped table alias than a JSON member.
         if !field.data_type().is_nested() {
             return Ok(PlannerResult::Original(Vec::new()));
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// Maximum decimal places of `format`.
 const MAX_PLACES: i64 = 30;
-/// Digits between two commas.
+/// Digits between two thousands separators.
 const GROUP: usize = 3;
 
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
@@ -106,7 +106,7 @@ fn exact(text: &str, places: usize) -> String {
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let kept = fraction.bytes().chain(std::iter::repeat(b'0')).take(places);
-    // Add a leading digit for a carry.
+    // Prepend a zero to take a carry from rounding.
     let mut digits: Vec<u8> = std::iter::once(b'0').chain(whole.bytes()).chain(kept).collect();
     if fraction.as_bytes().get(places).is_some_and(|next| *next >= b'5') {
         for digit in digits.iter_mut().rev() {

@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 pub(crate) enum Parameter {
     /// Passed as Utf8.
     Text,
-    /// Binary: the bytes of a binary value, or of any other value's text.
+    /// Passed as Binary: the bytes of a binary value, or of any other value's text.
     Bytes,
     /// Passed as Binary for a binary value, otherwise as Utf8.
     TextOrBytes,

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 const SECOND_US: i64 = 1_000_000;
 
-/// The session's functions, for a statement that starts at `now` (UTC microseconds).
+/// The scalar functions to register for the caller's statement, which starts at `now` (UTC microseconds).
 pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
     let database = ScalarValue::Utf8(caller.database.clone());
     let user = ScalarValue::from(caller.who.name());

@@ -119,8 +119,8 @@ fn part(text: &str, start: i64, length: i64) -> String {
     text.chars().skip(skip).take(length).collect()
 }
 
-/// Translates a replacement string to the syntax of DataFusion's `regexp_replace`. In Coffer, `\0` to `\9` are groups
-/// and `$` is literal.
+/// Translates the replacement argument of `regexp_replace` to DataFusion's syntax. In the input, `\0` to `\9` refer to
+/// capture groups and `$` is literal.
 fn replacement(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut letters = text.chars();

@@ -14,7 +14,7 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use std::sync::Arc;
 
 const SECOND_US: i64 = 1_000_000;
-/// Offset from the preceding Monday to the epoch, 1970-01-01.
+/// Microseconds from Monday 1969-12-29 to the Unix epoch, used to align weeks to Mondays.
 const MONDAY_US: i64 = 3 * DAY_US;
 
 /// The date and time functions for a session in `zone`.
@@ -41,11 +41,11 @@ enum Operation {
     Date,
     DateDiff,
     DateTrunc,
-    /// `(time, number, unit)` with a unit of a day or longer. A DATE stays a DATE.
+    /// `date_add(time, number, unit)` with a unit of a day or longer. A DATE stays a DATE.
     DateAdd,
     /// Like `DateAdd` with any unit. Always returns a DATETIME.
     TimeAdd,
-    /// `(unit, from, to)`: the number of whole units between two times.
+    /// `timestampdiff(unit, from, to)`: the number of whole units between two times.
     TimestampDiff,
     UnixTimestamp,
     FromUnixTime,
@@ -192,7 +192,7 @@ fn added(times: &ArrayRef, numbers: &ArrayRef, units: &ArrayRef) -> Result<Array
     Ok(Arc::new(sums))
 }
 
-/// The day number of a time, or `None` outside the supported years.
+/// Days since 1970-01-01 of a time, or `None` outside the years 0 to 9999.
 fn days(micros: i64) -> Option<i32> {
     i32::try_from(micros.div_euclid(DAY_US)).ok().filter(|day| (FIRST_DAY..=LAST_DAY).contains(day))
 }

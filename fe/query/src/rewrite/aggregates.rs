@@ -1,5 +1,5 @@
-//! Rewrites Doris aggregates that equal a DataFusion aggregate with an order, a filter or DISTINCT. [`super::dialect`]
-//! renames them. No I/O.
+//! Rewrites Doris aggregates that equal a DataFusion aggregate plus ORDER BY, FILTER or DISTINCT. This module adds the
+//! clauses, and [`super::dialect`] renames the functions. No I/O.
 
 use super::shapes::call;
 use crate::functions::casts::Target;

@@ -20,7 +20,7 @@ use std::ops::ControlFlow;
 
 /// MySQL error number for a literal too large for a DOUBLE.
 const ILLEGAL_DOUBLE: u16 = 1367;
-/// Functions that DataFusion has under another name. [`super::aggregates`] also changes the arguments of some.
+/// Pairs of a MySQL or Doris function name and DataFusion's. [`super::aggregates`] also rewrites some calls' arguments.
 const RENAMED: &[(&str, &str)] = &[
     ("any_value", "first_value"),
     ("approx_count_distinct", "approx_distinct"),
@@ -116,7 +116,7 @@ impl VisitorMut for Partitions {
         let TableFactor::Table { name, partitions, alias, with_hints, .. } = factor else {
             return ControlFlow::Continue(());
         };
-        // `t PARTITIONS (p)` and `t PARTITION p` would parse as an alias.
+        // Reject `t PARTITIONS (p)` and `t PARTITION p`, in which the parser takes the keyword for an alias.
         let named = alias.as_ref().is_some_and(|alias| {
             let name = &alias.name;
             let word = ["partition", "partitions"].iter().any(|word| name.value.eq_ignore_ascii_case(word));
@@ -153,8 +153,8 @@ impl VisitorMut for Partitions {
     }
 }
 
-/// Rejects constructs that DataFusion would misread or report confusingly: a bit literal such as `b'101'`, a number too
-/// large for a DOUBLE, a BITMAP or HLL function, and `INTERSECT ALL`, whose duplicates it does not count.
+/// Rejects constructs that DataFusion would misread or report confusingly: bit literals such as `b'101'`, numbers too
+/// large for a DOUBLE, BITMAP and HLL functions, and `INTERSECT ALL` and `EXCEPT ALL`, which mishandle duplicates.
 pub(crate) struct BadLiterals;
 
 impl VisitorMut for BadLiterals {

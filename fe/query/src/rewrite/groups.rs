@@ -15,7 +15,7 @@ pub(crate) fn only_full_group_by(variables: &BTreeMap<String, String>) -> bool {
     variables.get("sql_mode").is_none_or(|mode| mode.to_ascii_uppercase().contains("ONLY_FULL_GROUP_BY"))
 }
 
-/// Wraps each selected but ungrouped column, so that it gives the first value of its group.
+/// Wraps each selected but ungrouped column in `first_value`, for sessions without ONLY_FULL_GROUP_BY.
 pub(crate) struct Loose;
 
 impl VisitorMut for Loose {
@@ -23,7 +23,7 @@ impl VisitorMut for Loose {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let GroupByExpr::Expressions(groups, _) = &select.group_by else { return ControlFlow::Continue(()) };
-        // Skip grouping by ordinal or expression, which could refer to any selected column.
+        // Leave the SELECT alone if it groups by an ordinal or expression, which could refer to any selected column.
         let Some(grouped) = groups.iter().map(column).collect::<Option<Vec<&Ident>>>().filter(|all| !all.is_empty())
         else {
             return ControlFlow::Continue(());

@@ -48,7 +48,7 @@ impl VisitorMut for Having {
     }
 }
 
-/// Whether `part` calls an aggregate function, ignoring subqueries.
+/// Whether `part` calls an aggregate or a `VOLATILE` function outside its subqueries.
 fn has_aggregates(part: &impl Visit) -> bool {
     part.visit(&mut AggregateFinder { depth: 0 }).is_break()
 }
@@ -110,7 +110,7 @@ impl VisitorMut for AliasExpander<'_> {
         });
         if let Some(meant) = meant.filter(|_| self.depth == 0) {
             let Some(room) = self.room.checked_sub(meant.to_string().len()) else {
-                // Leave the alias in place; DataFusion reports it as an unknown column.
+                // The budget is used up. Leave the alias in place; DataFusion reports it as an unknown column.
                 return ControlFlow::Break(());
             };
             self.room = room;

@@ -152,8 +152,8 @@ fn has_time(form: &Expr) -> bool {
         .is_none_or(|form| "HkhIlisSfprT".chars().any(|letter| form.contains(&format!("%{letter}"))))
 }
 
-/// Parses `text` and substitutes `arguments` for `_1`, `_2` and so on. The arguments are never printed and reparsed,
-/// because that could change their string literals.
+/// Parses the expression template `text` and substitutes `arguments` for `_1`, `_2` and so on. The arguments are
+/// inserted as syntax trees, because printing and reparsing them could change their string literals.
 pub fn filled(text: &str, arguments: &[Expr]) -> Option<Expr> {
     let mut expr = parsed(text)?;
     let _ = expr.visit(&mut Arguments(arguments));
@@ -166,7 +166,7 @@ fn parsed(text: &str) -> Option<Expr> {
     Some(expr)
 }
 
-/// Reshapes the functions that the parser represents as special syntax nodes.
+/// Applies [`reshape`] to a parsed template, where functions such as `substr` appear as special syntax nodes.
 struct Shapes;
 
 impl VisitorMut for Shapes {

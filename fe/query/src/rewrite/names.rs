@@ -17,7 +17,7 @@ pub(crate) struct Names {
     exact: HashSet<String>,
     /// Declared names, keyed by their lower-case form.
     folded: HashMap<String, String>,
-    /// Columns whose parts may be named after a dot.
+    /// Names of the nested-type columns, whose fields can be accessed as `column.field`.
     nested: Vec<String>,
     /// The tables of each enclosing SELECT, outermost first.
     scopes: Vec<Vec<ObjectName>>,
@@ -46,9 +46,9 @@ impl Names {
         let _ = inner.visit(&mut self);
     }
 
-    /// In a subquery, DataFusion resolves `t.k` or `db.t.k` as a field of a column named `t` or `db` before it tries
-    /// outer tables. Padding the reference to `catalog.db.t.k` with empty names prevents that: no column has an empty
-    /// name, and DataFusion ignores qualifiers that the table was named without.
+    /// Pads a subquery's reference to an outer table, `t.k` or `db.t.k`, to four parts with empty names. Otherwise
+    /// DataFusion would first read it as a field of a column named `t` or `db`. Padding works because no column has an
+    /// empty name, and DataFusion ignores qualifiers that the FROM clause omitted.
     fn qualify_outer(&self, parts: &mut Vec<Ident>) {
         let Some((column, qualifier)) = parts.split_last() else { return };
         if !qualifier.iter().any(|part| self.exact.contains(&part.value)) {
@@ -64,7 +64,7 @@ impl Names {
         }
     }
 
-    /// Fixes the case of the `s` in `s.field`, unless it names a table.
+    /// Gives the `s` in `s.field` its declared case if `s` is a nested-type column and not a table name.
     fn fix_nested(&self, ident: &mut Ident) {
         let mut tables = self.scopes.iter().flatten().flat_map(|table| &table.0).filter_map(|part| part.as_ident());
         if self.nested.iter().any(|name| name.eq_ignore_ascii_case(&ident.value))

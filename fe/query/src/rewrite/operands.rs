@@ -33,7 +33,7 @@ impl VisitorMut for Operands {
         ControlFlow::Continue(())
     }
 
-    // DataFusion refuses VALUES whose rows declare different fractional digits. `coalesce` declares none.
+    // DataFusion refuses VALUES rows that differ in DATETIME precision, so wrap cells in `coalesce`, which drops it.
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         if let SetExpr::Values(values) = query.body.as_mut() {
             for cell in values.rows.iter_mut().flat_map(|row| &mut row.content).filter(|cell| declares_fraction(cell)) {

@@ -12,7 +12,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// The name of the column of a subquery under ANY or ALL.
+/// The alias given to the column of an ANY or ALL subquery, so that it cannot be confused with an outer column.
 const ANY_VALUE: &str = "value of the subquery";
 
 pub(crate) struct Subqueries;
@@ -42,7 +42,7 @@ impl VisitorMut for Subqueries {
     }
 }
 
-/// Rewrites select list expressions, without descending into their subqueries.
+/// Rewrites the EXISTS and IN subqueries of a select list expression to counts, without descending into subqueries.
 struct Selected {
     depth: usize,
 }
@@ -86,7 +86,7 @@ fn exists(query: &Query) -> Option<Expr> {
     Some(expr)
 }
 
-/// An expression that counts the rows of a plain, possibly correlated SELECT.
+/// `query` rewritten as a `count(*)` subquery, which may be correlated. `None` unless `query` is a plain SELECT.
 fn counted(query: &Query) -> Option<Expr> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     let one_row_each = |item: &SelectItem| match item {
@@ -148,7 +148,7 @@ fn is_in(expr: &Expr) -> bool {
     }
 }
 
-/// Rewrites part of a condition. `wanted` is the value that the part needs for the whole condition to hold.
+/// Rewrites NOT IN tests within `expr`, which must evaluate to `wanted` for the enclosing condition to hold.
 fn within(expr: &mut Expr, wanted: bool) {
     let new = match expr {
         Expr::BinaryOp { left, op: BinaryOperator::And | BinaryOperator::Or, right } => {

@@ -1,7 +1,7 @@
-//! MySQL's type rules, applied to a logical plan from the bottom up.
+//! MySQL's type rules, applied to a logical plan from the bottom up. No I/O.
 //!
-//! Types are not final while DataFusion builds the plan: a UNION or CASE has the type of its first branch, and an alias can
-//! hide a column. So [`super::operands`] only marks what each operand is used as, and the decisions are made here. Pure.
+//! Types are not final while DataFusion builds the plan: a UNION or CASE has the type of its first branch, and an alias
+//! can hide a column. So [`super::operands`] only marks how each operand is used, and this module converts it.
 
 use crate::convert::{DATETIME, MAX_FRACTION};
 use crate::functions::branches::{self, Choice, with_fraction};
@@ -23,7 +23,7 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 use std::mem::take;
 use std::sync::Arc;
 
-/// DataFusion's analyzer rules, with ours around its type coercion.
+/// The analyzer rules: DataFusion's own, with `Types` before and `ImplicitCasts` after its type coercion.
 pub(crate) fn rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     vec![
         Arc::new(ResolveGroupingFunction::new()),
@@ -66,7 +66,7 @@ impl AnalyzerRule for ImplicitCasts {
     }
 }
 
-/// Apply a rule to each expression of one plan node. Its columns keep their names.
+/// Applies `rule` to each expression of one plan node. The node's columns keep their names.
 fn rewrite(node: LogicalPlan, rule: fn(Expr, &DFSchema) -> Result<Expr>) -> Result<LogicalPlan> {
     let node = match node {
         LogicalPlan::Union(union) => return branches::union(union),
@@ -162,7 +162,7 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
     }
     let digits = match (call.func.name(), &mut call.args[..]) {
         ("make_array", elements) => branches::unify(elements.iter_mut().collect(), schema).map(|_| None)?,
-        // DataFusion would go through DOUBLE, which has 53 bits.
+        // Return an integer unchanged, because DataFusion would convert it to DOUBLE, which has only 53 bits.
         ("ceil" | "floor" | "round", [value]) if kind(value, schema).is_integer() => return Ok(take(value)),
         ("trunc", [value, ..]) if kind(value, schema) == DataType::Int64 => {
             *value = cast(take(value), DataType::Decimal128(38, 0));
@@ -212,8 +212,8 @@ fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
     })
 }
 
-/// Moves HAVING below the projection that [`aggregates`] added. A correlated subquery needs it directly above the
-/// aggregate.
+/// Moves a HAVING filter below the projection that [`aggregates`] added, because DataFusion can decorrelate a subquery
+/// only if the filter is directly above the aggregate.
 fn having(filter: &Filter) -> Result<Option<LogicalPlan>> {
     let LogicalPlan::Projection(Projection { expr, input, schema, .. }) = filter.input.as_ref() else {
         return Ok(None);
@@ -239,7 +239,7 @@ fn prepare(call: &mut Expr, schema: &DFSchema) -> Finish {
     let (name, args) = match call {
         Expr::Alias(alias) => return prepare(&mut alias.expr, schema),
         Expr::AggregateFunction(call) => (call.func.name(), &mut call.params.args),
-        // Distinct INT values cannot overflow BIGINT, the only type for which DataFusion has a sliding distinct sum.
+        // Do not widen: distinct INT values cannot overflow, and DataFusion's sliding distinct sum needs BIGINT.
         Expr::WindowFunction(call)
             if call.params.distinct && call.params.args.iter().all(|arg| is_small(arg, schema)) =>
         {

@@ -13,7 +13,7 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
-    /// Reads the table hints. Other hints have no effect.
+    /// Parses `version` and `after_version` from a table's `WITH (...)` hints. Other hints are ignored.
     pub(crate) fn of(hints: &[Expr]) -> Result<Versions> {
         let mut versions = Versions::default();
         for hint in hints {

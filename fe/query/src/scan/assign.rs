@@ -1,8 +1,8 @@
 //! Chooses a replica for each tablet and groups the tablets into streams. No I/O.
 //!
-//! Live replicas come first, and among them those last reported at an older version come last, since they may have
-//! caught up. Ties go to the least loaded backend. A backend's tablets share its streams, and the number of streams is
-//! bounded regardless of the number of tablets.
+//! Live, up-to-date replicas come first, then live ones last reported at an older version, which may have caught up,
+//! then dead ones. Ties go to the least loaded backend. A backend's tablets share its streams, and the number of
+//! streams is bounded regardless of the number of tablets.
 
 use super::pin::TabletRead;
 use coffer_proto::ids::BackendId;
@@ -20,7 +20,7 @@ pub(crate) enum ReplicaRank {
     Dead,
 }
 
-/// Order the replicas of every tablet and group tablets into at most `streams` (and [`MAX_STREAMS`]) lists.
+/// Sorts each tablet's replicas, best first, and groups the tablets into about `streams` lists (see [`MAX_STREAMS`]).
 pub(crate) fn assign(
     tablets: Vec<TabletRead>,
     standing: impl Fn(&TabletRead, BackendId) -> ReplicaRank,

@@ -11,7 +11,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Maximum value combinations. With more, every bucket is read.
+/// Maximum combinations of distribution column values to hash. With more, every bucket is read.
 const MAX_KEYS: usize = 1_024;
 
 /// The distribution hashes that the conditions allow, or `None` for all.

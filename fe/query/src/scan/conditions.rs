@@ -1,8 +1,8 @@
 //! Translates DataFusion predicates to scan conditions that backends can evaluate: comparisons of a column with a
 //! literal of its type or with another column, IN, LIKE, IS NULL, and AND, OR and NOT of these. No I/O.
 //!
-//! [`exact`] returns an equivalent condition or none. [`implied`] may return a weaker one, for filters that only
-//! discard rows early.
+//! [`exact`] returns an equivalent condition or none. [`implied`] may return a weaker one, which suits filters that are
+//! only an optimization, such as a join's dynamic filter.
 
 use coffer_proto::v1::{
     ScanComparison, ScanCondition, ScanConditions, ScanLike, ScanList, ScanOperator, ScanValue, scan_comparison::With,
@@ -22,10 +22,10 @@ use std::sync::Arc;
 
 /// Maximum values in a pushed-down IN list. DataFusion evaluates longer ones.
 const MAX_LIST: usize = 10_000;
-/// Maximum nesting depth of a condition. The wire format is limited too.
+/// Maximum nesting depth of a pushed-down condition. Protobuf decoding limits nesting too.
 const MAX_DEPTH: usize = 16;
 
-/// The physical expression for a condition on a table's columns; `None` if the rows alone cannot evaluate it.
+/// Compiles a condition on a table's columns; `None` if it needs more than a row's values, such as a subquery.
 pub(crate) fn physical(condition: &Expr, schema: &DFSchema) -> Option<Arc<dyn PhysicalExpr>> {
     let condition = unnormalize_col(condition.clone());
     create_physical_expr(&condition, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default()).ok()
@@ -112,7 +112,7 @@ impl Translation<'_> {
             let truth = ScanComparison { column, operator: ScanOperator::Equal.into(), with };
             return Some(condition(Kind::Compare(truth)));
         }
-        // A partitioned join's dynamic filter is a CASE over its partitions, so accept any branch.
+        // A partitioned join's dynamic filter is a CASE over its partitions, so keep rows that match any branch.
         let case = expr.downcast_ref::<CaseExpr>().filter(|_| self.loose)?;
         let outcomes = case.when_then_expr().iter().map(|(_, then)| then).chain(case.else_expr());
         outcomes.map(|outcome| self.condition(outcome, depth)).collect::<Option<_>>().map(any)

@@ -31,7 +31,7 @@ const READ_AHEAD: usize = 2;
 pub(crate) struct Facts {
     /// Statistics of the rows that backends send.
     pub(crate) statistics: Statistics,
-    /// Partitions and tablets, for EXPLAIN.
+    /// Text that describes the scanned partitions and tablets, for EXPLAIN.
     pub(crate) shown: String,
     /// The conditions that backends apply.
     pub(crate) pushed: Vec<Arc<dyn PhysicalExpr>>,
@@ -68,7 +68,7 @@ impl ScanExec {
         ScanExec { spec: Arc::new(ScanSpec { hints, ..self.spec.as_ref().clone() }), ..self.clone() }
     }
 
-    /// A copy of the scan that receives the keys of this join, or `None` if it has no filter from that join.
+    /// A copy of the scan whose dynamic filter with the id `join` also uses `keys`; `None` if it has no such filter.
     pub(crate) fn with_keys(&self, join: u64, keys: &Arc<Keys>) -> Option<ScanExec> {
         let mut hints = self.spec.hints.clone();
         let hint = hints.iter_mut().find(|hint| hint.filter.expression_id() == Some(join))?;
@@ -128,7 +128,7 @@ impl ExecutionPlan for ScanExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    /// Accepts dynamic filters from parent operators as hints, without promising to apply them.
+    /// Keeps the dynamic filters of parent operators to skip rows early. The parents must still apply them.
     fn handle_child_pushdown_result(
         &self,
         phase: FilterPushdownPhase,
@@ -145,7 +145,7 @@ impl ExecutionPlan for ScanExec {
         Ok(answer.with_updated_node(Arc::new(self.with_hints([self.spec.hints.clone(), hints].concat()))))
     }
 
-    /// Drops the hints, because those of the first execution do not apply to a later one.
+    /// Drops the dynamic filters, because their values apply only to the execution that produced them.
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(Arc::new(self.with_hints(Vec::new())))
     }
@@ -167,7 +167,7 @@ impl ExecutionPlan for ScanExec {
             return internal_err!("scan of table '{}' has no stream {partition}", self.spec.table_name);
         };
         let (source, spec) = (Arc::clone(&self.source), Arc::clone(&self.spec));
-        // Start lazily on the first poll. By then a join has read its build side, so the hints are known.
+        // Start lazily on the first poll. By then a join has read its build side, so its dynamic filter is complete.
         let begin = async move {
             let mut builder = RecordBatchReceiverStreamBuilder::new(Arc::clone(&spec.schema), READ_AHEAD);
             let (sender, mut batches) = (builder.tx(), Box::pin(read(source, spec, tablets)));

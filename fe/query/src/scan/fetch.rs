@@ -36,7 +36,7 @@ pub(crate) struct ScanSpec {
     pub(crate) after_version: u64,
     pub(crate) limit: Option<usize>,
     pub(crate) condition: Option<ScanCondition>,
-    /// Runtime filters that narrow the condition during execution.
+    /// Dynamic filters from parent operators, such as joins, which narrow `condition` during execution.
     pub(crate) hints: Vec<Hint>,
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
     /// Unreachable backends, which are tried last. Detecting a dead machine takes seconds, which must not be repeated
@@ -62,7 +62,7 @@ impl UnreachableBackends {
 }
 
 impl ScanSpec {
-    /// The pushed-down condition combined with the current runtime filters.
+    /// The pushed-down condition combined with the current values of the dynamic filters.
     fn condition_now(&self) -> Option<ScanCondition> {
         let hints = self.hints.iter().flat_map(|hint| hint.now(&self.schema));
         all(self.condition.iter().cloned().chain(hints).collect())
@@ -96,7 +96,7 @@ struct Reader {
     source: Arc<dyn Source>,
     spec: Arc<ScanSpec>,
     tablet: TabletRead,
-    /// The condition, fixed for all replicas because row positions depend on it.
+    /// The scan condition. It stays fixed across failovers, because resuming by row position needs the same rows.
     condition: Option<ScanCondition>,
     /// Index of the next replica to try.
     next: usize,
@@ -105,7 +105,7 @@ struct Reader {
     layout: String,
     /// Number of rows delivered.
     done: usize,
-    /// Rows to skip in the open stream.
+    /// Rows to skip in the open stream, because an earlier replica already delivered them.
     skip: usize,
     failures: Vec<Error>,
 }
@@ -326,7 +326,7 @@ mod tests {
         memory.break_after("b1", 1, 1, Error::unavailable("gone"));
         memory.break_after("b2", 1, 0, Error::not_found("no such tablet"));
         assert_eq!(all(&memory, None, 2).await.unwrap(), [1, 2, 3, 4, 5, 6]);
-        // An unreachable backend is skipped for the next tablet; one that only lacked this tablet is tried again.
+        // For the next tablet, the unreachable b1 is skipped, but b2, which only lacked tablet 1, is tried again.
         let asked: Vec<(String, u64)> =
             [("b1", 1), ("b2", 1), ("b3", 1), ("b2", 2)].map(|(b, t)| (b.to_owned(), t)).into();
         assert_eq!(memory.opened(), asked);

@@ -1,4 +1,4 @@
-//! Resolves partition columns in conditions, and converts literals to partition key numbers. No I/O.
+//! Finds partition columns in conditions, and converts literals to the i128 values that order partition keys. No I/O.
 
 use coffer_table::{ColumnType, Scalar};
 use datafusion::common::ScalarValue;
@@ -13,8 +13,8 @@ pub(crate) fn column_of(columns: &[KeyColumn<'_>], expr: &Expr) -> Option<usize>
     }
 }
 
-/// Converts a literal to a key number of the column's type. The result is far from the i128 limits, so adding or
-/// subtracting 1 cannot overflow.
+/// Converts a literal to the i128 that orders keys of type `kind` (see `Scalar::order`). The result is far from the
+/// i128 limits, so adding or subtracting 1 cannot overflow.
 pub(crate) fn number_of(kind: ColumnType, expr: &Expr) -> Option<i128> {
     let Expr::Literal(value, _) = expr else { return None };
     let whole = !matches!(kind, ColumnType::Date | ColumnType::DateTime { .. });

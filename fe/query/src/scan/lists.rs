@@ -1,7 +1,7 @@
-//! Pruning of LIST partitions: skips those where no key can satisfy the conditions. No I/O.
+//! Pruning of LIST partitions: skips a partition if none of its keys can satisfy the conditions. No I/O.
 //!
-//! This supports the comparisons of [`super::prune`], plus text values. A single key must satisfy all conditions. An
-//! unrecognized condition matches every key.
+//! This supports the comparisons of [`super::prune`], plus text values. One and the same key must satisfy all
+//! conditions. An unrecognized condition matches every key.
 
 use super::key_columns::{KeyColumn, column_of, number_of};
 use coffer_table::{ColumnType, ListValue};
@@ -18,7 +18,7 @@ pub(crate) enum Value {
     Text(String),
 }
 
-/// A predicate on a partition key. Columns are indexes into the key.
+/// A predicate on a partition key. Each `usize` is the index of a column within the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Test {
     Compare(usize, Operator, Value),
@@ -153,7 +153,7 @@ mod tests {
             col("city").in_list(vec![lit("oslo")], true),
             col("city").eq(lit("oslo")).or(col("other").eq(lit(1))),
             col("day").eq(lit("no date")),
-            // This condition is true for a NULL city.
+            // This condition is true for a NULL city, so treating it as `<>` would wrongly prune the all-NULL key.
             Expr::BinaryExpr(BinaryExpr::new(Box::new(col("city")), Operator::IsDistinctFrom, Box::new(lit("oslo")))),
         ] {
             assert_eq!(read(condition.clone()), None, "{condition}");

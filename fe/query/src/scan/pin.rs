@@ -18,16 +18,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Databases that every MySQL server has. Clients probe them for tables of newer versions and tolerate their absence.
+/// Databases of every MySQL server. Clients probe their tables and tolerate "unknown table", so Coffer reports that.
 const MYSQL_DATABASES: [&str; 3] = ["mysql", "performance_schema", "sys"];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PinnedTable {
     /// The table, with the versions that were visible when it was pinned.
     pub(crate) table: Arc<Table>,
-    /// "host:port" of every backend that holds replicas of it.
+    /// "host:port" of each backend with replicas of the table, except any still unreconciled after a metadata recovery.
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
-    /// Whether its rows may be read; otherwise it is only listed.
+    /// Whether the table's rows may be read. If not, the table is only listed in `information_schema`.
     pub(crate) readable: bool,
     /// The partitions of the statement's PARTITION clause, if it has one.
     only: Option<BTreeSet<PartitionId>>,
@@ -46,11 +46,11 @@ pub(crate) struct TabletRead {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Pinned {
     pub(crate) databases: BTreeMap<String, BTreeMap<String, PinnedTable>>,
-    /// The views to list, by database; only for statements about the catalog.
+    /// The views to list in `information_schema`, or those requested by a view lookup, each with its database name.
     pub(crate) views: Vec<(String, View)>,
     /// Names of the columns of views that the statement reads.
     pub(crate) view_columns: Vec<String>,
-    /// The user's own grants, or all accounts' with ADMIN. Only for statements about the catalog.
+    /// The user's own grants, or those of all accounts with ADMIN. Set only for queries on `information_schema`.
     #[serde(with = "grants")]
     pub(crate) grants: Vec<Granted>,
     /// Open connections, as rows of `information_schema.processlist`.
@@ -72,8 +72,8 @@ mod grants {
 }
 
 impl Pinned {
-    /// Pins the named tables; unqualified names resolve in `current`. `parts` maps the synthetic names of PARTITION
-    /// clauses. Fails on the first table that does not exist or that `who` may not read.
+    /// Pins the named tables; unqualified names resolve in `current`. `parts` resolves the synthetic table names that
+    /// replaced PARTITION clauses. Fails on the first table that does not exist or that `who` may not read.
     pub(crate) fn named(
         state: &State,
         names: &[ObjectName],
@@ -129,8 +129,8 @@ impl Pinned {
         Ok(())
     }
 
-    /// Pins everything that `who` sees, for statements about the catalog. Tables named in the statement must be
-    /// readable.
+    /// Pins every table and view that `who` may see, for queries on `information_schema`. Fails unless `who` may read
+    /// the tables in `names`.
     pub(crate) fn everything(state: &State, names: &[ObjectName], current: Option<&str>, who: &Who) -> Result<Pinned> {
         let rights = state.rights(who)?;
         names.iter().try_for_each(|name| not_of_mysql(state, name))?;
@@ -156,7 +156,7 @@ impl Pinned {
     }
 }
 
-/// Resolves the synthetic name of a PARTITION clause to its table. Other names are unchanged.
+/// Resolves a synthetic table name, which replaced a PARTITION clause, to the real table. Other names are unchanged.
 fn real(name: &ObjectName, parts: &BTreeMap<String, Part>) -> ObjectName {
     let table = parts.get(&name.name).map_or(&name.name, |part| &part.table);
     ObjectName { database: name.database.clone(), name: table.clone() }
@@ -176,7 +176,7 @@ fn may_read(rights: &Rights<'_>, name: &ObjectName, current: Option<&str>, who: 
         Some(database) if !rights.holds_on_table(Privilege::Select, database, &name.name) => {
             Err(table_denied("SELECT", &who.name(), &name.name))
         }
-        // Without a database, the lookup fails later.
+        // Allowed, or no database is selected, in which case the later table lookup reports the error.
         _ => Ok(()),
     }
 }
@@ -185,7 +185,7 @@ impl PinnedTable {
     fn new(state: &State, table: &Table, readable: bool) -> PinnedTable {
         let mut table = table.clone();
         if !readable {
-            // Tablets are most of the catalog, and listing a table does not need them.
+            // Omit the tablets: they make up most of the catalog's size, and listing a table does not need them.
             let listed = |partition: &Partition| (partition.id, Partition { tablets: Vec::new(), ..partition.clone() });
             table.partitions = table.partitions.values().map(listed).collect();
         }
@@ -195,7 +195,7 @@ impl PinnedTable {
         PinnedTable { table: Arc::new(table), addresses: Arc::new(addresses), readable, only: None, after_version: 0 }
     }
 
-    /// Limits the named partitions to a range of versions.
+    /// Limits the partitions of the PARTITION clause to a range of versions.
     fn limit_versions(&mut self, versions: Versions) -> Result<()> {
         self.after_version = versions.after;
         let Some(version) = versions.upto else { return Ok(()) };
@@ -217,7 +217,7 @@ impl PinnedTable {
         self.only.as_ref().is_none_or(|only| only.contains(&partition.id))
     }
 
-    /// The non-empty tablets in `buckets` of the partitions that `wanted` accepts.
+    /// The tablets to scan: those in `buckets` of each partition that `wanted` accepts and that has versions to read.
     pub(crate) fn reads(&self, wanted: impl Fn(&Partition) -> bool, buckets: &Buckets) -> Vec<TabletRead> {
         let partitions = self.table.partitions.values();
         let partitions = partitions.filter(|part| {

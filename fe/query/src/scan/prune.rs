@@ -13,10 +13,10 @@ use datafusion::logical_expr::{Between, BinaryExpr, Expr, Operator};
 
 /// Maximum ranges per column. A condition with more allows everything.
 const MAX_RANGES: usize = 1_024;
-/// Key number of NULL, which sorts below every value.
+/// The number that stands for a NULL partition key. It sorts below every value.
 const NULL_KEY: i128 = i128::MIN;
 
-/// A closed range of key numbers.
+/// A closed range of partition key values, each mapped to a number by [`coffer_table::Scalar::order`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Span {
     low: i128,
@@ -45,7 +45,7 @@ impl Allowed {
         allowed
     }
 
-    /// Whether a partition may hold rows that the conditions allow. `None` is the partition without a range.
+    /// Whether a partition may hold rows that the conditions allow. A partition without a `range` always may.
     pub(crate) fn may_hold(&self, range: Option<&KeyRange>) -> bool {
         if let Some(range) = range.filter(|range| !range.list.is_empty()) {
             return range.list.iter().any(|key| self.tests.iter().all(|test| test.allows(key)));

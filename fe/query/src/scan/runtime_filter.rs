@@ -26,7 +26,7 @@ use futures::StreamExt;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Maximum keys collected per join. Each adds two bytes to every scan request.
+/// Maximum build side keys collected per join. Each key adds two bytes to every scan request.
 const MAX_KEYS: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ struct Collected {
     parts: usize,
     /// Key hashes per column; `None` if there are too many or they are not numbers.
     hashes: Vec<Option<Vec<u64>>>,
-    /// Sketches of the hashes, built once all partitions are read.
+    /// A `KeySketch` of each column's hashes, built once all partitions are read.
     sketches: Option<Vec<Option<bytes::Bytes>>>,
 }
 
@@ -72,7 +72,7 @@ impl Keys {
         noted.parts = noted.parts.saturating_sub(1);
     }
 
-    /// A sketch of each column, once all keys are known.
+    /// The serialized `KeySketch` of each key column. Empty until the whole build side has been read.
     fn sketches(&self) -> Vec<Option<bytes::Bytes>> {
         let mut noted = self.lock();
         if noted.parts > 0 {
@@ -109,12 +109,12 @@ fn hashes(column: &ArrayRef) -> Option<Vec<u64>> {
 #[derive(Debug, Clone)]
 pub(crate) struct Hint {
     pub(crate) filter: Arc<dyn PhysicalExpr>,
-    /// For a join, its build side keys for the filter's columns.
+    /// If the filter comes from a join, the join's build side keys for the filter's columns.
     pub(crate) keys: Option<Arc<Keys>>,
 }
 
 impl Hint {
-    /// The scan conditions that are known so far.
+    /// The conditions that the filter implies at this point of the execution, to send with a scan request.
     pub(crate) fn now(&self, schema: &Schema) -> Vec<ScanCondition> {
         let filter = self.filter.as_ref().downcast_ref::<DynamicFilterPhysicalExpr>();
         let current = filter.and_then(|filter| filter.current().ok());

@@ -11,7 +11,7 @@ use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use std::sync::Arc;
 
-/// Runs after DataFusion's own rules, which connect joins and scans.
+/// Inserts [`KeysExec`] into hash joins. Runs after DataFusion's rules, which push dynamic filters down to scans.
 #[derive(Debug)]
 pub(crate) struct SendKeys;
 
@@ -33,7 +33,7 @@ fn connect(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Execution
     let Some(join) = plan.downcast_ref::<HashJoinExec>() else { return Ok(Transformed::no(plan)) };
     let filter = join.dynamic_expressions_produced().into_iter().next();
     let Some(id) = filter.and_then(|filter| filter.expression_id()) else { return Ok(Transformed::no(plan)) };
-    // The join would compute the range of its keys, and DataFusion cannot do that for a MAP.
+    // Drop the dynamic filter for nested key types, because DataFusion cannot compute the minimum or maximum of a MAP.
     let schema = join.left().schema();
     if join.on().iter().any(|(key, _)| key.data_type(&schema).is_ok_and(|kind| kind.is_nested())) {
         return plan.reset_state().map(Transformed::yes);

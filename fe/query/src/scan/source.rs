@@ -20,12 +20,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Maximum cached channels. It exceeds the backend limit, so it is reached only if addresses keep changing.
+/// Maximum cached gRPC channels. Twice the maximum number of backends, so reached only if addresses keep changing.
 const MAX_CHANNELS: usize = 2 * coffer_fe_meta::limits::MAX_BACKENDS;
 
 pub(crate) type Batches = BoxStream<'static, Result<RecordBatch>>;
 
-/// A replica, as last reported.
+/// A replica's version and row count, as its backend last reported them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reported {
     pub(crate) version: u64,
@@ -46,7 +46,7 @@ pub(crate) trait Source: fmt::Debug + Send + Sync {
     async fn open(&self, address: &str, ticket: ScanTicket) -> Result<Batches>;
 }
 
-/// What heartbeats and tablet reports say about replicas.
+/// Backend liveness and replica statistics, from heartbeats and tablet reports.
 pub(crate) trait Health: Send + Sync {
     fn alive(&self, backend: BackendId) -> bool;
 
@@ -63,7 +63,7 @@ impl Health for Backends {
     }
 }
 
-/// A copy of the [`Health`] of some tables' replicas.
+/// A copy of what [`Health`] returns for the replicas of some tables, which the frontend sends to a query worker.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Reports {
     alive: BTreeSet<BackendId>,
@@ -87,7 +87,7 @@ impl Reports {
     }
 }
 
-/// The reports that a query worker has received for its statement.
+/// The [`Reports`] that a query worker has received from the frontend for the current statement.
 #[derive(Default)]
 pub(crate) struct Relayed(Mutex<Reports>);
 

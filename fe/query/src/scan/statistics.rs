@@ -23,7 +23,7 @@ const MAX_TABLETS: usize = 512;
 const MAX_CACHED: usize = 8_192;
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Tablet id, version and number of ALTER TABLE column changes.
+/// Tablet id, tablet version, and how many times ALTER TABLE has changed the table's columns.
 type CacheKey = (TabletId, u64, u32);
 
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl StatisticsCache {
         }
         let asked = missing.into_iter().map(|(backend, places)| ask(source, table, backend, places));
         let new: Vec<_> = join_all(asked).await.into_iter().flatten().flatten().collect();
-        // Do not cache statistics of files whose checksums are not verified yet; a later request may return more.
+        // Skip caching if only the row count is exact: column statistics may become exact after checksum verification.
         let last = |facts: &TabletFacts| facts.columns_exact || !facts.rows_exact;
         let mut known = self.lock();
         if known.len() > MAX_CACHED {

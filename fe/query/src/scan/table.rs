@@ -1,5 +1,5 @@
-//! DataFusion's table provider for a pinned table: pushes down conditions and projections, and selects the tablets to
-//! read.
+//! DataFusion's table provider for a `PinnedTable`, a table as of the start of the statement. Pushes down conditions
+//! and projections, and selects the tablets to read.
 
 use super::assign::{ReplicaRank, assign};
 use super::buckets::Buckets;
@@ -66,8 +66,8 @@ impl CofferTable {
         exact(filter, &self.schema).is_some()
     }
 
-    /// Splits filters into those that backends apply and those that the scan must apply here, because DataFusion may
-    /// rewrite a filter after it was accepted as exact. Pruning-only filters are omitted; DataFusion reapplies them.
+    /// Splits filters into those that backends apply and those that the frontend applies, which DataFusion rewrote
+    /// after they were accepted as exact. Filters that only prune partitions are omitted; DataFusion reapplies them.
     fn pushed(&self, filters: &[Expr]) -> Result<(Conditions, Conditions)> {
         let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
         let columns = key_columns(&self.pinned.table);

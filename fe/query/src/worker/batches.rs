@@ -25,7 +25,7 @@ const LINGER: Duration = Duration::from_millis(50);
 
 pub(super) struct Encoder {
     input: Fuse<Batches>,
-    /// Batches to send, in reverse order.
+    /// Batches waiting to be encoded; the next one is last.
     pending: Vec<RecordBatch>,
 }
 
@@ -73,7 +73,7 @@ impl Encoder {
                 next = timeout_at(deadline, self.input.try_next()).await.unwrap_or(Ok(None))?;
             }
         }
-        // Batches of different UNION branches may differ in details of nested types. Those are sent as they are.
+        // Merging fails if UNION branches differ in details of nested types; then send the batches separately.
         match small.first().map(|first| concat_batches(first.schema_ref(), &small)) {
             Some(Ok(merged)) => self.pending.push(merged),
             _ => self.pending.extend(small.into_iter().rev()),
@@ -92,7 +92,7 @@ fn estimated_bytes(batch: &RecordBatch) -> usize {
     batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum()
 }
 
-/// Expands encodings in which rows share bytes, because a small message of those could decode to gigabytes of rows.
+/// Expands dictionary, view and run-end encodings, because a small message in them could decode to gigabytes of rows.
 fn expanded(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let fields: Fields = batch.schema_ref().fields().iter().map(plain_field).collect();
     let columns = batch.columns().iter().zip(&fields).map(|(column, field)| cast(column, field.data_type()));

@@ -1,15 +1,15 @@
-//! How `query_memory_mb` is divided among workers. All amounts are bytes. Pure.
+//! How `query_memory_mb` is divided among query workers. All amounts are bytes. No I/O.
 
 use crate::memory::spill_threshold;
 use coffer_fe_meta::limits::QUERY_WORKER_BASE_BYTES;
 
-/// The part of a worker's memory that counts against the limit.
+/// The part of a worker's memory that counts against `query_memory_mb`.
 pub(super) fn charged(memory: usize) -> usize {
     memory.saturating_sub(QUERY_WORKER_BASE_BYTES)
 }
 
-/// The part of its operator pool that a worker leaves to the others, so that concurrent queries spill earlier. Each
-/// query that needs memory keeps at least an equal share.
+/// Bytes of its DataFusion memory pool that `worker` must leave unused because other workers use memory, so that
+/// concurrent queries spill earlier. Each query that needs memory keeps at least an equal share.
 pub(super) fn withheld(limit: usize, charges: &[usize], worker: usize) -> usize {
     let others = charges.iter().enumerate().filter(|(at, charge)| *at != worker && **charge > 0);
     let (count, used) = others.fold((0, 0), |(count, used), (_, charge)| (count + 1, used + charge));

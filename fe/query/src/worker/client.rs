@@ -1,7 +1,7 @@
 //! Runs a statement in a worker: answers its catalog lookups, limits its planning time and receives its rows.
 //!
-//! Dropping a future or stream from this module ends the worker. That is how KILL, timeouts and disconnects stop the
-//! work.
+//! Dropping a future or stream from this module ends the worker process. That is how KILL, timeouts and disconnects
+//! stop a query.
 
 use super::batches;
 use super::credentials::Credentials;
@@ -81,7 +81,7 @@ impl Workers {
         Ok((lease, reply))
     }
 
-    /// Returns the first reply that is not a lookup.
+    /// Answers the worker's catalog lookups, and returns its first reply that is not a lookup.
     async fn answer_lookups(&self, worker: &mut Worker, snapshot: Arc<Snapshot>) -> Result<Reply> {
         loop {
             let lookup = match worker.reply().await? {
@@ -102,7 +102,7 @@ impl Workers {
     }
 }
 
-/// Completes when planning exceeds its limit. It counts CPU time, so that a busy machine does not reject more queries.
+/// Returns an error once planning exceeds `MAX_PLANNING_CPU`. Uses CPU time, so that machine load fails no query.
 async fn planning_limit(process: &Process) -> Error {
     let allowed = process.cpu_time() + MAX_PLANNING_CPU;
     loop {

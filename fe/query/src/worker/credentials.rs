@@ -1,7 +1,7 @@
 //! The cluster secret and TLS files with which a worker calls backends.
 //!
-//! Workers get the contents that the frontend started with. They must not read the files again: an operator may already
-//! have replaced them for the next restart.
+//! Workers get the file contents that the frontend read at startup. Workers must not read the files again, because an
+//! operator may already have replaced them for the next restart.
 
 use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::error::{Context, Result};
@@ -38,7 +38,7 @@ impl Credentials {
         })
     }
 
-    /// Installs the credentials for all calls of this process. The loaders take paths, so they get in-memory files.
+    /// Installs the credentials process-wide. `secret::load` and `tls::load` take paths, so they get in-memory files.
     pub(super) fn install(self) -> Result<()> {
         let mut open = Vec::new();
         let mut path = |contents: Vec<u8>| -> io::Result<PathBuf> {

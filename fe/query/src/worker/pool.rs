@@ -11,7 +11,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 const MEASURE_INTERVAL: Duration = Duration::from_millis(20);
-/// An idle worker is stopped after one to two times this interval.
+/// An idle worker is stopped after it has been idle for between one and two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A worker that is still busy this long after its statement ended is killed.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,12 +19,12 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Pool {
     setup: Setup,
     slots: Arc<Semaphore>,
-    /// Workers start one at a time, so that a burst of short queries shares a few of them.
+    /// Held while a worker starts, so that a burst of short queries reuses a few workers instead of starting many.
     starting: tokio::sync::Mutex<()>,
     /// Idle workers and when each became idle, most recently used last.
     idle: Mutex<Vec<(Worker, Instant)>>,
     processes: Mutex<Vec<Arc<Process>>>,
-    /// Wakes the supervisor.
+    /// Wakes the `supervise` task when a worker is leased.
     leased: Arc<Notify>,
 }
 
@@ -49,7 +49,7 @@ impl Pool {
         pool
     }
 
-    /// An idle worker or a new one. Waits while all are busy.
+    /// Leases an idle worker or starts a new one. If all are busy, waits up to `QUERY_QUEUE_TIMEOUT`.
     pub(super) async fn lease(self: &Arc<Pool>) -> Result<Lease> {
         let Ok(Ok(slot)) = timeout(QUERY_QUEUE_TIMEOUT, Arc::clone(&self.slots).acquire_owned()).await else {
             return Err(Error::limit(format!(

@@ -19,19 +19,19 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longer lines of a worker's standard error are logged in pieces.
 const LOG_LINE_BYTES: u64 = 4 << 10;
 
-/// Worker state that is shared with the supervisor.
+/// The state of a worker process that is shared with the pool's `supervise` task.
 pub(super) struct Process {
     pid: u32,
     /// `query_memory_mb` in bytes.
     memory_limit: usize,
-    /// Bytes of its operator pool that the worker should leave to other workers.
+    /// Bytes of its DataFusion memory pool that the worker should leave unused, because other workers need the memory.
     pub(super) withheld: watch::Sender<usize>,
     cause: OnceLock<Error>,
     ended: CancellationToken,
 }
 
 impl Process {
-    /// Kills the worker. Its statement fails with the first cause given.
+    /// Kills the worker and fails its statement with `cause`, unless an earlier call already set a cause.
     fn end(&self, cause: Error) {
         self.cause.get_or_init(|| cause);
         self.ended.cancel();
@@ -90,12 +90,12 @@ impl Worker {
     pub(super) async fn start(mut setup: Setup) -> Result<Worker> {
         setup.spill_dir.push(format!("coffer-query-{}", uuid::Uuid::new_v4().simple()));
         let (socket, theirs) = UnixStream::pair()?;
-        // This path is the running executable even after an upgrade has replaced the file.
+        // `/proc/self/exe` is the running executable even after an upgrade has replaced the file.
         let child = tokio::process::Command::new("/proc/self/exe")
             .arg0("coffer-query")
             .arg(WORKER_ARGUMENT)
             .env("TMPDIR", &setup.spill_dir)
-            // Ctrl-C is for the frontend, which lets running statements finish.
+            // Use a separate process group, so that Ctrl-C reaches only the frontend, which lets statements finish.
             .process_group(0)
             .stdin(OwnedFd::from(theirs.into_std()?))
             .stdout(Stdio::null())
@@ -131,7 +131,7 @@ impl Worker {
         self.process.explain(read_frame(&mut self.socket, MAX_REPLY_BYTES).await).await
     }
 
-    /// Wait for the next message, and keep the worker informed of its memory share meanwhile.
+    /// Waits for the worker's next message. Meanwhile sends it `Command::Withhold` whenever `withheld` changes.
     pub(super) async fn reply(&mut self) -> Result<Reply> {
         loop {
             tokio::select! {
@@ -150,7 +150,7 @@ pub(super) fn unexpected() -> Error {
     Error::bug("a query worker sent an unexpected reply")
 }
 
-/// Own the child until it exits or has to be killed, then remove its spill files.
+/// Waits for the child to exit, or kills it when required, and then removes its spill files.
 async fn reap(mut child: Child, process: Arc<Process>, dropped: CancellationToken, spill_dir: PathBuf) {
     let overdue = async {
         dropped.cancelled().await;
@@ -175,8 +175,8 @@ async fn reap(mut child: Child, process: Arc<Process>, dropped: CancellationToke
     }
 }
 
-/// Logs the worker's stderr until it closes. A failed allocation and a stack overflow both end in SIGABRT, and only the
-/// Rust runtime's message tells them apart.
+/// Logs the worker's stderr until it closes, and detects failed allocations and stack overflows in it. Both end in
+/// SIGABRT, so only the Rust runtime's message tells them apart.
 async fn relay_log(stderr: Option<ChildStderr>, process: &Process) {
     let Some(mut stderr) = stderr.map(BufReader::new) else { return };
     let mut bytes = Vec::new();

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub const WORKER_ARGUMENT: &str = "--query-worker";
 /// The largest frame that the frontend accepts.
 pub(super) const MAX_REPLY_BYTES: usize = MAX_RESULT_ROW_BYTES;
-/// The largest frame that a worker accepts: the catalog entries of millions of tablets.
+/// The largest frame that a worker accepts, enough for the catalog entries of millions of tablets.
 pub(super) const MAX_COMMAND_BYTES: usize = 1 << 30;
 
 /// The first message to a worker.
@@ -45,7 +45,7 @@ pub(super) enum Command {
     Run(Action, Request),
     /// Answers [`Reply::Lookup`].
     Resolved(Result<(Pinned, Reports), Failure>),
-    /// Leave this many bytes of the operator pool to other workers.
+    /// Leave this many bytes of the DataFusion memory pool unused, because other workers need the memory.
     Withhold(usize),
 }
 
@@ -56,7 +56,7 @@ pub(super) enum Reply {
     Lookup(Lookup),
     /// Planning is done; these are the column names. An empty batch with the schema follows.
     Planned(Vec<String>),
-    /// A batch follows.
+    /// The next frame holds a batch of rows as Arrow IPC.
     Rows,
     Described(Described),
     End,
@@ -72,7 +72,7 @@ pub(super) struct Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        // An error may quote a value of any size.
+        // Truncate the message, because an error may quote a value of any size.
         let message = error.message()[..error.message().floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
         Failure { kind: error.kind().name().to_owned(), number: error.number(), message }
     }

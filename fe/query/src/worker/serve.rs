@@ -47,9 +47,9 @@ pub fn run_worker(version: &'static str) -> Result<()> {
     })
 }
 
-/// Sets resource limits. They only back up the frontend's measurements, so failing to set them is not fatal.
+/// Sets resource limits. Failure is not fatal, because the frontend also measures and limits the worker's memory.
 fn confine(memory_bytes: usize) {
-    // RLIMIT_DATA counts untouched pages too: thread stacks and the spare capacity of buffers.
+    // Leave headroom, because RLIMIT_DATA also counts untouched pages: thread stacks and spare buffer capacity.
     let data = memory_bytes.saturating_mul(2).saturating_add(QueryRuntime::stack_bytes() + 2 * PLAN_STACK_BYTES);
     for (resource, limit) in [(Resource::Data, data as u64), (Resource::Core, 0)] {
         let inherited = getrlimit(resource);
@@ -61,7 +61,7 @@ fn confine(memory_bytes: usize) {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
         tracing::warn!(%error, "cannot raise oom_score_adj");
     }
-    // Only for `ps` and `top`, which would show "exe".
+    // Set the process name for `ps` and `top`, which would otherwise show "exe".
     let _ = rustix::thread::set_name(c"coffer-query");
 }
 
@@ -84,7 +84,7 @@ async fn serve(frontend: &Arc<Frontend>, executor: &Executor, version: &'static 
         let last = run(frontend, executor, action, request).await;
         frontend.send(&last.unwrap_or_else(|error| Reply::Failed(error.into())), None).await?;
         frontend.reports.clear();
-        // After an error or a LIMIT, other branches of the plan may still be computing.
+        // Wait before reporting `Ready`: after an error or a LIMIT, branches of the plan may still be computing.
         executor.lane.idle().await;
     }
 }

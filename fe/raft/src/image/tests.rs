@@ -225,8 +225,8 @@ fn images_of_rules_6_are_read() {
     assert_eq!((state.schedules, state.backups), (sample.schedules, sample.backups));
 }
 
-/// The sample plus the additions of feature version 7: a finished and a running verification, and a schedule's
-/// rotation.
+/// The sample plus the additions of feature version 7: a finished and a running verification, and the progress of a
+/// schedule's continuous verification.
 fn sample_of_rules_7() -> State {
     use coffer_fe_meta::catalog::verify::*;
     use coffer_fe_meta::command::VerifyChange;
@@ -373,8 +373,8 @@ fn images_of_rules_9_are_read() {
     assert_eq!(read_back(golden).unwrap().1, sample_of_rules_9());
 }
 
-/// The sample plus the additions of feature version 10: a schedule's ledger, and a recovery epoch with a partition that
-/// rolled forward.
+/// The sample plus the additions of feature version 10: a schedule's list of owned snapshots, and a recovery epoch in
+/// which a partition advanced to its replicas' version.
 fn sample_of_rules_10() -> State {
     use coffer_fe_meta::command::{LedgerChange, RollForward, ScheduleChange, Settlement};
     let mut state = sample_of_rules_6();

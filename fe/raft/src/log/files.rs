@@ -75,7 +75,7 @@ pub(super) struct Files {
     /// Index of the last entry in the newest segment.
     last_entry: u64,
     next: u64,
-    /// Whether the next batch must repeat the vote and the purge point.
+    /// Whether the newest segment has no records yet, so the next batch must repeat the vote and the last purged id.
     pub(super) fresh: bool,
 }
 
@@ -204,7 +204,7 @@ impl Files {
             return Ok(());
         }
         let old = &self.newest;
-        // Trim the zero fill and make the last acknowledgement durable.
+        // Trim the zero fill, and sync the last batch's acknowledgement marker.
         let closed = old.file.set_len(self.end).and_then(|()| old.file.sync_all());
         closed.map_err(|error| failed(&old.path, &error))?;
         let (newest, salt) = create(&self.dir, self.next)?;
@@ -252,7 +252,7 @@ impl Files {
         RecordLocation { segment: Arc::clone(&self.newest), offset: start + offset as u64, length }
     }
 
-    /// Deletes the oldest segments whose entries are all purged.
+    /// Deletes the oldest segments as long as all their entries are at or below index `purged`.
     pub(super) fn remove_up_to(&mut self, purged: u64) -> Result<()> {
         while let Some((segment, _)) = self.older.front().filter(|(_, last)| *last <= purged) {
             fsx::remove(&segment.path)?;

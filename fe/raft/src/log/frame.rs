@@ -108,7 +108,7 @@ pub(crate) fn read_head(bytes: &[u8], name: &str) -> Result<Head> {
 /// Records that one fsync makes durable.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    /// Space for the mark, followed by the records.
+    /// Space for the batch header, followed by the records.
     bytes: Vec<u8>,
 }
 
@@ -133,7 +133,7 @@ impl Batch {
         self.bytes.is_empty()
     }
 
-    /// Fills in the mark and returns the encoded batch.
+    /// Fills in the batch header and returns the encoded batch.
     pub(crate) fn seal(mut self, salt: u64, number: u64) -> Vec<u8> {
         let body = self.bytes.get(MARK_BYTES..).unwrap_or_default();
         let mark = mark(BATCH, salt, number, body);
@@ -142,7 +142,7 @@ impl Batch {
     }
 }
 
-/// The mark that is written once a batch is durable.
+/// The marker that is written after a batch's fsync, as proof that the batch is durable.
 pub(crate) fn acknowledgement(salt: u64, number: u64) -> [u8; MARK_BYTES] {
     mark(ACKNOWLEDGED, salt, number, &[])
 }
@@ -180,7 +180,7 @@ fn read_mark(bytes: &[u8], salt: u64) -> Option<Mark> {
     })
 }
 
-/// Scans a segment. `last` is true for the newest one, which alone may end in a torn batch.
+/// Scans a segment. `last` is true for the newest segment, the only one that may end in a torn batch.
 pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<Scanned<'_>, Damage> {
     let mut scanned = Scanned { records: Vec::new(), end: HEAD_BYTES as u64, next: head.first, torn: false };
     let mut at = HEAD_BYTES;
@@ -214,8 +214,8 @@ pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<
                 why: "a record that was already synced does not match its checksum",
             });
         }
-        // An older segment's last batch may lack its acknowledgement if a crash preceded it and the next start began a
-        // new segment. The new segment's name proves that no batch is missing.
+        // An older segment must have no torn tail. Its last batch may lack the acknowledgement marker after a crash,
+        // which is fine: the next segment's name proves that no batch is missing.
         if !(last || empty) {
             return Err(Damage { offset: at as u64, why: "it is truncated, although a later log file exists" });
         }
@@ -224,7 +224,7 @@ pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<
     }
 }
 
-/// Whether a mark after invalid bytes proves that batch `expected` was durable.
+/// Whether `rest`, which starts with invalid bytes, acknowledges batch `expected` or has a marker of a later batch.
 fn proven_durable(rest: &[u8], salt: u64, expected: u64) -> bool {
     let starts = (0..rest.len().saturating_sub(MARK_BYTES - 1)).filter(|at| matches!(rest[*at], b'A' | b'B'));
     starts

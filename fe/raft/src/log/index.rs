@@ -46,7 +46,7 @@ impl<P> Default for LogContents<P> {
 }
 
 impl<P: Clone> LogContents<P> {
-    /// Applies a record read from disk. `place` is the location of its payload.
+    /// Applies a record read from disk. `place` is the record's location.
     pub(crate) fn replay(&mut self, kind: Kind, payload: &[u8], place: P) -> Result<(), &'static str> {
         match kind {
             Kind::Entry => {
@@ -62,7 +62,7 @@ impl<P: Clone> LogContents<P> {
         Ok(())
     }
 
-    /// Describes the first missing entry, if any. The entries must be contiguous from the purge point on.
+    /// Describes the first missing entry, if any. The entries after the last purged one must be contiguous.
     pub(crate) fn gap(&self) -> Option<String> {
         let first = self.purged.map_or(0, |purged| purged.index + 1);
         let (expected, index) = (first..).zip(self.slots.keys()).find(|(expected, index)| *index != expected)?;
@@ -109,7 +109,7 @@ impl<P: Clone> LogContents<P> {
         self.slots.range(from..to.max(from)).map(|(index, slot)| (*index, slot.clone())).collect()
     }
 
-    /// The end of the longest prefix of a range that fits in `bytes`. The prefix has at least one entry.
+    /// The exclusive end of the longest prefix of `from..to` that fits in `bytes`, but has at least one entry.
     pub(crate) fn within(&self, from: u64, to: u64, bytes: usize) -> u64 {
         let mut left = bytes;
         for (index, slot) in self.slots.range(from..to.max(from)) {

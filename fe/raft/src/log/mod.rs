@@ -41,7 +41,7 @@ const MAX_WAITING_JOBS: usize = 1_024;
 pub(super) struct LogStore {
     shared: Arc<Shared>,
     jobs: mpsc::Sender<Job>,
-    /// See [`LogStore::purging_after`].
+    /// The last entry that the snapshot on disk covers; see [`LogStore::purging_after`].
     durable_snapshot: Option<watch::Receiver<Option<LogId>>>,
 }
 
@@ -99,7 +99,7 @@ impl LogStore {
         Ok(LogStore { shared, jobs, durable_snapshot: None })
     }
 
-    /// Make every purge wait until the snapshot on disk covers it. The purge fails if the channel closes first.
+    /// Makes each purge wait until the snapshot on disk covers its entries, or fail if the channel closes first.
     pub(super) fn purging_after(self, durable_snapshot: watch::Receiver<Option<LogId>>) -> LogStore {
         LogStore { durable_snapshot: Some(durable_snapshot), ..self }
     }
@@ -185,9 +185,9 @@ impl Shared {
 struct Writer {
     shared: Arc<Shared>,
     files: Files,
-    /// The commit point that was last written.
+    /// The committed log id that was last written to disk.
     committed: Option<LogId>,
-    /// Set after a failed fsync. The disk contents are then unknown, so all further writes fail.
+    /// Set after a failed write or fsync. The disk contents are then unknown, so all further writes fail.
     failed: Option<Error>,
 }
 
@@ -348,7 +348,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.shared.book().vote)
     }
 
-    /// Saves the commit point in memory; the next batch persists it. An older value after a crash is still correct.
+    /// Keeps the committed log id in memory; the next batch persists it. An older value after a crash is still correct.
     async fn save_committed(&mut self, committed: Option<LogId>) -> std::result::Result<(), Stop> {
         self.shared.book().committed = committed;
         Ok(())

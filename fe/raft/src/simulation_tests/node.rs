@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Entries between snapshots, and entries retained after a snapshot.
+/// Entries between snapshots. `KEEP` below is the number of entries retained after a snapshot.
 const SNAPSHOT_EVERY: u64 = 8;
 const KEEP: u64 = 2;
 /// Chance that a write is torn by a crash.
@@ -121,7 +121,7 @@ impl Node {
         if let Some(last) =
             found.meta.last_log_id.filter(|last| self.log.last().is_none_or(|l| l.log_id.index < last.index))
         {
-            // A snapshot was installed and the log before it not yet purged.
+            // The crash came between installing a snapshot and purging the log, so finish the purge.
             self.disk.write(self.vote, self.purged, &[Write::Purge(last)], None);
             self.purged = Some(last);
             self.log.clear();

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Steps with fault injection, and fault-free steps for the cluster to converge.
+/// Steps with fault injection. `SETTLE` below bounds the fault-free steps in which the cluster must converge.
 const STEPS: u64 = 600;
 const SETTLE: u64 = 4_000;
 
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    /// Checks an entry that a node applied. The node's state corresponds only to the `last` entry of a batch.
+    /// Checks an entry that node `at` applied. Its state can be compared only after the `last` entry of a batch.
     fn applied(&mut self, at: usize, entry: Entry, last: bool) {
         let index = entry.log_id.index as usize;
         if self.nodes[at].leads()

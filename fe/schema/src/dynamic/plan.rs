@@ -20,7 +20,7 @@ pub struct Plan {
     pub conflict: Option<String>,
 }
 
-/// The beginning of the period that is `offset` periods from now.
+/// The start of the period that is `offset` periods after the one that contains `now`.
 pub fn border(spec: &Spec, now: Moment, offset: i64) -> Option<Moment> {
     let midnight = Moment { hour: 0, ..now };
     let this = match spec.unit {
@@ -102,7 +102,7 @@ fn period(spec: &Spec, kind: ColumnType, now: Moment, offset: i64) -> Option<(St
     Some((format!("{}{}", spec.prefix, from.label(spec.unit)), KeyRange::new(bound(from)?, bound(to)?)))
 }
 
-/// Partitions that neither the window from `start` to `end` nor a reserved period touches.
+/// The partitions that overlap neither the periods from `spec.start` to `spec.end` nor any of `spec.reserved`.
 pub fn too_old<'a>(
     spec: &Spec,
     kind: ColumnType,
@@ -144,7 +144,7 @@ mod tests {
         read(&properties).unwrap().unwrap()
     }
 
-    /// The `(now, most)` argument of `plan` for a time given as text.
+    /// Parses a date or time into the `now` argument of `plan_changes`.
     fn at(text: &str) -> Moment {
         Moment::at(calendar::parse_datetime(text.as_bytes(), 0).unwrap())
     }

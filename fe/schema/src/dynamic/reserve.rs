@@ -147,7 +147,7 @@ mod tests {
             ("DAY", date, vec![("2999-01-01", "")], "[2999-01-01,2999-01-01]"),
         ] {
             let mut ranges: Vec<(&str, &str)> = ranges;
-            // Today is kept anyway.
+            // Add today's partition, which is kept without being reserved.
             let today = if kind == int { ("20240229", "20240301") } else { ("2024-02-29", "2024-03-01") };
             ranges.push(today);
             let all: Vec<Partition> =

@@ -13,13 +13,13 @@ const NOTHING_RESERVED: &str = "NULL";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spec {
-    /// Whether the scheduler acts on the table.
+    /// Whether partitions are created and dropped automatically.
     pub enable: bool,
     /// The period of one partition.
     pub unit: StepUnit,
-    /// The offset of the oldest period to keep; `None` keeps all.
+    /// The oldest period to keep, counted from the current one (0); `None` keeps all.
     pub start: Option<i64>,
-    /// The offset of the last period to create.
+    /// The last period to create, counted from the current one (0).
     pub end: i64,
     pub prefix: String,
     /// Buckets of a new partition, if not the table's default.
@@ -31,7 +31,7 @@ pub struct Spec {
     pub week_start: i32,
     /// The first day of a monthly period, from 1 to 28.
     pub month_start: u32,
-    /// The offset of the first period to create.
+    /// The first period to create, counted from the current one (0).
     pub first: i64,
     /// Inclusive periods whose partitions are never dropped.
     pub reserved: Vec<(Moment, Moment)>,
@@ -60,7 +60,7 @@ pub fn read(properties: &BTreeMap<String, String>) -> Result<Option<Spec>> {
     let needed = |name: &str| {
         get(name).ok_or_else(|| Error::invalid(format!("Must assign dynamic_partition.{name} properties")))
     };
-    // Older versions stored any number. A clamped value still exceeds the partition limit, which is reported.
+    // Clamp, because older versions stored any number. A clamped value still triggers the partition limit error.
     let in_reach = |value: i64| value.clamp(i64::from(i32::MIN), i64::from(i32::MAX));
     let number = |name: &str| get(name).and_then(|value| value.parse::<i64>().ok()).map(in_reach);
     let small = |name: &str| number(name).and_then(|value| u32::try_from(value).ok());

@@ -113,7 +113,7 @@ pub struct RestoreDatabase {
     pub properties: Properties,
 }
 
-/// ON (...) or EXCLUDE (...) or neither.
+/// The objects that a BACKUP or RESTORE selects with ON (...) or EXCLUDE (...); all without either clause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Objects {
     All,
@@ -147,7 +147,7 @@ impl TableRef {
     }
 }
 
-/// `[{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`.
+/// The arguments of CANCEL BACKUP or CANCEL RESTORE: `[{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cancel {
     pub database: Option<String>,

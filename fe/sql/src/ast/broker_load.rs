@@ -41,10 +41,10 @@ pub struct FileGroup {
     /// The files' columns; empty means the table's columns.
     pub columns: Vec<String>,
     pub path_columns: Vec<String>,
-    /// SET: a column and the text of its expression.
+    /// The SET clause, as pairs of a column and the text of its expression.
     pub mappings: Vec<(String, String)>,
     /// The text of WHERE.
     pub filter: Option<String>,
-    /// PROPERTIES, and the clauses on format, compression and separators under their stream load names.
+    /// The PROPERTIES, plus the format, compression and separator clauses, keyed by their stream load option names.
     pub properties: Properties,
 }

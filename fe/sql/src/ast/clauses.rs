@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// PROPERTIES ("key" = "value", ...). Keys keep their case; later duplicates are refused by the parser.
+/// PROPERTIES ("key" = "value", ...). Keys keep their case; the parser refuses duplicate keys.
 pub type Properties = BTreeMap<String, String>;
 
 /// WHERE / ORDER BY / LIMIT of SHOW statements, applied to the shown columns by name.
@@ -10,7 +10,7 @@ pub type Properties = BTreeMap<String, String>;
 pub struct RowFilter {
     /// The WHERE conditions, joined by AND.
     pub conditions: Vec<RowCondition>,
-    /// Column and whether descending.
+    /// The ORDER BY columns, each with whether it is descending.
     pub order_by: Vec<(String, bool)>,
     pub limit: Option<u64>,
     pub offset: u64,

@@ -19,7 +19,7 @@ pub struct Delete {
     /// The selected partitions; empty means all.
     pub partitions: Vec<String>,
     pub predicate: Predicate,
-    /// For each condition, whether one of its values is written without quotes.
+    /// For each condition of `predicate`, whether one of its values is written without quotes.
     pub unquoted: Vec<bool>,
 }
 

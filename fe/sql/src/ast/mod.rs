@@ -36,7 +36,7 @@ pub use view::{CreateView, ViewStatement};
 
 pub use coffer_fe_meta::catalog::name::ObjectName;
 
-/// One statement. Each subject includes its SHOW statements.
+/// One parsed statement. SHOW statements belong to the variant for their subject, such as `Table`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Statement {
     /// SELECT, WITH, VALUES, EXPLAIN: text for the query engine.
@@ -45,7 +45,7 @@ pub enum Statement {
     Insert(Box<Insert>),
     /// DELETE FROM table [PARTITION p] WHERE conditions.
     Delete(Box<Delete>),
-    /// UPDATE, other DELETEs, INSERT OVERWRITE and CREATE TABLE AS SELECT.
+    /// UPDATE, DELETE with a complex condition, INSERT OVERWRITE and CREATE TABLE AS SELECT.
     Rewrite(Box<Rewrite>),
     Account(AccountStatement),
     Backup(BackupStatement),

@@ -5,7 +5,7 @@ use super::ObjectName;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionStatement {
     Use(String),
-    /// SET of session variables, NAMES or autocommit. Known variables are stored.
+    /// SET of session variables, NAMES or autocommit, as pairs of name and value.
     Set(Vec<(String, String)>),
     /// BEGIN, COMMIT, ROLLBACK or START TRANSACTION. They have no effect, because every statement autocommits.
     Transaction,

@@ -69,7 +69,7 @@ pub enum TableStatement {
         conditions: Vec<RowCondition>,
     },
     ShowDynamicPartitions(Option<String>),
-    /// SHOW ALTER TABLE COLUMN [FROM db] [WHERE ...]: the last change of each table.
+    /// SHOW ALTER TABLE COLUMN [FROM db] [WHERE ...]: the last column change of each table.
     ShowColumnChanges {
         database: Option<String>,
         filter: RowFilter,
@@ -142,17 +142,17 @@ pub struct PartitionBy {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDef {
-    /// For [`PartitionValues::Steps`] the prefix of the names; empty means `p_`.
+    /// The partition's name. For [`PartitionValues::Steps`], the prefix of the names, where empty means `p_`.
     pub name: String,
     pub values: PartitionValues,
     /// The properties after the values, such as `("replication_num" = "1")`.
     pub properties: Properties,
 }
 
-/// The key range of a partition, as text: types are known only with the columns.
+/// The key range of a partition, as text, because the column types are not known while parsing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PartitionValues {
-    /// VALUES LESS THAN (...); the lower bound is the largest upper bound below it.
+    /// VALUES LESS THAN (...). The lower bound is the next smaller upper bound among the table's partitions.
     LessThan(Vec<BoundText>),
     /// VALUES [(lower), (upper)).
     Range { lower: Vec<BoundText>, upper: Vec<BoundText> },
@@ -172,7 +172,7 @@ pub enum StepUnit {
     Year,
 }
 
-/// A literal, MAXVALUE, or in lists NULL.
+/// One value of a partition bound: a literal, MAXVALUE, or NULL (LIST partitions only).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BoundText {
     Value(String),
@@ -213,7 +213,7 @@ pub enum TableChange {
         swap: bool,
     },
     Comment(String),
-    /// {DISABLE | ENABLE} KEYS, which dumps emit around their rows. It has no effect.
+    /// {DISABLE | ENABLE} KEYS, which mysqldump emits around a table's rows. It has no effect.
     Keys {
         enable: bool,
     },

@@ -94,7 +94,7 @@ fn deep_queries_are_refused_in_time() {
     }
 }
 
-/// The parser may backtrack and parse the contents of these constructs twice before it reports an error.
+/// Errors inside nested constructs are found quickly, although the parser may backtrack and parse each level twice.
 #[test]
 fn errors_deep_inside_are_found_in_time() {
     let openings = [
@@ -118,7 +118,7 @@ fn errors_deep_inside_are_found_in_time() {
         "extract(day from ",
     ];
     for opening in openings {
-        // Parsing 48 levels twice each would never end. The arguments of an ordinary function are read once.
+        // With backtracking, 48 levels would take 2^48 steps. Only an ordinary function's arguments are parsed once.
         let cost = crate::check_cost(&format!("select {}1 2 3", opening.repeat(48)));
         assert_eq!(cost.is_ok(), opening == "f(", "{opening}");
         for depth in [8, 14, 48] {

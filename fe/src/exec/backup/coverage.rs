@@ -1,4 +1,4 @@
-//! SHOW PROC "/protection": each database's newest backup, confirmed in its repository.
+//! SHOW PROC "/protection": each database's newest backup, checked against the repository that should hold it.
 
 use super::show::time;
 use crate::exec::answer::{Answer, RowSet};

@@ -45,7 +45,7 @@ const COLUMNS: [&str; 25] = [
     "ReusedBytes",
 ];
 
-/// The jobs of a database, oldest first.
+/// The SHOW BACKUP rows of a database, oldest job first.
 pub(in crate::exec) fn rows(
     context: &Context,
     session: &Session,
@@ -111,14 +111,14 @@ pub(super) fn type_name(incremental: bool) -> &'static str {
     if incremental { "INCREMENTAL" } else { "FULL" }
 }
 
-/// The job's warnings, plus those about skipped replicas that are not yet in its record.
+/// The Warnings cell: the job's recorded warnings, plus those about skipped replicas that are not recorded yet.
 fn warnings(job: &BackupJob, progress: &JobProgress) -> String {
     let fresh = progress.passed_over.iter().filter(|text| !job.warnings.contains(text));
     job.warnings.iter().chain(fresh).map(String::as_str).collect::<Vec<_>>().join("; ")
 }
 
-/// Formats BackupObjs as comma-separated `[db.t]` or `[db.t PARTITION (p1, p2)]`; with `cluster`, as
-/// `[default_cluster:db.t]`.
+/// Formats the BackupObjs cell as comma-separated `[db.t]` or `[db.t PARTITION (p1, p2)]`. If `cluster` is set, `db`
+/// gets the prefix `default_cluster:`.
 fn objects(database: &str, objects: &[(String, Vec<String>)], cluster: bool) -> String {
     let database = if cluster { format!("default_cluster:{database}") } else { database.to_owned() };
     let one = |(table, partitions): &(String, Vec<String>)| {
@@ -137,7 +137,7 @@ fn unfinished(
     progress: &JobProgress,
     alive: impl Fn(BackendId) -> bool,
 ) -> Vec<(Key, Option<BackendId>)> {
-    // Omit unlink tasks, which the job does not wait for.
+    // Omit the tasks that remove a backend's hard links, because the job does not wait for them.
     let tasks = progress.tasks.iter().filter(|(key, _)| !matches!(key, Key::Unlink(_)));
     let tasks = tasks.map(|(key, task)| (*key, task.backend));
     match &job.state {
@@ -219,7 +219,7 @@ pub(in crate::exec) struct TaskCells {
 }
 
 impl TaskCells {
-    /// Builds the cells for these tasks. A task that waits for a dead backend shows that as its error.
+    /// Builds the cells for the tasks in `open`. A task that waits for a dead backend shows that as its error.
     pub(in crate::exec) fn of(
         context: &Context,
         open: &[(Key, Option<BackendId>)],
@@ -272,7 +272,7 @@ pub(in crate::exec) struct Transfer {
 }
 
 impl Transfer {
-    /// Takes the recent transfer rate from `progress`.
+    /// The progress at `done` of `total` bytes, with the recent transfer rate from `progress`.
     pub(in crate::exec) fn new(done: u64, total: u64, progress: &JobProgress) -> Transfer {
         Transfer { done: done.min(total), total, bytes_per_second: progress.bytes_per_second }
     }

@@ -13,12 +13,12 @@ use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, 
 use std::collections::BTreeMap;
 
 const REPOSITORY: &str = "the repository";
-/// The columns after `Status`, in both the list and the detail form.
+/// The columns after `Status`, both when listing snapshots and when showing the details of one.
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
-/// The last columns of both the list and the detail form.
+/// The last columns, both when listing snapshots and when showing the details of one.
 const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
 
-/// All snapshots, those of a label, or the details of one.
+/// The SHOW SNAPSHOT rows: all snapshots, those with `label`, or the details of the one with `label` and `timestamp`.
 pub(in crate::exec) async fn rows(
     context: &Context,
     repository: &str,
@@ -66,7 +66,7 @@ fn with_strays((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
     set
 }
 
-/// One row per label and status; with several snapshots, each has one line in a cell.
+/// One row per label and status. If several snapshots share a row, its cells have one line per snapshot.
 fn list(found: Vec<Listed>) -> RowSet {
     let mut labels: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
     for one in found {
@@ -109,7 +109,7 @@ fn list(found: Vec<Listed>) -> RowSet {
     set
 }
 
-/// The status of a complete snapshot that is known to be damaged.
+/// The error status of a snapshot that is unreadable or known to be damaged; `None` otherwise.
 fn problem(one: &Listed) -> Option<String> {
     match (&one.damage, one.health.damage()) {
         (Some(error), _) => Some(format!("ERROR: Failed to get info: {error}")),
@@ -137,7 +137,7 @@ fn summary_cells(group: &[&Listed]) -> [Option<String>; 5] {
     ]
 }
 
-/// One line per snapshot, or NULL if none has a value.
+/// A cell with one line per snapshot of `group`, or NULL if `value` is `None` for all of them.
 fn lines(group: &[&Listed], value: impl Fn(&Listed) -> Option<String>) -> Option<String> {
     let values: Vec<Option<String>> = group.iter().copied().map(value).collect();
     let any = values.iter().any(Option::is_some);

@@ -66,7 +66,7 @@ async fn submit(context: &Context, session: &Session, load: BrokerLoad) -> Resul
     let spec = Spec {
         groups: load.groups.into_iter().map(|group| file_group(group, &properties)).collect::<Result<_>>()?,
         broker,
-        // Scripts for Doris often pass an empty user name and password.
+        // Drop empty values: scripts for Doris often pass an empty user name and password.
         storage: load.storage.into_iter().filter(|(_, value)| !value.trim().is_empty()).collect(),
         max_filter_ratio: properties.max_filter_ratio,
         readers_per_backend: properties.readers_per_backend,

@@ -13,11 +13,11 @@ use std::str::FromStr;
 /// The default timeout, as in Doris.
 const DEFAULT_TIMEOUT_S: u32 = 14_400;
 const MAX_TIMEOUT_S: u32 = 259_200;
-/// With two readers, one can process a file while the other waits for its next.
+/// Default file readers per backend. With two, one can process a file while the other waits for its next file.
 const DEFAULT_READERS: usize = 2;
 const MAX_READERS: usize = 8;
 
-/// Stream load headers that a Broker Load may set.
+/// Reader options that a Broker Load may set, named like the stream load headers.
 const READER_OPTIONS: [&str; 16] = [
     "column_separator",
     "compress_type",
@@ -55,7 +55,7 @@ pub(super) struct JobProperties {
     pub(super) max_filter_ratio: f64,
     pub(super) readers_per_backend: usize,
     pub(super) warnings: Vec<String>,
-    /// Defaults for every clause.
+    /// Default reader options for every DATA INFILE clause.
     options: HashMap<String, String>,
 }
 
@@ -80,7 +80,7 @@ impl JobProperties {
         Ok(job)
     }
 
-    /// The stream load headers for a clause with these properties.
+    /// The reader options for a DATA INFILE clause: the job's defaults, overridden by the clause's `properties`.
     pub(super) fn options(&self, properties: &Properties) -> Result<HashMap<String, String>> {
         let mut options = self.options.clone();
         properties.iter().try_for_each(|(name, value)| set_option(&mut options, name, value))?;

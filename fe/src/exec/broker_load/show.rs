@@ -55,7 +55,7 @@ pub(super) fn jobs<'a>(
     let all = state.transactions.values().filter(|transaction| transaction.db == database.id);
     let all = all.filter_map(|transaction| Some((transaction, transaction.broker_load.as_deref()?)));
     let wanted = |(transaction, job): &(&Transaction, &BrokerLoadJob)| {
-        // The jobs of a dropped table need the privilege on the database.
+        // For a dropped table use an empty name, so that only a database-wide privilege matches.
         let table = database.tables.get(&transaction.table).map_or("", |table| table.name.as_str());
         let holds =
             |condition: &RowCondition| match (condition.column.to_ascii_uppercase().as_str(), condition.operator) {

@@ -21,8 +21,8 @@ pub(in crate::exec) fn server_access(load: &BrokerLoad) -> Option<&'static str> 
         scheme if s3::SCHEMES.contains(&scheme) => {
             (!has_keys).then_some("without s3.access_key and s3.secret_key, a load uses the server's credentials")
         }
-        // A user name is not authentication, and even with a keytab the client falls back to its process's user if the
-        // NameNode offers simple authentication.
+        // HDFS always counts: a user name is not authentication, and even with a keytab the client falls back to its
+        // process's user if the NameNode offers simple authentication.
         "hdfs" => Some("a load from HDFS can read with the server's identity"),
         _ => Some("a load from a path outside S3 reads the server's files"),
     })

@@ -6,7 +6,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::BackendId;
 
-/// The command that starts decommissioning these backends, if enough live backends remain for their replicas.
+/// The command that starts decommissioning `named`. Fails if too few live backends would remain for their replicas.
 pub(super) fn decommission(state: &State, named: Vec<BackendId>, alive: impl Fn(BackendId) -> bool) -> Result<Command> {
     match decommission_blocker(state, &named, alive) {
         Some(reason) => Err(Error::invalid(format!("the backends cannot be decommissioned: {reason}"))),
@@ -37,7 +37,7 @@ pub(in crate::exec) fn decommission_blocker(
     ))
 }
 
-/// Describes a partition for the error message. Also returns the closing words of the advice for that case.
+/// Describes a partition for the error message, and returns the end of the advice, which differs for the recycle bin.
 fn name_of(state: &State, placed: &PartitionRef<'_>) -> (String, &'static str) {
     let table = placed.db.and_then(|db| state.table_by_id(db, placed.table));
     match table {

@@ -21,7 +21,7 @@ const DROP_WARNING: &str = "It is highly NOT RECOMMENDED to use DROP BACKEND stm
                             backend. All data on this backend will be discarded permanently. If you insist, use DROPP \
                             instead of DROP";
 
-/// How long a new leader tries to contact the backends before it treats the unreached ones as dead.
+/// How long DECOMMISSION waits for a new leader's first contact with the backends; unreached ones count as dead.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn alter_system(context: &Context, statement: AlterSystem) -> Result<Answer> {

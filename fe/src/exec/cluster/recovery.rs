@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 
 const COLUMNS: [&str; 8] = ["Kind", "DbName", "TableName", "PartitionName", "BackendId", "TabletId", "Path", "Detail"];
 const CONCURRENT_BACKENDS: usize = 16;
-/// Maximum set-aside tablets listed per backend. One more row counts the rest.
+/// Maximum tablets listed per backend from its `set_aside/` directories. One more row counts the rest.
 const MAX_TABLETS_PER_BACKEND: usize = 1_000;
 
 type Row = Vec<Option<String>>;
-/// Each partition's database name, table name and record.
+/// For each partition id: its database name, its table name and the partition.
 type Names<'a> = BTreeMap<PartitionId, (&'a str, &'a str, &'a Partition)>;
 
 pub(in crate::exec) fn is_path(path: &str) -> bool {

@@ -68,7 +68,7 @@ impl Altered<'_> {
         Err(Error::invalid(format!("{kind} column[{name}] cannot be {what}")))
     }
 
-    /// Partition bounds are stored in their column's type. The bucket hash covers a number's value but not its width.
+    /// Refuses a type change that would invalidate partition bounds, move rows between buckets or break colocation.
     fn keeps_rows_in_place(&self, column: &Column, to: ColumnType) -> Result<()> {
         let (name, from) = (&column.name, column.kind);
         let is = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
@@ -116,7 +116,7 @@ impl Altered<'_> {
                 "column '{name}' is NOT NULL and has no DEFAULT: existing rows would have no value"
             )));
         }
-        // Rows with equal keys are merged at an unspecified time, and their sum must not depend on when.
+        // A SUM default must be 0 or NULL, or the total would depend on when rows with equal keys are merged.
         let is_zero = |value: &String| value.trim().parse::<f64>().is_ok_and(|value| value == 0.0);
         if column.aggregate == Some(Aggregate::Sum) && !value.as_ref().is_none_or(is_zero) {
             return Err(Error::invalid(format!("the DEFAULT of column '{name}', which is a SUM, must be 0 or NULL")));
@@ -126,7 +126,7 @@ impl Altered<'_> {
         Ok(())
     }
 
-    /// The index of a value column at `place`. `same` is the index for `Place::Same`.
+    /// The column index for `place`, which must follow the key columns. `same` is the index for `Place::Same`.
     fn place(&self, place: &Place, same: usize) -> Result<usize> {
         let at = match place {
             Place::Same => same,

@@ -128,7 +128,7 @@ pub async fn alter_table_set(
     Ok(done_with_warning(note))
 }
 
-/// Validates new properties together with a table's existing ones. `most` limits its number of dynamic partitions.
+/// Validates new properties merged with a table's existing ones. `most` is the maximum number of dynamic partitions.
 fn check_set(database: &Database, table: &Table, properties: &Properties, most: u64) -> Result<()> {
     let mut merged = table.properties.clone();
     merged.extend(properties.iter().map(|(key, value)| (key.clone(), value.clone())));

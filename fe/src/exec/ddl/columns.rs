@@ -35,7 +35,7 @@ pub(super) fn schema(statement: &CreateTable) -> Result<Schema> {
     }
     let (model, keys) = match &statement.keys {
         Some((model, named)) => (*model, named_keys(&columns, named)?),
-        // Where some columns have an aggregation, the others are the key.
+        // Without a KEY clause, if some columns have an aggregation, all columns without one form the key.
         None if columns.iter().any(|column| column.aggregate.is_some()) => {
             let others = columns.iter().filter(|column| column.aggregate.is_none());
             (Model::Aggregate, named_keys(&columns, &others.map(|column| column.name.clone()).collect::<Vec<_>>())?)
@@ -128,7 +128,7 @@ fn named_keys(columns: &[Column], named: &[String]) -> Result<usize> {
     Ok(named.len())
 }
 
-/// The number of default key columns (possibly 0): the leading sortable ones, up to three, 36 bytes or a VARCHAR.
+/// The number of default key columns, possibly 0: up to 3 leading sortable ones, within 36 bytes, ending at a VARCHAR.
 fn default_keys(columns: &[Column]) -> usize {
     let (mut keys, mut bytes) = (0, 0);
     for column in columns {

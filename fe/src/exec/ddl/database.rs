@@ -56,7 +56,7 @@ pub async fn execute_drop_database(
         let error = error::database_not_there(name);
         return if if_exists { Ok(as_warning(&error)) } else { Err(error) };
     };
-    // Checked early, so that a refused drop cancels no restore.
+    // Check this first, so that a drop that would be refused does not cancel a running restore.
     context.meta.view(|state| state.check_writable(db))?;
     let mut done = Done::default();
     let command = if force {
@@ -157,7 +157,7 @@ pub(in crate::exec) async fn rename_database(
     coffer_fe_sql::names::check_not_reserved(to)?;
     let state = context.meta.view(State::clone);
     let db = state.database(name)?.id;
-    // Skip views in a dropped database of the same name, since they refer to that database.
+    // Skip the views of a dropped database with the same name: in them, the name means the dropped database.
     let means_it =
         |db: DbId| state.databases.contains_key(&db) || state.bin.get(&db.0).is_none_or(|one| one.what.name() != name);
     let views = Some(coffer_fe_sql::view_text::texts_after_rename(&state, name, to, means_it));

@@ -63,7 +63,7 @@ pub async fn create_table(context: &Context, session: &Session, statement: &Crea
     }
 }
 
-/// The new table's database, and whether its name is taken. Fails if an unfinished CREATE TABLE AS SELECT holds it.
+/// The new table's database, and whether the name is taken. Fails if a running CREATE TABLE AS SELECT has the name.
 pub(in crate::exec) fn place_of(context: &Context, session: &Session, name: &ObjectName) -> Result<(DbId, bool)> {
     context.meta.view(|state| {
         let database = state.database_or_current(name.database.as_deref(), session.database.as_deref())?;
@@ -159,7 +159,7 @@ fn colocated(state: &State, db: DbId, plan: &Plan, replicas: u32) -> Result<Opti
     Ok(colocate::places(database, group))
 }
 
-/// For the first table of a colocation group, the placement of its first partition, which the others share.
+/// In the first table of a colocation group, the first partition's placement, which its other partitions must share.
 fn shared_place(plan: &Plan, made: &[NewPartition]) -> Option<Placement> {
     plan.properties.contains_key(COLOCATE_WITH).then(|| made.first().map(|first| first.placement.clone())).flatten()
 }
@@ -282,7 +282,7 @@ impl PartitionOverrides {
     fn read(&mut self, by: &coffer_fe_sql::ast::PartitionBy, ranges: &[(String, KeyRange)]) -> Result<()> {
         for def in by.partitions.iter().filter(|def| !def.properties.is_empty()) {
             let Some(replicas) = properties::for_partition(&def.properties)? else { continue };
-            // A FROM ... TO ... definition has no name, and its properties apply to all the partitions.
+            // A FROM ... TO ... definition has no name, so its properties apply to every partition of the statement.
             let named = |name: &&String| def.name.is_empty() || **name == def.name;
             let names = ranges.iter().map(|(name, _)| name).filter(named);
             self.replicas.extend(names.map(|name| (name.clone(), replicas)));
@@ -290,7 +290,7 @@ impl PartitionOverrides {
         Ok(())
     }
 
-    /// Adds the dynamic partitions that the scheduler would create immediately.
+    /// Adds to `ranges` the initial partitions of a table with dynamic partitioning, and records their overrides.
     fn add_dynamic_partitions(
         &mut self,
         spec: &spec::Spec,
@@ -364,7 +364,7 @@ pub async fn execute_drop_table(
             context.meta.propose(command).await?;
             Ok(Answer::ok())
         }
-        // A view of that name counts as a missing table, because dump programs follow with DROP VIEW.
+        // With IF EXISTS, a view of this name counts as a missing table, because dump files follow with DROP VIEW.
         Err(error) if if_exists && [number::UNKNOWN_TABLE, number::NOT_OF_THAT_KIND].contains(&error.number()) => {
             Ok(as_warning(&error))
         }
@@ -392,7 +392,7 @@ pub(in crate::exec) fn table_not_view<'a>(
     found
 }
 
-/// Waits briefly for the loads of an object about to be dropped to become visible. `apply` handles any that remain.
+/// Waits briefly until the committed loads of an object about to be dropped are visible. `apply` handles the rest.
 pub(in crate::exec) async fn wait_for_visible_loads(
     context: &Context,
     db: DbId,

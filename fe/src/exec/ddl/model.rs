@@ -3,7 +3,7 @@
 use coffer_fe_meta::error::{Error, Result};
 use coffer_table::{Aggregate, Column, Model, Schema};
 
-/// Checks that only value columns of AGGREGATE KEY tables have an aggregation, and that each has one fit for its type.
+/// Checks that exactly the value columns of AGGREGATE KEY tables have an aggregation, and that it suits their type.
 pub(super) fn check_columns(schema: &Schema) -> Result<()> {
     schema.columns.iter().try_for_each(|column| check_column(schema.model, column))
 }

@@ -74,7 +74,7 @@ pub(super) fn renamed(db: DbId, table: &Table, name: &str, to: &str) -> Result<D
     Ok(Definition::RenamePartition { db, table: table.id, partition, name: to.to_owned() })
 }
 
-/// Raises the replica count of the named partitions, or of all. The count cannot exceed the number of live backends.
+/// The command that raises the replica count of the named partitions, or of all. Needs that many live backends.
 pub(super) fn more_replicas(
     context: &Context,
     state: &State,

@@ -34,12 +34,12 @@ pub(super) fn columns(by: &PartitionBy, schema: &Schema, table: &str) -> Result<
     Ok(found)
 }
 
-/// Names and ranges of CREATE TABLE, in the order of the statement.
+/// The names and key ranges of the partitions of a CREATE TABLE, in statement order.
 pub(super) fn ranges(by: &PartitionBy, kinds: &[ColumnType]) -> Result<Vec<(String, KeyRange)>> {
     added(&by.partitions, by.list, &[], kinds)
 }
 
-/// Names and ranges of partitions that are added to `existing`.
+/// The names and key ranges that `defs` define. Fails if they clash with each other or with `existing`.
 pub(super) fn added(
     defs: &[PartitionDef],
     list: bool,

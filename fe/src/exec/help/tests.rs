@@ -56,7 +56,7 @@ fn results_have_the_columns_that_clients_expect() {
 
 #[test]
 fn every_category_has_several_topics() {
-    // A client interprets a result with three columns and one row as a topic.
+    // A category with one topic would yield one row of three columns, which MySQL clients display as a topic's page.
     for category in categories() {
         assert!(category_rows(category).rows.len() > 1, "{category}");
     }

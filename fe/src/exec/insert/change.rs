@@ -1,8 +1,8 @@
-//! What UPDATE and DELETE write and remove.
+//! Computes the rows that UPDATE and DELETE write and remove.
 //!
-//! UPDATE loads the new rows, which replace those with their keys. DELETE first finds the keys of its rows. If there are few,
-//! it commits a predicate that lists their values per column, and reloads the other rows that this predicate matches. If there
-//! are many, it overwrites their partitions with the remaining rows.
+//! UPDATE loads new rows, which replace the old rows with the same keys. DELETE first finds the keys of its rows. For
+//! few keys, it commits a delete predicate that lists their values per column, and reloads any unselected rows that the
+//! predicate also matches. For many keys, it overwrites the affected partitions with the remaining rows.
 
 use super::convert::texts_of;
 use super::queries::Target;
@@ -22,9 +22,9 @@ use coffer_table::{ColumnType, Comparison, Condition, Predicate, Router, Schema}
 use futures::{StreamExt, TryStreamExt};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-/// Maximum rows for which a DELETE lists its keys. Every read compares with the list until compaction applies it.
+/// Maximum keys that a DELETE lists in its predicate. Every read evaluates the predicate until compaction applies it.
 const MAX_LISTED_ROWS: u64 = 1_024;
-/// Maximum bytes of the keys that a DELETE lists.
+/// Maximum total bytes of the keys that a DELETE lists in its predicate.
 const MAX_LISTED_BYTES: usize = 64 << 10;
 
 /// The changes that one attempt of a statement makes.
@@ -95,7 +95,7 @@ pub(super) async fn delete(source: &Source, target: Target<'_>, selection: &Sele
 struct Found {
     rows: u64,
     partitions: BTreeSet<PartitionId>,
-    /// The rows' keys, if there are few enough to list.
+    /// The rows' keys; `None` if they exceed `MAX_LISTED_ROWS` or `MAX_LISTED_BYTES`.
     keys: Option<RecordBatch>,
 }
 
@@ -125,7 +125,7 @@ async fn find(source: &Source, target: Target<'_>, selection: &Selection) -> Res
     Ok(Found { rows, partitions, keys })
 }
 
-/// A predicate that matches these keys, and possibly others. IN cannot list NULL or bytes, so such columns are left out.
+/// A predicate that matches at least `keys`. It omits binary columns and columns with a NULL, which IN cannot list.
 fn cover(schema: &Schema, keys: &RecordBatch) -> Result<Predicate> {
     let mut conditions = Vec::new();
     for (column, values) in schema.columns.iter().zip(keys.columns()) {
@@ -140,7 +140,7 @@ fn cover(schema: &Schema, keys: &RecordBatch) -> Result<Predicate> {
     predicate.compile_for_rows(schema).map(|_| predicate)
 }
 
-/// Filters out the rows with these keys. Fails unless every key occurs, since rows that the query missed would be lost.
+/// Removes the rows with `keys` from `rows`. Fails if a key is absent: the query may then have missed rows to keep too.
 fn without(rows: Rows, keys: &RecordBatch) -> Result<Rows> {
     let fields = keys.columns().iter().map(|column| SortField::new(column.data_type().clone())).collect();
     let converter = RowConverter::new(fields).map_err(defect)?;

@@ -1,10 +1,10 @@
 //! Formats array, map and struct literals as the text that a load parses. No I/O.
 //!
-//! Each member is then parsed as the column's member type. The query engine would first coerce all members to one type.
+//! Each element is then parsed as its declared type, whereas the query engine would first coerce all to one type.
 
 use sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
 
-/// The expression as load text; `None` if it needs evaluating.
+/// Formats a constant expression as a value in a load file; `None` if it needs evaluating.
 pub(super) fn constant_text(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Value(value) => match &value.value {
@@ -39,7 +39,7 @@ fn constructed(function: &str, parts: Vec<String>) -> Option<String> {
         "array" => Some(format!("[{}]", parts.join(", "))),
         "struct" => Some(format!("{{{}}}", parts.join(", "))),
         "map" | "named_struct" if parts.len().is_multiple_of(2) => {
-            // Keys are quoted, so that a JSON column can take the text too.
+            // Quote the keys, so that the text is also valid for a JSON column.
             let entry = |pair: &[String]| match &pair[0] {
                 key if key.starts_with('"') || key == "null" => format!("{key}:{}", pair[1]),
                 key => format!("{}:{}", quoted(key), pair[1]),

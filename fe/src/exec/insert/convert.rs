@@ -23,13 +23,13 @@ use coffer_table::nested::format_json;
 use coffer_table::{BatchBuilder, Column, ColumnType, Schema};
 
 const NULL_REFUSED: u16 = 1048;
-/// Characters of a value shown in a message.
+/// Maximum characters of a value shown in an error message.
 const SHOWN_CHARS: usize = 64;
 /// Cast options that turn a value that does not fit into NULL, so that it can be detected afterwards.
 const NULL_FOR_MISFITS: CastOptions<'_> =
     CastOptions { safe: true, format_options: arrow::util::display::FormatOptions::new() };
 
-/// The values of a column that the statement leaves out.
+/// Supplies the default value of a column that the statement omits.
 #[derive(Debug)]
 pub(super) struct Filler {
     /// The default as a one-element array.

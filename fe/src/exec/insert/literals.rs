@@ -92,9 +92,9 @@ impl Literals {
     }
 }
 
-/// Rewrites VALUES that mixes expressions and literals for the query engine. The engine gives a column one type for all
-/// rows, which could alter the other values, so each value is converted to text for its target column. `None` if the
-/// source is not VALUES, or if it combines DEFAULT with expressions.
+/// Rewrites VALUES that mixes expressions and literals for the query engine. Each value becomes text for its target
+/// column, because the engine would coerce a column's values to one type, which could alter them. `None` if the source
+/// is not VALUES, a value is DEFAULT, or a target column is unknown.
 pub(super) fn as_texts(source: &str, kinds: &[Option<ColumnType>]) -> Option<String> {
     let mut statement = Parser::parse_sql(&Grammar, source).ok()?.pop()?;
     let Statement::Query(query) = &mut statement else { return None };

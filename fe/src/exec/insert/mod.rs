@@ -124,14 +124,14 @@ impl Source {
         Source { engine: context.engine.clone(), caller: caller(session), now_ms: now_ms(), table: table.to_owned() }
     }
 
-    /// The rows of VALUES or a query, which supplies the `named` columns, or all if there are none.
+    /// The rows of `text` (VALUES or a query), which supplies the `named` columns, or all columns if `named` is empty.
     async fn rows(&self, schema: &Schema, named: Vec<String>, text: String) -> Result<Rows> {
         let schema = Arc::new(with_fixed_defaults(&schema.for_input()));
         Arc::new(Reader { source: self.clone(), schema, named }).rows(text).await
     }
 }
 
-/// The schema with CURRENT_TIMESTAMP evaluated, so that all chunks get the same time.
+/// The schema with CURRENT_TIMESTAMP defaults evaluated once, so that all rows of the statement get the same time.
 fn with_fixed_defaults(schema: &Schema) -> Schema {
     let mut fixed = schema.clone();
     fixed.columns.iter_mut().for_each(|column| column.default = default_text(column));
@@ -269,7 +269,7 @@ struct Guard {
 }
 
 impl Guard {
-    /// Opens the transaction in a spawned task, so that it gets its guard even if the client disconnects meanwhile.
+    /// Opens the transaction in a spawned task, so that a `Guard` is created even if the client disconnects meanwhile.
     async fn begin<F>(loads: &Loads, open: impl FnOnce(Loads) -> F) -> Result<(v1::LoadPlan, Guard)>
     where
         F: Future<Output = Result<v1::LoadPlan>> + Send + 'static,
@@ -289,7 +289,7 @@ impl Guard {
         if let Err(error) = &result
             && let Err(failed) = self.loads.abort(self.id, error.message()).await
         {
-            // The transaction has already ended, or will be aborted as an orphan.
+            // The failed abort is harmless: the transaction has already ended, or will be aborted as an orphan.
             tracing::debug!(transaction = %self.id, error = %failed, "abort of a failed INSERT");
         }
         result
@@ -383,7 +383,7 @@ async fn load(context: &Context, plan: v1::LoadPlan, rows: Rows, schema: &Schema
     Ok(v1::FinishLoadRequest { transaction_id, tablets: reply.tablets, rows, bytes, two_phase: false })
 }
 
-/// Sends the plan, then all rows; returns the row count. If the receiver closes early, the RPC reports the cause.
+/// Sends the plan, then all rows; returns the row count. Never returns if the receiver closes, so the RPC's error wins.
 async fn produce(plan: v1::LoadPlan, mut rows: Rows, sender: mpsc::Sender<v1::IngestMessage>) -> Result<u64> {
     let mut sent = 0;
     if sender.send(v1::IngestMessage { kind: Some(Kind::Plan(plan)) }).await.is_err() {
@@ -403,7 +403,7 @@ async fn produce(plan: v1::LoadPlan, mut rows: Rows, sender: mpsc::Sender<v1::In
     Ok(sent)
 }
 
-/// Arrow IPC streams of one batch each, small enough for a message.
+/// Encodes `batch` as Arrow IPC streams, splitting it between rows until each stream fits in a gRPC message.
 fn encode(batch: &RecordBatch) -> Result<Vec<Vec<u8>>> {
     let mut bytes = Vec::new();
     let mut write = || {

@@ -9,7 +9,7 @@ use coffer_fe_sql::ast::{Assignment, Selection};
 use coffer_mysql::{quote, quote_identifier};
 use coffer_table::{Column, ColumnType, Comparison, Condition, Predicate, Schema};
 
-/// The table that a statement changes, as of the version that it read.
+/// The table that a statement changes, as defined in the metadata that the statement read.
 #[derive(Clone, Copy)]
 pub(super) struct Target<'a> {
     pub(super) database: &'a str,
@@ -132,7 +132,7 @@ pub(in crate::exec) fn condition_sql(predicate: &Predicate, schema: &Schema) -> 
     predicate.conditions.iter().map(one).collect::<Vec<_>>().join(" AND ")
 }
 
-/// Numbers stay unquoted, so that they are compared exactly.
+/// Formats `value` as an SQL literal of type `kind`. Numbers stay unquoted, so that they are compared exactly.
 fn literal(kind: Option<ColumnType>, value: &str) -> String {
     let is_number = value.parse::<f64>().is_ok_and(f64::is_finite);
     let is_truth = value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");

@@ -19,7 +19,7 @@ use coffer_proto::v1;
 use coffer_table::Predicate;
 use std::collections::BTreeSet;
 
-/// Maximum attempts. Every retry delays new loads into the table.
+/// Maximum attempts when a statement conflicts with a concurrent load. Each retry delays new loads into the table.
 const ATTEMPTS: u32 = 4;
 
 pub(in crate::exec) async fn rewrite(context: &Context, session: &Session, statement: Rewrite) -> Result<Answer> {
@@ -87,7 +87,7 @@ async fn overwrite(
         OverwriteScope::Written => Removed::Matching(Predicate::ALL, BTreeSet::new()),
         OverwriteScope::Named(names) => {
             let chosen: BTreeSet<PartitionId> = chosen_partitions(table, names)?.iter().map(|found| found.id).collect();
-            // Restrict the layout to the chosen partitions, so that a row for any other fails the statement.
+            // Restrict the layout to the chosen partitions, so that a row for any other partition fails the statement.
             let mut layout = table.layout();
             layout.partitions.retain(|partition| chosen.contains(&PartitionId(partition.id)));
             plan.layout = serde_json::to_string(&layout).map_err(|error| Error::bug(format!("layout: {error}")))?;

@@ -260,7 +260,7 @@ fn creating_accounts_needs_grant_and_changing_needs_admin() {
         assert_eq!(eve(&global(Privilege::Admin), statement), 1227, "{statement}: root holds NODE");
         assert_eq!(ask(&with(&[]), "root", None, statement), 0, "{statement}");
     }
-    // An account with a more specific host pattern would shadow the existing account.
+    // A new account for an existing user name could shadow that user's accounts, so it needs the right to alter them.
     for (statement, granting, admin) in [
         ("CREATE USER 'root'@'%%' IDENTIFIED BY 'x'", 1227, 1227),
         ("CREATE USER 'admin'@'10.%' IDENTIFIED BY 'x'", 1227, 0),

@@ -1,4 +1,4 @@
-//! EXPLAIN RESTORE: a prepared restore as rows.
+//! EXPLAIN RESTORE: formats the plan of a restore as result rows.
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::submit::restore::changes::{self, Action, Change, Object};
@@ -6,7 +6,7 @@ use coffer_fe_backup::submit::restore::prepare::Prepared;
 use coffer_fe_backup::submit::restore::sizes::once;
 use coffer_fe_meta::error::{Error, Result};
 
-/// The snapshot, each change, the warnings and the total. Fails if the job would be refused.
+/// Rows for the snapshot, each change, each warning and the total bytes. Fails if the job would be refused.
 pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
     prepared.check()?;
     let Prepared { new, new_database, catalog, sizes, .. } = prepared;

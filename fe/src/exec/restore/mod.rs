@@ -1,7 +1,7 @@
-//! RESTORE and CANCEL RESTORE. The statement returns once the job is recorded; the job runs in the background.
+//! RESTORE and CANCEL RESTORE. RESTORE returns once the job is recorded; the job runs in the background.
 //!
-//! Before that, the snapshot's info and meta are read and all possible checks are made: objects missing from the
-//! snapshot, an existing table that differs, too few backends and too little space.
+//! Before recording the job, it reads the snapshot's `__info_` and `__meta` objects and checks for objects missing from
+//! the snapshot, an existing table that differs, too few backends and too little space.
 
 mod explain;
 pub(in crate::exec) mod show;

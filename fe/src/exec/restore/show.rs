@@ -63,7 +63,7 @@ const NOT_BRIEF: [&str; 13] = [
     "ReusedBytes",
 ];
 
-/// The jobs of a database, oldest first.
+/// One row per restore job of a database, oldest first.
 pub(in crate::exec) fn rows(
     context: &Context,
     session: &Session,
@@ -162,7 +162,7 @@ fn done(job: &RestoreJob, open: &[(Key, Option<BackendId>)], progress: &JobProgr
         RestoreState::Downloading { done } => {
             let (done, all) = (done.len() as u64, (done.len() + open.len()).max(1) as u64);
             let share = job.bytes.saturating_mul(done) / all;
-            // A new leader knows the sizes of only those downloads that it observed.
+            // A new leader's `downloaded` omits tasks that finished earlier, so use the estimate if it is larger.
             progress.downloaded.max(share) + progress.moving
         }
     }

@@ -14,7 +14,7 @@ use coffer_fe_meta::error::{ErrorKind, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::ScheduleStatement;
 
-/// Execute a schedule statement on the leader. The caller has checked the ADMIN privilege.
+/// Executes a schedule statement on the leader. The caller has checked the ADMIN privilege.
 pub async fn execute(context: &Context, _session: &Session, statement: ScheduleStatement) -> Result<Answer> {
     let backup = &context.backup();
     match statement {

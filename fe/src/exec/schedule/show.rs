@@ -22,7 +22,7 @@ const COLUMNS: [&str; 14] = [
     "CreateTime",
     "Unowned",
 ];
-/// Errors listed in one LastError cell.
+/// Maximum errors listed in one LastError cell.
 const MAX_SHOWN_ERRORS: usize = 5;
 
 pub(super) fn rows(state: &State) -> RowSet {

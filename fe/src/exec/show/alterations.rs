@@ -26,7 +26,7 @@ const INDEX_COLUMNS: [&str; 13] = [
 ];
 const DEFAULT_INDEX_KIND: &str = "INVERTED";
 
-/// SHOW INDEX. The result is empty for views and for the tables that client tools probe in every database.
+/// SHOW INDEX. Views and unknown tables, which client tools probe in every database, yield no rows instead of an error.
 pub(in crate::exec) fn indexes(
     state: &State,
     name: &ObjectName,

@@ -45,10 +45,10 @@ struct FrontendReport {
     own: bool,
 }
 
-/// Builds the rows. Must work without a leader.
+/// One row per frontend. Must work without a leader.
 pub(in crate::exec) async fn show(context: &Context) -> RowSet {
     let meta = &context.meta;
-    // Without a leader, use the local metadata, which may be stale.
+    // Wait briefly for current metadata. Without a leader, go on with the local copy, which may be stale.
     let _ = tokio::time::timeout(BARRIER_TIMEOUT, meta.barrier()).await;
     let (cluster_id, known) =
         meta.view(|state| (state.cluster_id.clone(), state.frontends.values().cloned().collect::<Vec<_>>()));

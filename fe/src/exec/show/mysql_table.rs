@@ -1,5 +1,5 @@
-//! SHOW CREATE TABLE in MySQL's syntax and types, for tools that parse it, such as SQLAlchemy. It describes the columns
-//! and does not recreate the table. Pure.
+//! SHOW CREATE TABLE in MySQL's syntax and types, for tools that parse it, such as SQLAlchemy. The output only
+//! describes the columns and cannot recreate the table. No I/O.
 
 use coffer_fe_meta::catalog::table::Table;
 use coffer_mysql::quote_identifier;
@@ -14,7 +14,7 @@ pub(super) fn statement(table: &Table) -> String {
 fn column_line(column: &Column) -> String {
     let kind = match column.kind {
         ColumnType::LargeInt => "decimal(38,0)".to_owned(),
-        // The text of a MAP with numeric keys is not JSON.
+        // Nested types are not reported as `json`, because the text of a MAP with numeric keys is not valid JSON.
         ColumnType::String | ColumnType::Nested(_) => "mediumtext".to_owned(),
         ColumnType::Variant => "json".to_owned(),
         kind => kind.to_string(),

@@ -1,4 +1,4 @@
-//! SHOW BACKENDS and BROKER.
+//! SHOW BACKENDS and SHOW BROKER.
 
 use crate::exec::answer::RowSet;
 use crate::exec::cluster::drain::decommission_blocker;
@@ -115,7 +115,7 @@ pub(super) fn disks(status: &BackendStatus) -> RowSet {
     set
 }
 
-/// Describes what a backend being decommissioned still has to move, and what blocks it.
+/// Describes what a backend being decommissioned still has to move, and what blocks the move.
 fn decommission_status(state: &State, backend: BackendId, alive: impl Fn(BackendId) -> bool) -> String {
     let left = state.leftovers(backend);
     let waits = left.describe().unwrap_or_else(|| "nothing".to_owned());

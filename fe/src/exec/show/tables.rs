@@ -54,7 +54,7 @@ pub(in crate::exec) fn tables(
     Ok(set)
 }
 
-/// Filters the SHOW TABLES rows, keeping only the names unless `full`. `Tables_in_` matches with any suffix.
+/// Filters the SHOW TABLES rows, keeping only the names unless `full`. Any column but `Table_type` means the name.
 pub(in crate::exec) fn filter_tables(mut set: RowSet, mut conditions: Vec<RowCondition>, full: bool) -> Result<RowSet> {
     for condition in conditions.iter_mut().filter(|condition| !condition.column.eq_ignore_ascii_case("Table_type")) {
         condition.column.clone_from(&set.columns[0]);

@@ -82,7 +82,7 @@ const TABLET_PLACE_COLUMNS: [&str; 14] = [
     "DetailCmd",
 ];
 
-/// The cooldown time that means "never". Coffer has no storage cooldown.
+/// The value of the CooldownTime column that means "never". Coffer does not move data to cold storage.
 const NEVER: &str = "9999-12-31 23:59:59";
 
 /// SHOW PARTITIONS, sorted by range.
@@ -166,7 +166,7 @@ pub(in crate::exec) fn tablets(
     Ok(set)
 }
 
-/// A replica is identified by tablet and backend and has no id of its own, so the tablet id is shown.
+/// One row of SHOW TABLETS. Replicas have no ids of their own, so the ReplicaId column repeats the tablet id.
 fn replica_row(backends: &Backends, partition: &Partition, tablet: TabletId, backend: BackendId) -> Vec<String> {
     let fixed = |text: &str| text.to_owned();
     let stat = backends.tablet_stat(tablet, backend);

@@ -62,8 +62,8 @@ pub(in crate::exec) fn show(
     filter::apply(set, &wanted)
 }
 
-/// Pre-filters by status and sequence, which a migration cutover polls on, so that millions of retained loads need not
-/// be formatted as rows.
+/// Tests only the conditions on status and sequence, so that millions of retained loads need not be formatted as rows
+/// when a migration cutover polls with such conditions.
 fn may_match(transaction: &Transaction, wanted: &RowFilter) -> bool {
     wanted.conditions.iter().all(|condition| match &condition.column {
         column if column.eq_ignore_ascii_case(STATUS) => filter::holds(transaction.state.name(), condition),

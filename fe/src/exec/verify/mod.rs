@@ -46,7 +46,7 @@ pub(super) async fn cancel(context: &Context, repository: Option<&str>, job: Opt
     Ok(Answer::affected(cancelled, ""))
 }
 
-/// The jobs of one repository or of all, oldest first.
+/// The verification jobs of `repository`, or of all repositories if it is `None`, oldest first.
 fn jobs<'a>(state: &'a State, repository: Option<&str>) -> Result<impl Iterator<Item = &'a VerifyJob> + use<'a>> {
     let id = repository.map(|name| state.repository(name).map(|found| found.id)).transpose()?;
     Ok(state.verifications.values().filter(move |job| id.is_none_or(|id| id == job.spec.repository)))

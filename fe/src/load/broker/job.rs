@@ -24,7 +24,7 @@ use tonic::{Code, Status};
 
 /// Prefix of the failure reason of a job that filtered too many rows.
 pub(crate) const QUALITY_ERROR: &str = coffer_proto::messages::DATA_QUALITY_ERROR;
-/// Maximum readers per job. Each has buffers on every backend.
+/// Maximum readers (backend tasks that each read some of the files) per job. Each needs buffers on every backend.
 const MAX_READERS: usize = 32;
 /// Maximum total length of a job's file names.
 const MAX_NAME_BYTES: usize = 16 << 20;
@@ -35,7 +35,7 @@ const ROOT_CAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a job reads. It holds credentials, so it is neither printed nor stored.
 pub(crate) struct Spec {
-    /// Each DATA INFILE clause, without files, and its paths.
+    /// Each DATA INFILE clause with its path patterns. `FileGroup::files` stays empty until the paths are listed.
     pub(crate) groups: Vec<(v1::FileGroup, Vec<Pattern>)>,
     pub(crate) broker: Option<String>,
     pub(crate) storage: HashMap<String, String>,
@@ -73,7 +73,7 @@ impl Job {
             Ok(rows) => tracing::info!(transaction = %id, label, database, table, rows, "broker load committed"),
             Err(error) => {
                 tracing::info!(transaction = %id, label, database, table, %error, "broker load failed");
-                // Abort even after CANCEL LOAD, to discard rows staged since. After a failover, the next leader aborts.
+                // Abort even after CANCEL LOAD, to discard rows staged later. If this fails, the next leader aborts.
                 if let Err(error) = loads.abort(id, error.message()).await {
                     tracing::info!(transaction = %id, %error, "cannot abort a broker load");
                 }
@@ -124,7 +124,7 @@ impl Job {
         Ok(shares::combine(self.plan.transaction_id, &written))
     }
 
-    /// The storage spec, without a location, for access from the host `near`.
+    /// The storage spec, without a location, for use on the host `near`. `turn` spreads callers over the brokers.
     fn storage(&self, near: &str, turn: u64) -> Result<v1::StorageSpec> {
         let shared = &self.loads.shared;
         let brokers = match &self.spec.broker {
@@ -134,7 +134,7 @@ impl Job {
         Ok(v1::StorageSpec { properties: self.spec.storage.clone(), brokers, ..v1::StorageSpec::default() })
     }
 
-    /// The clauses with their files. Empty files, such as `_SUCCESS`, are left out.
+    /// Lists the files that each DATA INFILE clause matches. Empty files, such as `_SUCCESS`, are left out.
     async fn list(&mut self) -> Result<Vec<v1::FileGroup>> {
         let config = &self.loads.shared.config;
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
@@ -163,7 +163,7 @@ impl Job {
         Ok(groups)
     }
 
-    /// Record the readers' progress until all have finished or one fails.
+    /// Records the readers' progress until all have finished or one fails.
     async fn track_progress(
         &mut self,
         readers: &mut [Reader],
@@ -214,7 +214,7 @@ impl Job {
         )))
     }
 
-    /// The record only feeds SHOW LOAD, so a failure to save it does not fail the job.
+    /// Writes the job record to the metadata log. A failure is only logged, because the record only feeds SHOW LOAD.
     async fn save(&self) {
         let command = Command::DescribeBrokerLoad { transaction: self.id(), job: Box::new(self.record.clone()) };
         if let Err(error) = self.loads.meta().propose(command).await {
@@ -227,7 +227,7 @@ fn first_with_rejects(readers: &[Reader]) -> Option<&Reader> {
     readers.iter().find(|reader| reader.progress.filtered_rows > 0)
 }
 
-/// When one reader fails, the others fail with Cancelled, and their errors may arrive first.
+/// The error of the reader that failed first. The other readers then fail with Cancelled, which may arrive earlier.
 async fn root_cause<T>(first: Error, mut updates: impl Stream<Item = Result<T>> + Unpin) -> Error {
     if first.kind() != ErrorKind::Cancelled {
         return first;
@@ -243,7 +243,7 @@ async fn root_cause<T>(first: Error, mut updates: impl Stream<Item = Result<T>> 
     tokio::time::timeout(ROOT_CAUSE_TIMEOUT, cause).await.ok().flatten().unwrap_or(first)
 }
 
-/// Returns when the job must stop: it was cancelled or timed out, or this frontend lost leadership.
+/// Returns once the job must stop: its transaction was aborted, or this frontend lost leadership or is shutting down.
 async fn interrupted(loads: &Loads, id: TransactionId) -> Error {
     let (mut applied, mut leadership) = (loads.meta().applied(), loads.meta().leadership());
     let term = leadership.borrow().term;

@@ -24,17 +24,17 @@ use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use std::time::Duration;
 
-/// Maximum concurrent jobs; the others stay pending.
+/// Maximum concurrent Broker Load jobs; further jobs stay pending.
 pub(super) const RUNNING_JOBS: usize = 4;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Loads {
-    /// Check a job, open its transaction and start it in the background.
+    /// Checks a job, opens its transaction and starts the job in the background.
     pub(crate) async fn submit(&self, begin: Begin, schema: &Schema, spec: Spec, record: BrokerLoadJob) -> Result<()> {
         let describe = |transaction| Command::DescribeBrokerLoad { transaction, job: Box::new(record.clone()) };
         self.meta().view(|state| feature_version::check(state, &describe(TransactionId(0))))?;
         self.check_on_backend(schema, &spec).await?;
-        // If the leader fails between the two steps, the retried statement finds the transaction and continues.
+        // If the leader fails between `begin` and `describe`, the retried statement reuses the open transaction.
         let plan = preparatory(self.begin(&begin)).await?;
         let id = TransactionId(plan.transaction_id);
         let coordinated = self.coordinate(id);
@@ -60,7 +60,7 @@ impl Loads {
             .iter()
             .map(|(group, patterns)| v1::FileGroup { files: patterns.iter().map(as_file).collect(), ..group.clone() });
         let request = v1::CheckFilesRequest { schema, groups: groups.collect() };
-        // Probing the HTTP port also skips a backend that hangs.
+        // Probe the HTTP port, because that probe also detects and skips a hung backend.
         let address = self.next_backend(|backend| &backend.http).await?.grpc;
         match tokio::time::timeout(CHECK_TIMEOUT, job::client(&address)?.check(request)).await {
             Ok(checked) => checked.map(drop).map_err(|status| job::backend_error(&status, &address)),

@@ -47,7 +47,7 @@ impl Pattern {
         Ok(pattern)
     }
 
-    /// The sizes of the matching files by their path below the location. NotFound if there is none.
+    /// The sizes of the matching files, keyed by path relative to `location`. Fails with NotFound if no file matches.
     pub(super) async fn files(&self, store: &dyn Store) -> Result<BTreeMap<String, u64>> {
         let mut files = BTreeMap::new();
         for alternative in self.alternatives()? {
@@ -91,7 +91,7 @@ impl Pattern {
         let segment = |name: &str| match name {
             "**" => Ok(Segment::AnyDepth),
             _ if !name.contains(WILDCARDS) => Ok(Segment::Name(name.to_owned())),
-            // Hadoop negates a set with ^.
+            // Hadoop negates a character class with `[^`, whereas the `glob` crate expects `[!`.
             _ => glob::Pattern::new(&name.replace("[^", "[!")).map(Segment::Glob).map_err(|why| self.invalid(why.msg)),
         };
         names.into_iter().map(segment).collect()
@@ -108,7 +108,7 @@ fn choices(item: &str) -> Box<dyn Iterator<Item = String> + '_> {
 }
 
 async fn walk(store: &dyn Store, segments: &[Segment], files: &mut BTreeMap<String, u64>) -> Result<()> {
-    // A directory, and the segment that its entries must match.
+    // Each item is a directory to visit and the index of the segment that its entries must match.
     let mut pending = vec![(String::new(), 0)];
     while let Some((directory, at)) = pending.pop() {
         let is_last = at + 1 == segments.len();
@@ -151,8 +151,8 @@ async fn walk(store: &dyn Store, segments: &[Segment], files: &mut BTreeMap<Stri
     Ok(())
 }
 
-/// Whether a wildcard skips this name, as Hadoop and Spark use such names for checksums and unfinished output. A
-/// pattern that spells out the prefix or suffix still matches, and `_column=value` is a partition directory.
+/// Whether wildcards skip `name`: Hadoop and Spark name checksums and unfinished output `.*`, `_*` or `*._COPYING_`.
+/// Not hidden if `pattern` spells out that prefix or suffix, or for a partition directory such as `_column=value`.
 fn is_hidden(name: &str, pattern: &str) -> bool {
     const COPYING: &str = "._COPYING_";
     let begins = |prefix: char| name.starts_with(prefix) && !pattern.starts_with(prefix);

@@ -1,4 +1,4 @@
-//! Divides the files of a job among readers, and combines what the readers wrote. Pure.
+//! Divides a Broker Load's files among its readers (backend tasks), and combines the readers' results. No I/O.
 
 use coffer_proto::v1;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +29,8 @@ pub(super) fn divide(mut groups: Vec<v1::FileGroup>, readers: usize) -> Vec<Vec<
     shares
 }
 
-/// The commit request for the rows of all readers. A backend that only some readers of a tablet could write to counts as
-/// having missed the whole load, so that it never publishes a part of it.
+/// The commit request for the rows of all readers. If only some readers of a tablet could write to a backend, that
+/// backend counts as having missed the whole load, so that it never publishes a partial load.
 pub(super) fn combine(transaction_id: u64, replies: &[v1::IngestReply]) -> v1::FinishLoadRequest {
     let mut tablets: BTreeMap<u64, v1::TabletWritten> = BTreeMap::new();
     let mut incomplete = BTreeSet::new();
@@ -52,7 +52,7 @@ pub(super) fn combine(transaction_id: u64, replies: &[v1::IngestReply]) -> v1::F
     }
 }
 
-/// Whether one reader may have supplied an AUTO_INCREMENT id that another generated. Each reader checks its own ids.
+/// Whether an AUTO_INCREMENT id in one reader's input may equal an id that another reader generated.
 pub(super) fn ids_collide(readers: &[&v1::LoadFilesProgress]) -> bool {
     let overlap = |(one, other): (v1::IdSpan, v1::IdSpan)| one.first <= other.last && other.first <= one.last;
     readers.iter().enumerate().any(|(at, one)| {
@@ -77,7 +77,7 @@ mod tests {
         }
     }
 
-    /// The file sizes of each clause of each reader.
+    /// Runs `divide` on files of these sizes, and returns the sizes grouped by reader and then by clause.
     fn divided(groups: &[&[u64]], readers: usize) -> Vec<Vec<Vec<u64>>> {
         let file = |bytes: &u64| v1::SourceFile { bytes: *bytes, ..Default::default() };
         let group = |sizes: &&[u64]| v1::FileGroup { files: sizes.iter().map(file).collect(), ..Default::default() };

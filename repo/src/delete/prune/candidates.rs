@@ -1,4 +1,4 @@
-//! Decides which unreferenced objects belong to ended jobs, and why the others are kept. Pure.
+//! Decides which unreferenced objects belong to ended jobs and can be deleted, and why the rest are kept. Pure.
 
 use super::report::{Reason, Tally};
 use crate::delete::collector::{Collector, Scan};
@@ -8,7 +8,7 @@ use crate::protect::intent::ABANDONED_MS;
 use crate::repository::objects::{Packs, Stat};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A manifest part, meta or drop marker that no info names.
+/// A manifest part, `__meta_` object or `__drop_` marker that no `__info_` object references.
 pub(super) struct Orphan {
     pub(super) snapshot: SnapshotId,
     pub(super) object: SnapshotObject,
@@ -16,7 +16,7 @@ pub(super) struct Orphan {
     pub(super) jobs: BTreeSet<PackPrefix>,
     /// Other jobs whose packs the object references.
     pub(super) shared: BTreeSet<PackPrefix>,
-    /// The objects that a drop marker lists.
+    /// For a `__drop_` marker, the file names that it lists.
     pub(super) names: BTreeSet<String>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Jobs {
     /// Running jobs, each with its lease holder.
     running: BTreeMap<PackPrefix, String>,
     recently_active: BTreeSet<PackPrefix>,
-    /// Writes at or after this time are recent.
+    /// A job that wrote an object at or after this time counts as recently active.
     cutoff_ms: u64,
 }
 
@@ -67,7 +67,7 @@ impl Jobs {
     }
 }
 
-/// Returns the objects of ended jobs, and adds the others to `kept`. Pure.
+/// Returns the packs and orphans of ended jobs as garbage, and counts the objects that must stay in `kept`. Pure.
 pub(super) fn candidates(
     layout: &Layout,
     jobs: &Jobs,

@@ -1,7 +1,7 @@
-//! PRUNE REPOSITORY: finds everything that no snapshot or running job needs, and hands it to the [collector](crate::delete::collector).
+//! PRUNE REPOSITORY: hands everything that no snapshot or running job needs to [`crate::delete::collector`].
 //!
 //! An unreferenced object is garbage once its job is known to be over: it committed, was dropped, or its lease expired.
-//! Coffer 0.1.0 takes no leases, so any other job counts as running until it has written nothing for a week.
+//! Coffer 0.1.0 takes no leases, so a job without one counts as running until it has written nothing for a week.
 
 mod candidates;
 mod report;
@@ -79,8 +79,7 @@ impl Repository {
         }
     }
 
-    /// Plans a prune. Writes nothing unless `clock` is `None`, in which case reading the store's time writes a probe
-    /// object.
+    /// Plans a prune. Writes nothing, except for a probe object that reads the store's time if `clock` is `None`.
     async fn plan_prune<'a>(&'a self, remover: &'a Remover, clock: Option<u64>) -> Result<PrunePlan<'a>> {
         let mut collector = Collector::new(self, remover);
         (collector.salvages, collector.clock) = (false, clock);
@@ -102,8 +101,8 @@ impl Repository {
             }
         }
         if !collector.unreadable.is_empty() {
-            // Keep drop markers and expired leases: they tell the next run that the packs kept now belong to ended
-            // jobs.
+            // Keep `__drop_` markers and expired leases: they tell the next prune that the packs which are kept now
+            // belong to ended jobs.
             garbage.objects.clear();
         }
         Ok(PrunePlan { repository: self, collector, scan, orphans, garbage, kept })
@@ -128,7 +127,7 @@ impl Repository {
             let infos = objects.keys().filter(|object| object.kind == ObjectKind::Info);
             let roots: Vec<_> = infos.map(|info| collector.roots.get(&(id.clone(), info.clone()))).collect();
             for (object, stat) in objects {
-                // A marker next to an info belongs to a drop that may still go ahead.
+                // If the snapshot still has an `__info_` object, keep its `__drop_` marker: that drop may yet proceed.
                 let is_needed = roots.iter().any(|root| match (root, object.kind) {
                     (Some(Ok(root)), ObjectKind::Manifest(_) | ObjectKind::Meta) => root.names(object),
                     _ => true,

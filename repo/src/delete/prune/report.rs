@@ -29,7 +29,7 @@ pub struct PruneItem {
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
-    /// The only reason to delete.
+    /// No snapshot or running job needs the object. Every other variant is a reason to keep it.
     Unreferenced,
     /// The object's job took no lease and may still be running.
     Recent,
@@ -66,7 +66,7 @@ impl Tally {
         *total_bytes += bytes;
     }
 
-    /// Ordered by folder, then by the text of the reason.
+    /// The report items, ordered by folder and then by the text of the reason.
     pub(super) fn into_items(self) -> Vec<PruneItem> {
         let mut items = Vec::new();
         for ((path, reason), (objects, bytes)) in self.0 {

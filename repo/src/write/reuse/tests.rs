@@ -1,5 +1,5 @@
-//! Tests whether each span is taken from the base or the replica. The backend's tests check the resulting rows on real
-//! tablets.
+//! Tests whether each span (a version range that no rowset crosses) is taken from the base or the replica. The
+//! backend's tests check the resulting rows on real tablets.
 
 use super::*;
 

@@ -75,7 +75,7 @@ fn kerberos_requires_complete_login_settings() {
     let kerberos = settings.cluster.kerberos.unwrap();
     assert_eq!((kerberos.principal.as_deref(), kerberos.keytab.as_deref()), (Some("u@R"), Some("/k")));
     assert_eq!(settings.cluster.user, None);
-    // A keytab implies Kerberos, as does the site's authentication setting. The process may have its own tickets.
+    // A keytab or the setting in `core-site.xml` implies Kerberos. Without a keytab, existing tickets are used.
     let implied = parse("hdfs://h/x", &login[1..3], &[("hadoop.security.authentication", "simple")]).unwrap();
     assert_eq!(implied.cluster.properties["hadoop.security.authentication"], "kerberos");
     assert!(parse("hdfs://h/x", &[], &[secure]).unwrap().cluster.kerberos.is_some());

@@ -37,14 +37,14 @@ impl Fault {
     }
 }
 
-/// A session with any frontend but this one.
+/// A session with any frontend except `node`.
 pub(crate) fn others(cluster: &Cluster, node: &Node) -> Sql {
     let all: Vec<&str> =
         cluster.of("fe-").filter(|other| other.name != node.name).map(|other| other.mysql.as_str()).collect();
     Sql::new(&all.join(","))
 }
 
-/// Wait until a frontend other than this one is the leader.
+/// Wait until a frontend other than `node` is the leader.
 pub(crate) async fn replaced(cluster: &Cluster, node: &Node) -> Outcome {
     eventually("another frontend leads", READY_LIMIT, || async {
         let rows = others(cluster, node).query("SHOW FRONTENDS").await?;

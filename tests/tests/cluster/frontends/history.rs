@@ -55,7 +55,7 @@ async fn client(
         let end = begun.elapsed().as_micros() as u64;
         done.fetch_add(1, Ordering::Relaxed);
         let of_name = history.entry(name).or_default();
-        // Once a name has enough operations, omit lookups. Other clients see a change, so record it and stop.
+        // Near `MAX_OPS`, stop recording lookups. A CREATE or DROP affects other clients, so record it and then stop.
         let enough = of_name.len() + 1 >= MAX_OPS / CLIENTS as usize;
         if !enough || !matches!(act, Act::Look { .. }) {
             of_name.push(Op { act, start, end });
@@ -122,7 +122,7 @@ async fn under(fault: Fault, frontends: usize) -> Outcome {
     Ok(())
 }
 
-/// Run with `frontends` frontends, or with both three and five in soak mode.
+/// Run the test with `frontends` frontends, or with both three and five if `COFFER_SOAK` is set.
 async fn with(fault: Fault, frontends: usize) -> Outcome {
     if soak() {
         under(fault, 3).await?;

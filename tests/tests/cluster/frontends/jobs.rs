@@ -1,6 +1,6 @@
 //! The leader is lost in each state of BACKUP and RESTORE; the next leader must finish the job with the same rows.
 //!
-//! Files in `job_hold_dir` hold a job in a state until the fault is injected and another frontend is the leader.
+//! A file in `job_hold_dir` pauses the job in a state until the fault is injected and another frontend is the leader.
 
 use super::faults::{Fault, others, replaced};
 use super::proxy::Network;
@@ -13,7 +13,7 @@ use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 use std::path::PathBuf;
 
-/// Suffix of a hold file that holds a job after the state's tasks have started.
+/// Suffix of a file in `job_hold_dir` that pauses a job after the state's tasks have started.
 const BEGUN: &str = ".begun";
 const BACKUP: [&str; 6] = ["PENDING", "SNAPSHOTING", "UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO"];
 const RESTORE: [&str; 6] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING"];
@@ -43,8 +43,8 @@ impl Stage {
         Ok(Stage { cluster, network, hold: hold_dir.path().to_owned(), _hold_dir: hold_dir, before })
     }
 
-    /// Submits a job, injects a leader fault while it is held, and waits for it to end under the next leader. `hold`
-    /// names the hold file: a state, or `<state>.begun`.
+    /// Submits a job, injects a leader fault while the job is paused, and waits for it to end under the next leader.
+    /// `hold` says where the job pauses: a state, or `<state>.begun`.
     async fn lose_leader(&self, fault: Fault, hold: &str, submit: &str, show: &str) -> Outcome {
         let begun = std::time::Instant::now();
         let (held, state) = (self.hold.join(hold), hold.trim_end_matches(BEGUN));
@@ -133,7 +133,7 @@ async fn run(fault: Fault, backups: &[&str], restores: &[&str]) -> Outcome {
     Ok(())
 }
 
-/// Hold files at which tasks are still running when the leader is lost; at the others, none are.
+/// Pause points at which the job's tasks have already started when the leader is lost.
 const BUSY_BACKUP: [&str; 4] = ["SNAPSHOTING.begun", "UPLOADING.begun", "SAVE_META.begun", "UPLOAD_INFO.begun"];
 const BUSY_RESTORE: [&str; 3] = ["SNAPSHOTING.begun", "DOWNLOADING.begun", "COMMIT.begun"];
 

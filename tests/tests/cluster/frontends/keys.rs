@@ -25,7 +25,7 @@ async fn a_frontend_reports_a_missing_key_and_loads_it_without_a_restart() -> Ou
         Ok(())
     })
     .await?;
-    // The other frontends report the missing key while they are still followers.
+    // The frontends without the key report the missing file while they are still followers.
     eventually("each frontend without the key says so", READY_LIMIT, || async {
         for row in at(first).query("SHOW FRONTENDS").await? {
             let port = format!(":{}", row.get("QueryPort"));

@@ -1,9 +1,8 @@
 //! Checks that a history of CREATE, DROP and lookups of one name is linearizable: each operation must appear to take
 //! effect at one instant between its start and its end, with a result that is correct at that instant.
 //!
-//! The search (Wing and Gong's, with Lowe's cache of visited states) tries the operations that may come next. Names are
-//! independent, so each is checked alone. An operation with an unknown result may take effect at any time after its
-//! start, or never.
+//! The search is Wing and Gong's backtracking algorithm, with Lowe's cache of visited states. Names are independent, so
+//! each is checked alone. An operation with an unknown result may take effect at any time after its start, or never.
 
 use std::collections::HashSet;
 

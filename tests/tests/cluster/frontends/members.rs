@@ -113,7 +113,7 @@ async fn frontends_join_and_leave_and_unregistered_ones_are_rejected() -> Outcom
     let cluster = Cluster::builder().frontends(4).backends(1).brokers(0).strangers().start().await?;
     let [first, second, third, fourth] = ["fe-1", "fe-2", "fe-3", "fe-4"].map(|name| cluster.node(name));
     eventually("the first leads", READY_LIMIT, || async { at(first).query("SHOW DATABASES").await }).await?;
-    // An unregistered frontend is rejected with its address and the fix.
+    // An unregistered frontend exits with an error that names its address and ADD FOLLOWER.
     second.start()?;
     stopped_because(second, &[&second.grpc, "ADD FOLLOWER"]).await?;
     for node in [second, third] {
@@ -163,7 +163,7 @@ async fn a_frontend_of_another_cluster_is_refused_by_name() -> Outcome {
     let mut own: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(&identity)?)?;
     own["cluster_id"] = "elsewhere".into();
     std::fs::write(&identity, own.to_string())?;
-    // With a helper configured, the frontend detects at startup that it belongs to another cluster.
+    // With the `helper` option (a peer to join through), the frontend detects the cluster id mismatch at startup.
     node.start()?;
     stopped_because(node, &["cannot join the cluster of the helper", "belongs to cluster elsewhere"]).await?;
     let mut config: toml::Table = toml::from_str(&std::fs::read_to_string(&node.config)?)?;

@@ -1,9 +1,9 @@
 //! Simulates network partitions between frontends: every frontend advertises a proxy instead of its own port.
 //!
 //! A proxy identifies the connecting process (the socket's inode in /proc/net/tcp, then the process that holds it), so
-//! that a frontend can be cut off from the other frontends while backends still reach it. A cut drops bytes in both
-//! directions and keeps connections open, like a real partition; those connections close when it heals. A cut can also
-//! block only incoming calls, like a firewall, so that the frontend can still call the others.
+//! that a frontend can be cut off from the other frontends while backends still reach it. A simulated partition drops
+//! bytes in both directions and keeps connections open until it heals, then closes them. It can also block only
+//! incoming calls, like a firewall, so that the frontend can still call its peers.
 
 use anyhow::Context;
 use coffer_tests::cluster::Builder;
@@ -25,7 +25,7 @@ struct Route {
 type Target = Arc<Mutex<Option<String>>>;
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it holds one of these locks.
+    // Poisoning can be ignored, because nothing panics while holding one of these locks.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -79,12 +79,12 @@ impl Network {
         Ok(cluster)
     }
 
-    /// Cut this frontend off from the others.
+    /// Cut frontend `name` off from the other frontends, in both directions.
     pub(crate) fn cut(&self, name: &str) {
         self.cut.send_replace(Some(Cut { name: name.to_owned(), both_ways: true }));
     }
 
-    /// Block calls to this frontend from the others; its own calls still work.
+    /// Block calls from the other frontends to frontend `name`; its outgoing calls still work.
     pub(crate) fn cut_inbound(&self, name: &str) {
         self.cut.send_replace(Some(Cut { name: name.to_owned(), both_ways: false }));
     }
@@ -122,7 +122,7 @@ impl Proxy {
         let (mut up, mut down) = (vec![0; 64 << 10], vec![0; 64 << 10]);
         loop {
             if self.is_cut(from.as_deref()) {
-                // Forward nothing until the cut heals, then close the connection.
+                // Forward nothing until the network partition heals, then close the connection.
                 while self.is_cut(from.as_deref()) {
                     self.cut.changed().await?;
                 }
@@ -155,10 +155,10 @@ impl Proxy {
     }
 }
 
-/// Attempts to read the socket table, which can miss an entry while other sockets open and close.
+/// Maximum reads of `/proc/net/tcp` per lookup. A read can miss an entry while other sockets open and close.
 const TABLE_READS: usize = 10;
 
-/// The inode of the socket that connects these local ports; a local port alone may belong to several.
+/// The inode of the socket from local port `from` to port `to`. Both are matched, because sockets can share a port.
 fn inode_of(from: u16, to: u16) -> Option<String> {
     let port = |field: &str| u16::from_str_radix(field.rsplit_once(':')?.1, 16).ok();
     (0..TABLE_READS).find_map(|_| {
@@ -171,7 +171,7 @@ fn inode_of(from: u16, to: u16) -> Option<String> {
     })
 }
 
-/// The name of the frontend of the cluster in `dir` that connected from one local port to the other.
+/// The name of the frontend that connected from local port `from` to `to`, among those configured in `dir`.
 fn frontend_with((from, to): (u16, u16), dir: &Path) -> Option<String> {
     let inode = inode_of(from, to)?;
     let wanted = format!("socket:[{inode}]");

@@ -1,4 +1,4 @@
-//! Last-resort recovery: a majority of the frontends is lost permanently, and a survivor becomes the cluster.
+//! Last-resort recovery: most frontends are lost permanently, and `recover-single` makes a survivor the only member.
 
 use super::members::{at, stopped_because};
 use anyhow::Context;

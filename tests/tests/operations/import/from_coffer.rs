@@ -1,4 +1,4 @@
-//! Definitions of another cluster pass through unchanged, except for replicas that the target cannot place.
+//! Imports from another Coffer cluster keep the table definitions, except for replica counts too high for the target.
 
 use super::{Importer, assert_table, run_all};
 use coffer_tests::data::{create, csv, fingerprint};
@@ -62,14 +62,14 @@ async fn another_cluster_is_imported() -> Outcome {
         assert_eq!(copied, original.replace("default: 2", "default: 1"));
     }
 
-    // The new partition is in none of the recorded chunks.
+    // Add a partition at the source that is outside every chunk in the import's journal.
     source.run("INSERT INTO shop.monthly VALUES ('2025-01-01', 3)").await?;
     target.run("DELETE FROM copy.latest WHERE k = 1").await?;
     let report = importer.run(&format!("{options} --tables monthly,latest"), 1).await?;
     assert_table(&report["monthly"], "different", &["the source changed"]);
     assert_table(&report["latest"], "equal", &["empty"]);
 
-    // An account without ADMIN sees neither the frontends nor the backends.
+    // Import with an account without ADMIN, which cannot list the frontends or backends and so needs `--to-http`.
     let account =
         ["CREATE USER mover IDENTIFIED BY 'p@ss'", "GRANT CREATE_PRIV, LOAD_PRIV, SELECT_PRIV ON *.* TO mover"];
     run_all(&mut target, &account).await?;

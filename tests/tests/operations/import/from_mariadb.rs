@@ -6,7 +6,7 @@ use coffer_tests::node::program;
 use coffer_tests::ports::PortBlock;
 use coffer_tests::{Cluster, Outcome, Sql};
 
-/// A column's type, two values, and how Coffer prints them. `*` stands for the value without its quotes.
+/// A column's type, two values, and how Coffer prints them. `*` means the same as the input, without its quotes.
 const VALUES: &[(&str, [&str; 2], [&str; 2])] = &[
     ("TINYINT UNSIGNED", ["255", "0"], ["*", "*"]),
     ("MEDIUMINT", ["-8388608", "8388607"], ["*", "*"]),
@@ -105,7 +105,7 @@ async fn every_kind_of_key_splits_a_table(importer: &Importer, source: &mut Sql)
     source.run("CREATE DATABASE split CHARSET utf8mb4").await?;
     let tables = [
         ("sparse", "k BIGINT UNSIGNED PRIMARY KEY", "seq * seq * seq * seq * seq * seq"),
-        // The source's sort order differs from the target's.
+        // Text keys, which the source sorts differently from the target.
         ("words", "k VARCHAR(40) PRIMARY KEY", r"concat(elt(seq % 5 + 1, 'a', 'B', 'É', '''', '\\'), md5(seq))"),
         ("bytes", "k BINARY(16) PRIMARY KEY", "unhex(md5(seq))"),
         ("days", "k DATE, KEY (k)", "if(seq % 7 = 0, NULL, '2020-01-01' + INTERVAL seq DIV 3 DAY)"),

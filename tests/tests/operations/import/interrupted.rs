@@ -15,7 +15,7 @@ fn records(journal: &Path) -> usize {
     std::fs::read_to_string(journal).unwrap_or_default().lines().count()
 }
 
-/// Start an import, and return once it has recorded a few more chunks than the journal has now.
+/// Start an import, and return once it has added at least eight records to the journal.
 async fn start(importer: &Importer, journal: &Path) -> Result<Child> {
     let wanted = records(journal) + 8;
     let child = importer.command(OPTIONS)?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -29,7 +29,7 @@ async fn start(importer: &Importer, journal: &Path) -> Result<Child> {
 
 pub(super) async fn an_import_resumes(importer: &Importer, source: &mut Sql, target: &mut Sql) -> Outcome {
     source.run("CREATE DATABASE resumed").await?;
-    // Without a primary key, so that the target would keep a row that is loaded twice.
+    // The table has no primary key, so that the target would keep a row that is loaded twice.
     let create = format!("CREATE TABLE resumed.t (id INT, KEY (id)) SELECT seq id FROM resumed.seq_1_to_{ROWS}");
     source.run(&create).await?;
     let journal = importer.dir.path().join("coffer-import-resumed/journal.jsonl");
@@ -37,7 +37,7 @@ pub(super) async fn an_import_resumes(importer: &Importer, source: &mut Sql, tar
     let loaded: u64 = target.scalar("SELECT count(*) FROM resumed.t").await?.parse()?;
     assert!((1..ROWS).contains(&loaded), "{loaded}");
 
-    // Simulate a crash after these loads committed, in the middle of recording the first of them.
+    // Truncate the journal inside its first chunk record, as if the tool had crashed after those chunks were loaded.
     let text = std::fs::read_to_string(&journal)?;
     std::fs::write(&journal, &text[..text.find("\"chunk\"").unwrap_or_default()])?;
     start(importer, &journal).await?.kill().await?;

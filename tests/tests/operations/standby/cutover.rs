@@ -1,4 +1,4 @@
-//! `--cutover` that waits, rolls back, is killed, and finds a difference.
+//! Tests of `--cutover`: waiting for loads, rolling back, being killed, and finding a difference.
 
 use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, ended, is_writable, job_reaches, load};
 use anyhow::{Context, ensure};
@@ -8,7 +8,7 @@ use coffer_tests::{Outcome, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
-/// Precommit a two-phase load, which keeps a cutover paused until the load is committed.
+/// Precommit a two-phase load. A cutover waits for the load, with the source read-only, until it is committed.
 async fn precommit(pair: &Pair, label: &str, first: u64) -> Outcome {
     load(pair.source.frontend(), label)
         .header("two_phase_commit", "true")
@@ -24,7 +24,7 @@ async fn commit(pair: &Pair, label: &str) -> Outcome {
     Ok(())
 }
 
-/// Starts a cutover, and returns when it has paused the source.
+/// Starts a cutover, and returns when it has made the source read-only.
 async fn paused(pair: &Pair) -> anyhow::Result<Child> {
     let before = definition(&pair.source).await?;
     let child = pair.spawn(&["--cutover"])?;
@@ -124,7 +124,7 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
     assert!(source.error(&count("after_version = 2")).await?.message.contains("is a DELETE"));
     assert_ne!(source.scalar(&count("version = 2")).await?, source.scalar(&count("version = 3")).await?);
 
-    // Open the standby briefly, between the last restore and its verification.
+    // Modify the standby between the last restore and its verification, by making it writable briefly.
     precommit(&pair, "open", FIRST_ROWS).await?;
     let child = paused(&pair).await?;
     let hold = pair.hold("target", "COMMITTING")?;
@@ -137,7 +137,7 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
     assert!(ended(child, 1).await?.contains("ROLLED BACK: stray has another definition"));
     assert_eq!(writable(&pair).await?, [true, false]);
 
-    // The DELETE comes after the first snapshot, so the second round has to verify it.
+    // Run a DELETE after the cutover's first snapshot, so that the second comparison reads the whole partition.
     let hold = pair.hold("target", "DOWNLOADING")?;
     let child = pair.spawn(&["--cutover"])?;
     job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
@@ -189,7 +189,7 @@ async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> 
     target.run("ALTER DATABASE shop SET PROPERTIES (\"read_only\" = \"true\")").await?;
     assert!(pair.run(&["--promote"], 2).await?.contains("no standby"));
 
-    // Make the target a second standby of the source, which the cutover did not open.
+    // Make the target look like a second standby of the source, other than the one that the source was cut over to.
     let second = "\"read_only\" = \"\", \"standby\" = \"true\", \"cofferctl.migration\" = \"second\"";
     target.run(&format!("ALTER DATABASE shop SET PROPERTIES ({second})")).await?;
     let said = pair.run(&["--promote"], 2).await?;

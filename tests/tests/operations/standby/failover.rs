@@ -1,5 +1,5 @@
-//! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed; and
-//! migrations after a failure: a failback, and a source that has lost a backend.
+//! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed. Also
+//! migrations after a failure: back to the old source, and from a source that has lost a backend.
 
 use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, ended, is_writable, job_reaches, load};
 use anyhow::{Context, ensure};
@@ -63,7 +63,7 @@ impl Writers<'_> {
     }
 }
 
-/// Kills a cluster's leader while one of its jobs is held, and releases the job.
+/// Kills a cluster's leader while a job is paused by the file `hold`, then unpauses the job and restarts the node.
 async fn kill_leader(cluster: &Cluster, hold: PathBuf) -> Outcome {
     let leader = cluster.leader().await?;
     leader.kill();
@@ -96,7 +96,7 @@ async fn migrate(create_repository: &str) -> Outcome {
         let backup = pair.hold("source", "UPLOADING")?;
         job_reaches(&pair.source, "BACKUP", "UPLOADING").await?;
         let restore = pair.hold("target", "DOWNLOADING")?;
-        // The follower keeps running: it must yield to the cutover, and end with it.
+        // The `--follow` process keeps running: it must yield to the cutover, and exit when the cutover ends.
         let cutover = pair.spawn(&["--cutover", "--max-pause", "180s"])?;
         eventually("the cutover takes over", TIMEOUT, || async {
             ensure!(definition(&pair.target).await?.contains("\"cutover "), "the follower owns the standby");

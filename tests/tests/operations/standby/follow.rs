@@ -98,7 +98,7 @@ async fn a_standby_follows_every_kind_of_change_and_nothing_piles_up() -> Outcom
     target.run("DELETE FROM other.sales WHERE id = 1").await
 }
 
-/// Small loads are merged on the source while passes run. No pass may move more than a fraction of the database.
+/// Checks that when the source compacts small loads, no backup or restore copies more than a fraction of the database.
 async fn compaction_causes_no_copy(pair: &Pair) -> Outcome {
     const LOADS: u64 = 24;
     let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
@@ -141,7 +141,7 @@ async fn promotion_opens_the_standby_with_exactly_the_loads_of_its_recovery_poin
     assert!(status["recovery_point"]["lag_seconds"].is_u64(), "{status}");
     assert!(pair.run(&["--promote"], 2).await?.contains("Use --cutover"));
 
-    // The next snapshot has a load, and its label reaches the target, but its restore never finishes.
+    // The next snapshot contains the load `late`. Its label reaches the target, but its restore never finishes.
     let hold = pair.hold("target", "DOWNLOADING")?;
     job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
     load(pair.source.frontend(), "late").must_succeed(csv(1, FIRST_ROWS, 10)).await?;
@@ -238,7 +238,7 @@ async fn a_standby_follows_a_moved_frontend_but_not_a_rolled_back_one() -> Outco
         pair.source.metadata_tool(verb, "export").await?;
         pair.source.until_alive().await
     };
-    // Move the frontend without data loss: no pass runs between the export and the import.
+    // Move the frontend's metadata without loss: `--follow` is stopped, so no backup runs between export and import.
     follower.kill().await?;
     tool("export").await?;
     tool("import").await?;

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 
 /// Timeout for one step, allowing for a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
-/// Timeout for a whole run of the tool. A cutover has up to eleven passes and a cleanup.
+/// Timeout for one `cofferctl migrate` process. A cutover runs up to eleven backups and restores, and a cleanup.
 const RUN_TIMEOUT: Duration = Duration::from_secs(480);
 /// The MySQL error for a write to a read-only or standby database.
 pub(super) const READ_ONLY: u16 = 1290;
@@ -94,7 +94,7 @@ impl Pair {
         Ok(serde_json::from_slice(&std::fs::read(&path).with_context(|| name.to_owned())?)?)
     }
 
-    /// Waits for a pass that started after this call, and returns its status.
+    /// Waits until `--follow` completes a backup and restore that started after this call, and returns `status.json`.
     pub(super) async fn next_pass(&self) -> anyhow::Result<Value> {
         let wanted = self.file("status.json").ok().and_then(|status| status["passes"].as_u64()).unwrap_or(0) + 2;
         eventually("a pass ends", TIMEOUT, || async {
@@ -105,7 +105,7 @@ impl Pair {
         .await
     }
 
-    /// Creates a hold file. While it exists, jobs of the `source` or `target` pause in that state.
+    /// Creates and returns a file that pauses the jobs of `side` (`source` or `target`) in `state` until it is removed.
     pub(super) fn hold(&self, side: &str, state: &str) -> anyhow::Result<PathBuf> {
         let path = self.dir.path().join(side).join(state);
         std::fs::write(&path, "")?;
@@ -113,7 +113,7 @@ impl Pair {
     }
 }
 
-/// Waits for the tool's exit, and returns its output. A run that does not end is killed, and the error has its output.
+/// Waits for the tool to exit with `code`, and returns its output. On a timeout, kills it and fails with its output.
 pub(super) async fn ended(mut child: Child, code: i32) -> anyhow::Result<String> {
     let (stderr, stdout) = (read_all(child.stderr.take()), read_all(child.stdout.take()));
     let exit = async {

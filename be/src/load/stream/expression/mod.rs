@@ -94,7 +94,7 @@ impl Expression {
         Expression::with_constants(text, names, &[], clock)
     }
 
-    /// As [`Expression::parse`], with names that stand for the same value in every row.
+    /// Like [`Expression::parse`], but also resolves `constants`: names that have the same value in every row.
     pub fn with_constants(
         text: &str,
         names: &[String],
@@ -104,7 +104,7 @@ impl Expression {
         Ok(Expression { root: parser::parse(text, names, constants)?, clock })
     }
 
-    /// Evaluate the expression for a row. Returns the value as load file text.
+    /// Evaluates the expression for a row. Returns the result as the text of a CSV field; `None` is NULL.
     pub fn value<'f>(&self, field: &dyn Fn(usize) -> Field<'f>) -> Result<Option<String>, Problem> {
         self.evaluate(&self.root, field).map(|value| value.as_text())
     }

@@ -11,7 +11,7 @@ const MAX_DIGITS: u32 = 38;
 pub(super) enum Number {
     /// `units / 10^scale`; precision and scale are at most [`MAX_DIGITS`].
     Exact { units: i128, scale: u32 },
-    /// Always finite.
+    /// A floating-point number, always finite.
     Float(f64),
 }
 

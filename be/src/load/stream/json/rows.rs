@@ -25,11 +25,11 @@ pub struct JsonParser {
     json: Json,
     /// The field names of a row.
     names: Vec<String>,
-    /// The value used for each missing field: the column's default.
+    /// For each field, the value to use if a row omits it: the column's default.
     absent: Vec<Option<String>>,
-    /// The fields that go into JSON columns. A row has them a second time after its other fields, as JSON text.
+    /// Indexes of the fields that are loaded into JSON columns. Each is appended to the row again, as JSON text.
     as_json: Vec<usize>,
-    /// Documents are arrays of rows.
+    /// Whether each document that `splitter` yields holds an array of rows rather than one row.
     nested: bool,
     total: u64,
     rejects: Rejects,
@@ -193,8 +193,8 @@ impl Shape<'_> {
         Ok(found.into_iter().enumerate().map(|(at, value)| self.field(at, value)).chain(as_json).collect())
     }
 
-    /// The field for a JSON column. A string is encoded as a JSON string, unless it holds a serialized object or array,
-    /// as Doris' connectors send them.
+    /// The text to load into a JSON column. A string is encoded as a JSON string, unless it holds a serialized object
+    /// or array, which is how Doris connectors send JSON values.
     fn json_field<'t>(&self, at: usize, found: Option<Value<'t>>) -> Option<Cow<'t, [u8]>> {
         let is_serialized = |text: &str| {
             text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()

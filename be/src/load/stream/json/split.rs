@@ -28,17 +28,17 @@ pub struct Splitter {
     seen: usize,
     began: bool,
     ended: bool,
-    /// Documents so far.
+    /// The number of documents found so far.
     count: u64,
     array: Array,
 }
 
-/// The scanner's state within the outer array.
+/// The scanner's bracket and string state within the outer array, or within a multi-line document.
 #[derive(Debug, Default)]
 struct Array {
     opened: bool,
     closed: bool,
-    /// Open brackets within the element.
+    /// The number of open brackets within the current element or document.
     depth: usize,
     in_string: bool,
     escaped: bool,
@@ -84,7 +84,7 @@ impl Splitter {
         }
         let found = match self.frame {
             Frame::Lines => match self.line() {
-                // Pretty-printed JSON starts with a line of opening brackets.
+                // A first line of only opening brackets means pretty-printed JSON, so stop splitting by line.
                 Some((from, to))
                     if self.count == 0
                         && self.buffer[from..to].trim_ascii().iter().all(|byte| b"[{ ".contains(byte)) =>
@@ -107,12 +107,12 @@ impl Splitter {
             return Ok(None);
         };
         self.count += 1;
-        // Concatenated files have a byte order mark each.
+        // Strip a byte order mark from any document, because concatenated files may have one each.
         let document = &self.buffer[from..to];
         Ok(Some((self.count, document.strip_prefix(BYTE_ORDER_MARK).unwrap_or(document))))
     }
 
-    /// The next object or array, or the text after the last one.
+    /// The byte range of the next top-level object or array or, at the end of the input, of any remaining text.
     fn whole(&mut self) -> Result<Option<(usize, usize)>> {
         self.array.opened = true;
         while let Some(byte) = self.buffer.get(self.seen).copied() {
@@ -131,7 +131,7 @@ impl Splitter {
         if !self.ended || self.buffer[self.start..].trim_ascii().is_empty() {
             return Ok(None);
         }
-        // The unterminated document may contain any number of rows, so it cannot count as one rejected row.
+        // Fail the load rather than reject one row, because the unterminated document may contain any number of rows.
         if self.array.depth > 0 || self.array.in_string {
             let number = self.count + 1;
             return Err(Error::invalid(format!("not JSON: document {number} does not end; the file may be truncated")));
@@ -139,7 +139,7 @@ impl Splitter {
         Ok(Some((std::mem::replace(&mut self.start, self.seen), self.seen)))
     }
 
-    /// The next line that is not blank.
+    /// The byte range of the next line that is not blank.
     fn line(&mut self) -> Option<(usize, usize)> {
         loop {
             let end = self.buffer[self.seen..].iter().position(|byte| *byte == b'\n').map(|at| self.seen + at);

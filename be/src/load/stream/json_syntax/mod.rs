@@ -1,4 +1,4 @@
-//! JSON values and paths. Separate from [`super::json`] because the options of a load contain paths.
+//! JSON values and paths. Separate from [`super::json`] so that `options` can use paths without an import cycle.
 
 pub mod path;
 pub mod value;

@@ -20,7 +20,7 @@ pub enum Value<'a> {
 }
 
 impl Value<'_> {
-    /// The value as a load file field; `None` for NULL. Objects and arrays yield their JSON text.
+    /// The value as field text for the row parser; `None` for NULL. Objects and arrays yield their JSON text.
     pub fn field(&self) -> Option<&[u8]> {
         match self {
             Value::Null => None,

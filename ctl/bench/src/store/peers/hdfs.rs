@@ -28,7 +28,7 @@ pub(super) fn peer(name: &str, args: &PeerOptions<'_>) -> Result<Peer> {
     Ok(Peer { name: name.to_owned(), program: program(name, args)?, environment, location, prepare: None, arguments })
 }
 
-/// Arguments for `hdfs dfs`. It caps `-t` at twice the number of processors.
+/// Arguments for `hdfs dfs`. Hadoop caps the thread count `-t` at twice the number of processors.
 fn hadoop(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let words = match call.way {

@@ -1,16 +1,16 @@
-//! The cutover as a state machine. Pure: it is given both databases' properties before each step, and each step's result.
+//! The cutover as a state machine, without I/O. Its inputs are both databases' properties and each step's result.
 //!
-//! The source holds the decision. A run moves it from *ready* to *paused*, and then to *committed* or *aborted*, each time
-//! by compare-and-set. The target is opened only after *committed* was read, and a committed source is never made writable.
-//! No reply is trusted: the next step follows from what the clusters show.
+//! The source stores the `Phase`. A cutover moves it from `Ready` to `Paused`, then to `Committed` or `Aborted`, each
+//! time by compare-and-set. The target becomes writable only after `Committed` was read, and a committed source never
+//! does. Replies can be lost, so each step is chosen from the properties that the clusters report.
 
 use crate::migrate::database::{Properties, STANDBY, get, is_on};
 use crate::migrate::live::marks::{self, BY_CUTOVER, Change, MIGRATION, MOVED_TO, OPENED, Phase, Role};
 use coffer_stdx::{Error, ErrorKind, Result};
 
-/// Number of failed steps after which a run starts to roll back, and again after which it abandons the rollback.
+/// A cutover starts to roll back after this many failed steps, and abandons the rollback after as many again.
 const MAX_FAILURES: u32 = 60;
-/// A failed catch-up counts as this many failed steps.
+/// A failed `Step::CatchUp` adds this many extra failures toward `MAX_FAILURES`.
 const CATCH_UP_FAILURE_WEIGHT: u32 = 12;
 
 /// The state observed before a step.
@@ -18,23 +18,23 @@ const CATCH_UP_FAILURE_WEIGHT: u32 = 12;
 pub(super) struct Facts {
     pub(super) source: Result<Properties>,
     pub(super) target: Result<Properties>,
-    /// Whether the pause has lasted longer than `--max-pause`.
+    /// Whether writes to the source have been paused for longer than `--max-pause`.
     pub(super) overdue: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Take over from earlier runs, or roll back. Either ends a pause.
+    /// Take over from an earlier cutover, or roll back. Either ends any write pause on the source.
     Resume(Change),
-    /// Run passes and verify them while the source accepts writes.
+    /// Run and verify backup-and-restore passes while the source still accepts writes.
     CatchUp,
     Pause(Change),
-    /// Wait for open loads, run a pass and verify it.
+    /// Wait for the source's open loads, then run and verify the final backup-and-restore pass.
     LastPass,
     Commit(Change),
     /// Open the target for writes.
     Open(Change),
-    /// Release the claim on the target, so that a follower can continue.
+    /// Clear the target's `STANDBY_OWNER`, so that a `--follow` process can continue.
     Release(Change),
     Wait,
     Finish(Outcome),
@@ -42,11 +42,11 @@ pub(super) enum Step {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The target was verified and is open.
+    /// The target was verified and accepts writes.
     Moved,
     /// The source is as it was before, and the target is still a standby.
     RolledBack(String),
-    /// This run cannot finish or undo the cutover.
+    /// This process can neither finish nor undo the cutover, for the given reason.
     Unfinished(String),
 }
 
@@ -63,10 +63,10 @@ enum Stage {
 pub(super) struct Cutover {
     run: String,
     stage: Stage,
-    /// Why the run rolls back.
+    /// The reason for the rollback, once one has started.
     failure: Option<String>,
     failed_steps: u32,
-    /// The error of the last step; cleared once the run has waited.
+    /// The error of the last step. `next` clears it and waits before the retry.
     last_error: Option<String>,
     released: bool,
 }
@@ -127,7 +127,7 @@ impl Cutover {
         }
     }
 
-    /// The next step, when the source carries this run's mark.
+    /// Chooses the next step when the source's `CUTOVER` property holds this run's id.
     fn advance(&mut self, phase: Phase, source: &Properties, facts: &Facts) -> Step {
         self.stage = self.stage.max(Stage::CatchingUp);
         if facts.overdue {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use verify::{Catalog, Verified};
 
-/// Catching up ends when a round takes more than this fraction of the previous round's time.
+/// Catching up ends when a pass takes more than this fraction of the previous pass's time.
 const CONVERGED: f64 = 0.75;
 const MAX_CATCH_UP_ROUNDS: usize = 10;
 /// Time between checks for open loads.
@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const ALTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
-    // If an earlier run left the source read-only, skip the checks: resolving that pause takes priority.
+    // If an earlier cutover left the source read-only, skip `prepare`: ending the write pause takes priority.
     let source = link.source.properties(&args.database).await.map_err(refusal)?;
     if !matches!(marks::phase(&source).0, Phase::Paused | Phase::Committed) {
         link.prepare().await?;
@@ -73,9 +73,9 @@ struct Driver {
     max_pause: Duration,
     verified: Verified,
     passes: Vec<VerifiedPass>,
-    /// When the first statement that may have paused the source was sent.
+    /// When the first statement that may have made the source read-only was sent.
     paused_at: Option<Instant>,
-    /// What the pause is waiting for.
+    /// What the cutover is waiting for while writes are paused. Used in the `--max-pause` error.
     activity: String,
 }
 
@@ -127,7 +127,7 @@ impl Driver {
             .map_err(|_| Error::timeout(late))?
     }
 
-    /// Repeats verified passes while they get shorter.
+    /// Repeats verified backup-and-restore passes until they stop getting shorter; see `CONVERGED_RATIO`.
     async fn catch_up(&mut self) -> Result<()> {
         self.link.prepare().await?;
         let mut previous = f64::INFINITY;

@@ -1,4 +1,4 @@
-//! The report of a cutover. Pure.
+//! Builds and formats the report of a cutover, without I/O.
 
 use super::machine::Outcome;
 use super::verify::Round;
@@ -19,7 +19,7 @@ pub(super) struct VerifiedPass {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Verdict {
     CutOver,
-    /// An earlier run verified the target.
+    /// An earlier `--cutover` command had already verified the target and committed the cutover.
     AlreadyCutOver,
     RolledBack,
     Unfinished,

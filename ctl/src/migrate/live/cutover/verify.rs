@@ -1,7 +1,7 @@
 //! Compares the standby with the source, reading each version of a partition only once.
 //!
-//! After a pass, each partition of the standby is compared with the same version on the source, which may have moved on.
-//! Later rounds read only the versions since then, so the round inside the pause does not grow with the database.
+//! After each restore, every standby partition is compared with the same version on the source, which may have newer
+//! ones. Later rounds read only new versions, so the round during the write pause does not grow with the database.
 
 use crate::migrate::compare::{Columns, differences};
 use crate::migrate::live::link::Link;
@@ -22,7 +22,7 @@ pub(super) struct Catalog {
 #[derive(Debug, Clone, Default)]
 struct Table {
     columns: Columns,
-    /// Floating-point SUM columns. Their last digits depend on the order of compactions, so they have no checksum.
+    /// Floating-point SUM columns. They are not compared, because their last digits depend on the order of compactions.
     inexact: BTreeSet<String>,
     partitions: Partitions,
 }
@@ -60,7 +60,7 @@ impl Catalog {
     }
 }
 
-/// The partitions that compared equal.
+/// Remembers which partition versions compared equal, so that later rounds can skip them.
 #[derive(Debug, Default)]
 pub(super) struct Verified {
     /// The last version verified as equal, by source partition id. TRUNCATE and RESTORE change the id.
@@ -71,16 +71,17 @@ pub(super) struct Verified {
 
 #[derive(Debug, Clone, Default, serde::Serialize)]
 pub(super) struct Round {
-    /// Number of partitions known to be equal after the round.
+    /// Number of partitions known to be equal after this round of comparisons.
     pub(super) partitions: u64,
     pub(super) rows_read: u64,
-    /// Columns that were left out, as `table.column`.
+    /// Floating-point SUM columns, which were not compared, as `table.column`.
     pub(super) inexact_columns: Vec<String>,
 }
 
 impl Verified {
-    /// Compares what a pass restored. `source` was read before its backup. If the source is `frozen`, every partition must
-    /// be equal; otherwise those that were replaced or altered meanwhile are left to the next round.
+    /// Compares the standby with the source, whose catalog `source` was read before the backup. If `frozen`
+    /// (read-only), every partition must be equal; otherwise partitions replaced or altered meanwhile are left to the
+    /// next round.
     pub(super) async fn round(&mut self, link: &mut Link, source: &Catalog, frozen: bool) -> Result<Round> {
         let database = link.request.database.clone();
         let target = Catalog::read(&mut link.target, &database).await?;
@@ -114,15 +115,15 @@ impl Verified {
     }
 }
 
-/// Whether a partition of the source is still the one in `before`, with the same columns.
+/// Whether `partition` of the source table `name` still has the same id and columns as in `before`.
 async fn is_unchanged(link: &mut Link, name: &str, before: &Table, partition: &str) -> Result<bool> {
     let now = Catalog::read(&mut link.source, &link.request.database).await?;
     let id = |table: &Table| table.partitions.get(partition).map(|partition| partition.id);
     Ok(now.tables.get(name).is_some_and(|table| table.columns == before.columns && id(table) == id(before)))
 }
 
-/// Compares the versions after `known`, and returns the rows read. After a DELETE, or a compaction across `known`, the
-/// backends refuse that range, and the whole partition is compared.
+/// Compares the versions after `known` up to `version`, and returns the number of rows read. If that fails, as it does
+/// after a DELETE or a compaction across `known`, compares the whole partition.
 async fn compare_since(link: &mut Link, of: &str, columns: &[String], known: u64, version: u64) -> Result<u64> {
     if known == version {
         return Ok(0);

@@ -267,7 +267,7 @@ async fn elapsed_time_is_recorded_and_resumed_by_the_next_leader() {
 async fn oversized_metadata_fails_the_job_before_any_work() {
     let place = Fixture::new().await;
     let table = place.meta.view(|state| state.databases[&place.db].tables.values().next().unwrap().id);
-    // The table's only partition gets the same long name.
+    // The table's only partition is renamed too, so the metadata holds this 40 MiB name twice.
     let name = "x".repeat(40 << 20);
     place.meta.propose(Command::Define(Definition::RenameTable { db: place.db, table, name })).await.unwrap();
     let job = place.submit("s").await;
@@ -323,6 +323,6 @@ async fn the_sweep_removes_late_writes() {
     };
     tokio::time::timeout(Duration::from_secs(20), wait).await.unwrap();
     assert_eq!(place.store.stat(&late).await.unwrap_err().kind(), ErrorKind::NotFound);
-    // The only backend is down and may still hold files of the job.
+    // The job is not done, because the only backend is down and may still hold its files.
     assert!(place.meta.view(|state| !state.backups[&job].is_done()));
 }

@@ -34,7 +34,7 @@ impl Runner {
         let content = snapshot::meta(&job);
         let meta = match snapshot::meta_ref(&content, meta) {
             Some(known) => known,
-            // Another Coffer version wrote `__meta`. Write this version's, which `__info` will reference.
+            // The checksum differs, so another Coffer version wrote `__meta`. Write a new one for `__info` to use.
             None => repository.write_meta(&id, &content).await?,
         };
         let cluster = self.context.meta.view(|state| state.cluster_id.clone());
@@ -63,11 +63,11 @@ impl Runner {
                     }
                 };
                 remove().await?;
-                // A broker may have been finishing a write when its backend was stopped.
+                // Delete a second time, because a broker may still have been completing a write for a stopped backend.
                 tokio::time::sleep(LATE_WRITE_GRACE).await;
                 remove().await
             }
-            // The repository was dropped, so skip cleanup. A registered one may be unmounted; retry that.
+            // Skip the cleanup if the repository was dropped. Otherwise return the error, as it may only be unmounted.
             Err(_) if !self.context.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -1,7 +1,7 @@
 //! Holds a job's repository lease while this leader drives the job, and leases the bases of an incremental backup.
 //!
 //! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses
-//! writes, and the uploads of a full backup are safe for a week without one.
+//! writes, and a full backup's uncommitted uploads are not pruned for a week even without a lease.
 
 use super::commit::with_timeout;
 use super::{Runner, SharedByTasks, gone};
@@ -75,7 +75,7 @@ impl Runner {
             self.context.lease_attempts.record(id);
             Ok(claimed)
         };
-        // Claiming a base rarely fails, so build the index concurrently.
+        // Build the index concurrently, assuming that every `claim_base` succeeds; it is rebuilt below if one does not.
         let (claimed, index) = futures::join!(claims, candidates.index(&repository, &job, chosen.clone()));
         let claimed: Result<Vec<bool>> = claimed;
         let usable: Vec<_> =
@@ -125,12 +125,12 @@ impl Runner {
             Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; retrying"),
         }
         self.context.lease_attempts.record_unreleased(id, name.clone());
-        // The retries must not keep the job's restore index in memory.
+        // Use fresh shared state, so that the retry task does not keep the job's manifest index in memory.
         let shared = SharedByTasks { first_handle: self.shared.first_handle.clone(), ..SharedByTasks::default() };
         tokio::spawn(Runner { shared: shared.into(), ..self.clone() }.retry_release(id, repository, name));
     }
 
-    /// Retries a failed release until the lease expires, because it blocks other clusters until then.
+    /// Retries a failed release until the lease expires, because the lease blocks deletions by other clusters.
     async fn retry_release(self, id: JobId, repository: RepositoryId, name: String) {
         let expiry = Instant::now() + Duration::from_secs(self.context.config.repository_lease_s.get());
         while Instant::now() < expiry {

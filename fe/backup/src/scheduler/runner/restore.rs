@@ -33,7 +33,7 @@ impl Runner {
     }
 
     pub(super) async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
-        // Cloning the state is cheap and avoids querying backends under its lock.
+        // Work on a clone, which is cheap, so that backend status is not queried under the state's lock.
         let state = self.context.meta.view(State::clone);
         let record = state.restores.get(&job).ok_or_else(|| gone(job))?;
         let mut work = self.download_work(&state, record, part, task)?;
@@ -84,8 +84,8 @@ impl Runner {
         })
     }
 
-    /// Erases the tablets that a restore with `purge_replaced` removed. Any that are missed belong to no table and go
-    /// to the trash.
+    /// Erases the tablets that a restore with `purge_replaced` removed. Any that this misses belong to no table, so the
+    /// backend later moves them to its trash.
     pub(super) async fn purge(&self, job: JobId, backend: BackendId) -> Result<()> {
         let tablet_ids: Vec<u64> = self.context.meta.view(|state| {
             let tablets = state.restores.get(&job).into_iter().flat_map(|job| &job.purged).flat_map(Table::tablets);
@@ -123,7 +123,7 @@ fn is_own_backup(state: &State, job: &RestoreJob) -> bool {
     backups.any(|past| past.same_lineage && past.pack_prefix == plan.pack_prefix && past.timestamp == job.timestamp)
 }
 
-/// Describes the tablets of a download task. A target's tablet ids are sequential, so no lookup scans all tablets.
+/// Describes the tablets of a download task. Uses the ordering of tablet ids to find each without a full scan.
 pub(crate) fn restore_tablets(
     state: &State,
     job: &RestoreJob,

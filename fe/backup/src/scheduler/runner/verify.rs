@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Maximum concurrent tasks that examine suspect packs.
+/// Maximum concurrent tasks that diagnose or repair the packs that failed their check.
 const EXAMINATIONS: usize = 4;
 /// Maximum backends that a result names as unavailable for a repair.
 const MAX_NAMED_BACKENDS: usize = 10;
@@ -87,7 +87,7 @@ impl Runner {
     ) -> Result<v1::PacksChecked> {
         let (storage, repository) = self.storage(job.id, key, job.spec.repository, backend)?;
         let work = Work::CheckPacks(v1::CheckPacks { storage: Some(storage), repository, ..work });
-        // A backend would answer a repeated id from its earlier result.
+        // Make the task id unique, because a backend would answer a repeated id with its cached result.
         let id = format!("{}/{}", key.name_of(job.id), self.context.backends.unique());
         match self.send(job.id, key, backend, id, work).await? {
             Some(Output::PacksChecked(checked)) => Ok(checked),
@@ -134,7 +134,7 @@ fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Resu
     })
 }
 
-/// Diagnoses suspect packs on any backend. A repair then asks each backend in turn to supply the lost data.
+/// Diagnoses packs that failed their check, on any backend. A repair then asks each backend in turn for the lost data.
 struct OnBackends<'a> {
     runner: &'a Runner,
     job: &'a VerifyJob,

@@ -9,11 +9,11 @@ use coffer_proto::ids::{DbId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Publishing usually takes milliseconds, but can take hours while a backend is down.
+/// Maximum wait for committed loads to become visible, which usually takes milliseconds but hours with a backend down.
 const WAIT: Duration = Duration::from_secs(3);
 
-/// Waits briefly for the committed loads to become visible, and reports the tables where some did not. Later loads are
-/// not awaited.
+/// Waits briefly for the committed loads to become visible, and returns a warning for each table where some did not.
+/// Loads that commit during the wait are not awaited.
 pub(super) async fn wait_until_visible(context: &Context, db: DbId, chosen: &Chosen) -> Vec<String> {
     let awaited = context.meta.view(|state| state.databases.get(&db).map(|database| committed(database, chosen)));
     let awaited = awaited.unwrap_or_default();
@@ -42,7 +42,7 @@ pub(super) async fn wait_until_visible(context: &Context, db: DbId, chosen: &Cho
     late.into_iter().map(warning).collect()
 }
 
-/// The committed versions of the chosen partitions that have unpublished loads.
+/// The committed version of each chosen partition that has loads which are not yet visible.
 fn committed(database: &Database, chosen: &Chosen) -> BTreeMap<PartitionId, u64> {
     let wanted = |table: &str, partition: &str| {
         let named = chosen.iter().find(|(name, _)| name == table).map(|(_, partitions)| partitions);

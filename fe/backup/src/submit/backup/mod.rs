@@ -29,7 +29,7 @@ const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone)]
 pub struct BackupRequest {
-    /// `None` if neither the statement nor the session names one, which is an error.
+    /// The database to back up; `None` if neither the statement nor the session names one, which is an error.
     pub(crate) database: Option<String>,
     pub(crate) label: String,
     pub(crate) repository: String,
@@ -40,7 +40,7 @@ pub struct BackupRequest {
 impl BackupRequest {
     /// The request of a BACKUP statement in a session whose database is `current`.
     pub fn from_statement(statement: &Backup, current: Option<&str>, default_timeout_s: u64) -> Result<BackupRequest> {
-        // Errors in the names are reported before those in the properties.
+        // Check the names first, so that their errors are reported before errors in the properties.
         check_names(&statement.label.name, &statement.repository)?;
         Ok(BackupRequest {
             database: statement.label.database.as_deref().or(current).map(str::to_owned),

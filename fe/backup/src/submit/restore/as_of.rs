@@ -6,7 +6,7 @@ use coffer_table::zone::{ambiguity, to_utc_seconds, zone};
 
 /// Formats that a time zone may follow, longest first.
 const FORMATS: [&str; 4] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M", "%Y-%m-%dT%H:%M"];
-/// The last second of 9999. Snapshot timestamps sort as text up to there.
+/// The last second of the year 9999, beyond which snapshot timestamps would no longer sort as text.
 const MAX_SECONDS: u64 = 253_402_300_799;
 const MAX_QUOTED_CHARS: usize = 64;
 
@@ -31,7 +31,7 @@ pub fn parse(text: &str, session_zone: &str) -> Result<u64> {
     })
 }
 
-/// Why a time with this suffix does not identify one moment.
+/// Why the time zone `suffix` (or the session's zone, if it is empty) is ambiguous; `None` if it is not.
 fn unclear_zone(suffix: &str, session_zone: &str) -> Option<String> {
     if suffix.is_empty() {
         return ambiguity(session_zone).map(|why| format!("the session's {why}"));

@@ -96,7 +96,7 @@ fn create_or_replace(exists: bool) -> Action {
     if exists { Action::Replace } else { Action::Create }
 }
 
-/// In a plan, a tablet's id is its index in `sources`.
+/// The bytes of `partition` on all replicas. Until the job is created, a tablet id is an index into `target.sources`.
 fn download_bytes(target: &RestoreTarget, partition: &Partition, sizes: &Sizes) -> u64 {
     let tablets = partition.tablets.iter().filter_map(|tablet| {
         let (_, source) = target.sources.get(tablet.id.0 as usize)?;

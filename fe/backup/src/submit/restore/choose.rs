@@ -12,7 +12,7 @@ const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
     pub id: SnapshotId,
-    /// Reasons why the user may have meant another.
+    /// Warnings that the user may have meant another snapshot.
     pub warnings: Vec<String>,
 }
 

@@ -140,7 +140,7 @@ mod tests {
         assert_eq!(refusal(|_, _| ()), "");
         assert_eq!(refusal(|here, _| here.schema.columns[1].comment = "c".to_owned()), "");
         assert_eq!(refusal(|here, _| here.schema.columns[1].name = "V".to_owned()), "");
-        // A partition that does not exist here and overlaps none.
+        // The snapshot has a partition that the existing table lacks and that overlaps none of its partitions.
         assert_eq!(refusal(|here, _| here.partitions.retain(|_, partition| partition.name == "p1")), "");
     }
 

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 
 const MAX_DONORS: usize = 4;
 
-/// What a backend last reported about a replica.
+/// Looks up the statistics that a backend last reported for its replica of a tablet.
 pub type Reported<'a> = &'a dyn Fn(TabletId, BackendId) -> Option<TabletStat>;
 
 #[derive(Debug, Clone, Copy)]
@@ -35,17 +35,17 @@ struct Donor<'a> {
 pub struct Donors<'a> {
     /// Donors, best first, keyed by the first tablet id of the snapshot's partition.
     by_partition: BTreeMap<u64, Vec<Donor<'a>>>,
-    /// The partition and bucket of each tablet of the snapshot that has donors.
+    /// For each snapshot tablet that has donors: its partition's key in `by_partition`, and its bucket index.
     buckets: HashMap<u64, (u64, usize)>,
 }
 
-/// The value of [`TransferPlan::source_cluster`].
+/// A 64-bit hash of a cluster id, as stored in [`TransferPlan::source_cluster`].
 pub fn cluster_hash(cluster_id: &str) -> u64 {
     Checksum::of(cluster_id.as_bytes()).as_bytes().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
 impl<'a> Donors<'a> {
-    /// Searches the catalog and the recycle bin for a restore of `selected` into `database`.
+    /// Finds the local partitions, in the catalog or the recycle bin, that may have files for restoring `selected`.
     pub fn find(
         state: &'a State,
         database: &'a Database,
@@ -89,13 +89,13 @@ impl<'a> Donors<'a> {
         found
     }
 
-    /// The value of [`TransferPlan::donors`].
+    /// The first tablet id of each donor, by that of the snapshot partition; the value of [`TransferPlan::donors`].
     pub fn first_tablets(&self) -> BTreeMap<TabletId, Vec<TabletId>> {
         let firsts = |donors: &[Donor<'_>]| donors.iter().map(|donor| donor.partition.tablets[0].id).collect();
         self.by_partition.iter().map(|(first, donors)| (TabletId(*first), firsts(donors))).collect()
     }
 
-    /// The donor replicas of a snapshot's tablet, best first, and whether each is related to it.
+    /// The local replicas that may have files of snapshot tablet `source`, best first, each with `Donor::related`.
     fn replicas(&self, source: u64) -> impl Iterator<Item = (TabletId, BackendId, bool)> {
         self.buckets.get(&source).into_iter().flat_map(|(first, bucket)| {
             self.by_partition[first].iter().flat_map(|donor| {
@@ -105,12 +105,12 @@ impl<'a> Donors<'a> {
         })
     }
 
-    /// Whether a backend has a donor of a snapshot's tablet.
+    /// Whether `backend` has a local replica that may hold files of snapshot tablet `source`.
     pub(super) fn is_on(&self, source: u64, backend: BackendId) -> bool {
         self.replicas(source).any(|(_, on, _)| on == backend)
     }
 
-    /// Places a partition on its donors' live backends, adding others if there are too few.
+    /// Places a partition's replicas on live backends that may already have its files, adding others if too few do.
     pub(super) fn place(&self, meta: &PartitionMeta, replicas: usize, places: &mut Places) -> Result<Placement> {
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let mut placement = places.place(count(meta.tablets.len()), count(replicas))?;
@@ -131,7 +131,7 @@ impl<'a> Donors<'a> {
         Ok(placement)
     }
 
-    /// The bytes that each backend can probably link instead of write: those that its related donors have.
+    /// The bytes that each backend can probably hard-link from its `Donor::related` replicas instead of writing them.
     pub fn reusable(
         &self,
         targets: &[RestoreTarget],
@@ -182,8 +182,8 @@ mod tests {
         table
     }
 
-    /// The donors and the two replicas of the first tablet, when table `t` of `source_cluster` is restored on the
-    /// `live` backends.
+    /// Restores table `t` of `source_cluster` on the `live` backends. Returns the first tablet's donors and the
+    /// backends of its two replicas.
     fn found(source_cluster: &str, live: &[u64]) -> (Vec<u64>, Vec<u64>) {
         let mut state = State { cluster_id: "here".to_owned(), ..State::default() };
         let here = database(vec![local("t", 200, 2), local("copy", 300, 3), local("other", 400, 4)]);

@@ -50,7 +50,7 @@ pub fn choose(state: &State, mut all: Vec<Listed>, wanted: Wanted<'_>, now_ms: u
     Ok(choice)
 }
 
-/// Rejects a choice if the repository has an entry with an unreadable date that may be a newer snapshot.
+/// Fails if there are `strays`: repository entries with an unreadable date, which may be newer than `choice`.
 pub fn check_strays(strays: &[Stray], choice: &Choice, wanted: Wanted<'_>) -> Result<()> {
     strays.first().map_or(Ok(()), |stray| {
         Err(Error::conflict(format!(
@@ -102,7 +102,7 @@ fn cluster(
     Ok(Some(own.cluster_id.clone()))
 }
 
-/// Checks that the chosen snapshot belongs to the current database with this name, not to an earlier one.
+/// Checks that `best` is a snapshot of the database that now has this name. If not, fails or returns a warning.
 fn check_identity(
     state: &State,
     usable: &[&SnapshotSummary],
@@ -129,8 +129,8 @@ fn check_identity(
     }))
 }
 
-/// Detects snapshots taken by a copy of this cluster, which shares its id: they are missing from the backup history.
-/// This cluster's own snapshots from before a metadata recovery may be missing too.
+/// Checks for snapshots in `own` (those with this cluster's id) that the backup history lacks. A copy of this cluster
+/// may have taken them, or they may predate a metadata recovery. Fails if that makes the choice ambiguous.
 fn check_recorded(state: &State, own: &[&SnapshotSummary], wanted: Wanted<'_>) -> Result<Option<String>> {
     let is_unrecorded = |one: &&&SnapshotSummary| {
         let (label, timestamp) = (one.id.label(), one.id.timestamp());

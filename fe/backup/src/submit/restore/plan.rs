@@ -38,7 +38,7 @@ pub struct Cluster<'a> {
     pub donors: &'a Donors<'a>,
 }
 
-/// All targets of a restore into a cluster whose backends are all live and have none of the files.
+/// Like [`targets_in`], for a cluster whose backends are all live and have none of the snapshot's files.
 pub fn targets(
     selected: Vec<Selected>,
     database: &Database,
@@ -66,7 +66,7 @@ pub fn targets_in(
     selected.into_iter().map(one).collect()
 }
 
-/// The existing objects that restored tables and views must be compatible with. Empty for a mirror restore.
+/// The existing objects that restored tables and views must be compatible with; none if `options.mirror` is set.
 pub fn staying(database: &Database, options: &Options) -> Database {
     if options.mirror { Database::new(database.id, &database.name) } else { database.clone() }
 }
@@ -90,8 +90,8 @@ fn target(
     }
     // A table that is replaced as a whole does not constrain the new one.
     let existing = found.filter(|_| options.overwrite == Overwrite::Partitions);
-    // Keep a group's tables colocated even if they leave the group, so that ALTER TABLE can rejoin them. Use a
-    // placement with a down backend only if the table stays in the group.
+    // Colocate the tables of a group even if the restore removes them from it, so that ALTER TABLE can add them back.
+    // Reuse an existing placement that has a down backend only if the table stays in the group.
     let group = wanted.table.properties.get(COLOCATE_WITH);
     let is_usable =
         |there: &Placement| options.reserve_colocate || there.iter().flatten().all(|id| cluster.places.has(*id));
@@ -102,7 +102,7 @@ fn target(
     for (at, meta) in (0..).zip(&wanted.table.partitions) {
         let here = existing.and_then(|existing| counterpart(existing, meta));
         let replicas = replicas(meta, existing, &wanted.name, options, cluster)?;
-        // The leader adds the missing replicas when their backends return.
+        // Place at most as many replicas as there are live backends; the leader adds the rest when backends return.
         let live = (replicas as usize).min(alive).max(1);
         let fits = |shared: &Placement| {
             shared.len() == meta.tablets.len()

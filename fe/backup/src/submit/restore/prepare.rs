@@ -30,7 +30,7 @@ use std::time::Duration;
 /// Assumed duration of a restore. Dynamic partitions that would expire within this time are kept.
 const ASSUMED_DURATION_MS: u64 = 86_400_000;
 
-/// A restore that is ready to be proposed or explained.
+/// A planned restore, ready to be proposed or shown by EXPLAIN.
 pub struct Prepared {
     pub new: NewRestore,
     pub(super) open: coffer_repo::Repository,
@@ -38,9 +38,9 @@ pub struct Prepared {
     pub new_database: Option<Command>,
     /// The copy of the catalog that the plan is based on, including the new database.
     pub catalog: State,
-    /// `None` if `new.bytes` is an estimate.
+    /// The size of each snapshot tablet; `None` if unknown, in which case `new.bytes` is an estimate.
     pub sizes: Option<sizes::Sizes>,
-    /// The share of `new.bytes` that backends can probably link.
+    /// How many of `new.bytes` the backends can probably hard-link from local replicas instead of downloading.
     pub reusable: u64,
 }
 
@@ -199,7 +199,7 @@ fn property_warning(database: &Database, saved: &BTreeMap<String, String>) -> Op
     })
 }
 
-/// The tables and views to restore, and the further changes made at commit.
+/// The tables and views to restore, and the options (`after`) that the job applies at commit.
 struct Planned {
     targets: Vec<RestoreTarget>,
     views: Vec<RestoreView>,

@@ -81,7 +81,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     {
         return Err(Error::invalid(format!("Invalid meta version format: {value}")));
     }
-    // The state machine validates this key from the job's properties.
+    // Accept this key without parsing it: the state machine reads and validates it from the job's properties.
     left.remove(STANDBY_OWNER);
     let mut flag = |key: &str| switch(key, left.remove(key));
     let (allow_load, reserve_colocate) = (flag("allow_load")?, flag("reserve_colocate")?);

@@ -14,7 +14,7 @@ use coffer_stdx::time::now_ms;
 
 #[derive(Debug, Default)]
 pub struct Accepted {
-    /// The snapshot that was chosen and the database that was created; empty if neither applies.
+    /// A message that names the chosen snapshot and any created database; empty if there is nothing to report.
     pub info: String,
     pub warnings: Vec<String>,
 }
@@ -60,7 +60,7 @@ async fn cancel_if_snapshot_dropped(
     if found.iter().any(|entry| entry.timestamp == timestamp && entry.status != SnapshotStatus::Incomplete) {
         return Ok(());
     }
-    // An unmounted repository lists as empty too.
+    // An unmounted repository also lists no snapshots, so do not cancel unless the repository is there.
     if within("the repository", open.check_there()).await.is_err() {
         return Ok(());
     }
@@ -68,7 +68,7 @@ async fn cancel_if_snapshot_dropped(
     let error = JobError { kind: gone.kind().name().to_owned(), message: gone.message().to_owned() };
     match context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await {
         Ok(_) => Err(gone),
-        // The job has already ended, or has downloaded everything.
+        // The cancel failed, normally because the job has ended or has downloaded everything, so report success.
         Err(_) => Ok(()),
     }
 }

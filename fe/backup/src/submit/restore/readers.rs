@@ -1,8 +1,8 @@
-//! Chooses the replica of each restored tablet that reads the repository. Pure.
+//! Chooses the replica of each restored tablet that reads the repository; the other replicas copy from it. Pure.
 //!
 //! The tablets of a manifest part are adjacent in their packs, so they go to as few backends as a fair share of the
-//! load allows. Those backends then read long contiguous ranges. A replica with a donor is preferred, since it may have
-//! nothing to read.
+//! load allows. Those backends then read long contiguous ranges. A backend that may already have the tablet's files
+//! (see `Donors`) is preferred, since it may have nothing to read.
 
 use super::donors::Donors;
 use super::sizes::Listing;
@@ -10,7 +10,7 @@ use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_proto::ids::BackendId;
 use std::collections::{BTreeMap, HashMap};
 
-/// The value of [`TransferPlan::readers`](coffer_fe_meta::catalog::job::TransferPlan::readers).
+/// For each tablet of `targets`, the index of the replica that reads the repository (`TransferPlan::readers`).
 pub fn choose(targets: &[RestoreTarget], listing: &Listing, donors: &Donors<'_>) -> Vec<u32> {
     let tablets = targets.iter().flat_map(|target| target.table.tablets().zip(&target.sources));
     let mut by_source: HashMap<u64, Vec<(usize, &[BackendId])>> = HashMap::new();
@@ -21,7 +21,7 @@ pub fn choose(targets: &[RestoreTarget], listing: &Listing, donors: &Donors<'_>)
         readers.push(0);
     }
     let total = listing.iter().flatten().map(|(_, size)| size.bytes).fold(0, u64::saturating_add);
-    // A quarter above the average, so that parts of about equal size stay whole.
+    // Allow each backend 25% more bytes than the average, so that manifest parts of similar size are not split.
     let fair = (total / load.len().max(1) as u64).saturating_add(1).saturating_mul(5) / 4;
     for part in listing {
         let before = load.clone();

@@ -20,7 +20,7 @@ pub struct RestoreRequest<'a> {
     /// The open repository, if choosing the snapshot already opened it.
     pub(super) open: Option<coffer_repo::Repository>,
     pub(super) snapshot: SnapshotId,
-    /// The required source database of the snapshot, if any.
+    /// The database that the snapshot must have been taken from, if the statement names one.
     pub(super) source: Option<&'a str>,
     pub(super) target: Target,
     pub(super) objects: &'a Objects,

@@ -10,7 +10,7 @@ pub struct Selected {
     /// The snapshot's table, reduced to the partitions to restore.
     pub table: TableMeta,
     pub name: String,
-    /// The snapshot has no rows.
+    /// Whether the snapshot is metadata-only, so that the table is restored empty.
     pub without_rows: bool,
 }
 

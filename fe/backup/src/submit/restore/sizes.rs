@@ -35,7 +35,7 @@ impl Size {
 /// Sizes by the snapshot's tablet id.
 pub type Sizes = HashMap<u64, Size>;
 
-/// For each manifest part, its wanted tablets in their order.
+/// For each manifest part, the id and size of each selected tablet, in manifest order.
 pub type Listing = Vec<Vec<(u64, Size)>>;
 
 pub fn by_tablet(listing: &Listing) -> Sizes {
@@ -158,7 +158,7 @@ pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Re
     Ok(())
 }
 
-/// The disk space available for new data. An older backend does not report its reserve.
+/// The disk space available for new data. An older backend reports only `available_bytes`, not `room_bytes`.
 fn room(disks: &[Disk]) -> u64 {
     let usable = disks.iter().filter(|disk| disk.usable);
     usable.map(|disk| disk.room_bytes.unwrap_or(disk.available_bytes)).sum()

@@ -221,7 +221,7 @@ pub fn about_views(
     notes
 }
 
-/// Dynamic partitioning is enabled if it has any property, unless it is explicitly disabled.
+/// Whether dynamic partitioning is on: some `dynamic_partition.*` property is set and `enable` is absent or true.
 fn is_dynamic(properties: &BTreeMap<String, String>) -> bool {
     properties.keys().any(|key| key.starts_with(DYNAMIC_PREFIX))
         && properties.get(DYNAMIC_ENABLE).is_none_or(|value| value.eq_ignore_ascii_case("true"))

@@ -37,7 +37,7 @@ impl Client {
 
     /// Fetches the backend's inventory; `None` if it runs a release without the Recovery service.
     pub(super) async fn inventory(&mut self, with_set_aside: bool) -> Result<Option<Inventory>> {
-        // After a recovery the backend first ends its tasks and reads its set-aside tablets.
+        // After a metadata recovery, allow longer: the backend first ends its tasks and reads its `set_aside/` folder.
         let timeout = if self.leader.epoch == 0 { INVENTORY_TIMEOUT } else { REQUEST_TIMEOUT };
         let request = v1::InventoryRequest { leader: Some(self.leader.clone()), with_set_aside };
         let open = async {
@@ -75,7 +75,7 @@ impl Client {
         Ok(())
     }
 
-    /// Finds out which versions the set-aside copies provide under the catalog's schemas.
+    /// Asks the backend which versions each copy under `set_aside/` can provide with the catalog's schema.
     pub(super) async fn probe(&mut self, state: &State, inventory: &mut Inventory) -> Result<()> {
         let catalog = Catalog::of(state);
         let wanted = |copy: &Copy| catalog.shared(copy).filter(|_| copy.folder().is_some());

@@ -1,8 +1,8 @@
 //! Admission of a backend. Before its control stream opens, the leader compares its replicas with the metadata and,
 //! after a metadata recovery, reconciles them. Until then the backend counts as down and gets no loads or jobs.
 //!
-//! Only the settlement (the decision on partition versions) is replicated. Every other step is planned from a fresh
-//! inventory, so it is simply repeated after a crash of either side.
+//! Only the `Settlement` (the decision on partition versions) is replicated. Every other step is planned from a fresh
+//! listing of the backend's tablets, so it is simply repeated after a crash of either side.
 
 mod client;
 mod columns;
@@ -22,18 +22,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 
-/// How long a settlement waits for a backend that has not answered. Those that have begun their survey are awaited.
+/// How long `settle` waits for the other backends to start listing their tablets. Started listings are always awaited.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Admission state shared by all backend links of one leader.
+/// State for reconciling backends with recovered metadata, shared by all control streams of one leader.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// Backends that are being surveyed, each with its result once that is complete.
+    /// The backends that are being reconciled, each with its tablet inventory once that is complete.
     surveys: watch::Sender<BTreeMap<BackendId, Option<Arc<Inventory>>>>,
     settling: Mutex<()>,
 }
 
-/// Withdraws a backend's survey when its admission ends, whatever the outcome.
+/// A guard that removes a backend from `Admission::surveys` when `admit` ends, whatever the outcome.
 struct Surveying<'a>(&'a Admission, BackendId);
 
 impl Drop for Surveying<'_> {
@@ -63,7 +63,7 @@ impl Admission {
         let first = Arc::new(client.survey(&state).await?);
         self.surveys.send_modify(|surveys| drop(surveys.insert(backend, Some(Arc::clone(&first)))));
         self.settle(meta, backend, term).await?;
-        // The settlement may have changed versions and columns, and with them which copy is the best.
+        // Plan again: `settle` may have changed versions and columns, and so which copy of a tablet is the best.
         let state = meta.view(State::clone);
         client.set_aside(&plan::to_set_aside(&state, backend, &first)).await?;
         let second = client.survey(&state).await?;
@@ -73,10 +73,10 @@ impl Admission {
         Ok(())
     }
 
-    /// Waits for the other backends' surveys (inventories) and proposes the settlement for all complete ones, one link
-    /// at a time. A backend added after the recovery is not awaited, but may hold the only copies of undecided
-    /// partitions. Backends reconciled earlier that hold such partitions are surveyed again, and updated if those
-    /// partitions roll forward.
+    /// Waits for the other backends' inventories, then proposes the `Settlement` (the partitions' final versions) from
+    /// the complete ones. Runs for one backend at a time. A backend added after the recovery is not awaited, but may
+    /// hold the only copies of partitions whose version is undecided. Already reconciled backends that hold such
+    /// partitions are listed again, and updated if the partitions move to a newer version.
     async fn settle(&self, meta: &Meta, backend: BackendId, term: u64) -> Result<()> {
         let _alone = self.settling.lock().await;
         let state = meta.view(State::clone);
@@ -119,8 +119,8 @@ impl Admission {
     }
 }
 
-/// Applies the later column changes that tables need in order to roll forward, then refreshes the surveys against the
-/// new schemas.
+/// Applies the column changes that tables need in order to adopt replica versions newer than the metadata, then
+/// refreshes the inventories in `surveys` against the new schemas. Returns the altered tables.
 async fn change_columns(meta: &Meta, surveys: &mut Surveys, term: u64) -> Result<Vec<TableId>> {
     let mut altered = Vec::new();
     for change in plan::column_changes(&meta.view(State::clone), surveys, now_ms()) {
@@ -140,7 +140,7 @@ async fn change_columns(meta: &Meta, surveys: &mut Surveys, term: u64) -> Result
     Ok(altered)
 }
 
-/// A tablet copy that a backend has set aside for the operator.
+/// A tablet copy that a backend moved to `set_aside/` after a metadata recovery, for the operator to inspect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SetAsideTablet {
@@ -152,11 +152,11 @@ pub struct SetAsideTablet {
     /// The copy's directory on the backend.
     pub path: String,
     pub version: u64,
-    /// The last of its versions that the catalog has; `None` if the catalog lacks the partition.
+    /// The copy's last version that the catalog also has; `None` if the catalog lacks the partition.
     pub shared_version: Option<u64>,
 }
 
-/// Asks a backend which tablets it has set aside.
+/// Asks a backend for the tablet copies in its `set_aside/` folders.
 pub async fn set_aside_tablets(state: &State, address: &str, term: u64) -> Result<Vec<SetAsideTablet>> {
     let inventory = Client::new(address, state, term)?.inventory(true).await?.unwrap_or_default();
     let catalog = Catalog::of(state);

@@ -1,9 +1,9 @@
 //! Decides what happens to the replicas of a backend after a metadata recovery. Pure.
 //!
-//! A replica with versions that the recovered metadata did not issue is set aside, then reinstated at the last version
-//! that it shares with the metadata. If compaction has merged that version away on every replica of some tablet,
-//! rolling back would lose older rows too. The whole partition then rolls forward to a version that all its tablets
-//! have, and its table adopts the columns of that version.
+//! A replica with versions that the recovered metadata did not issue is moved to `set_aside/`, then put back in service
+//! at the last version that it shares with the metadata. If compaction merged that version away on every replica of a
+//! tablet, rolling back would lose older rows too. The whole partition then rolls forward to a version that all its
+//! tablets have, and its table adopts the columns of that version.
 
 use super::columns::extends;
 use coffer_fe_meta::catalog::recovery::Lineage;
@@ -49,14 +49,14 @@ impl Copy {
     }
 }
 
-/// The tablet copies and staged loads on a backend.
+/// The tablet copies on a backend, and its loads that are written but not yet published (`staged`).
 #[derive(Debug, Clone, Default)]
 pub(super) struct Inventory {
     /// The epoch of each usable data directory.
     pub(super) disks: BTreeMap<Arc<str>, u64>,
     pub(super) copies: Vec<Copy>,
     pub(super) staged: BTreeSet<TransactionId>,
-    /// The schemas of copies that cannot roll back, where they differ from the catalog's.
+    /// The schemas of copies that cannot return to the metadata's version, where they differ from the catalog's.
     pub(super) schemas: BTreeMap<PartitionId, Vec<Schema>>,
 }
 
@@ -133,8 +133,8 @@ pub(super) fn check(state: &State, inventory: &Inventory) -> Result<()> {
     Ok(())
 }
 
-/// The copies to set aside: replicas with versions that the metadata lacks, replicas of which the backend has a more
-/// complete copy elsewhere, and the best copy of an expected tablet if it is in the trash.
+/// The copies to move to `set_aside/`: replicas with versions that the metadata lacks, replicas of which the backend
+/// has a more complete copy elsewhere, and the best copy of an expected tablet if it is in the trash.
 pub(super) fn to_set_aside<'a>(state: &State, backend: BackendId, inventory: &'a Inventory) -> Vec<&'a Copy> {
     let catalog = Catalog::of(state);
     // Of equally complete copies, one in service is best and one in the trash worst.
@@ -153,7 +153,7 @@ pub(super) fn to_set_aside<'a>(state: &State, backend: BackendId, inventory: &'a
     inventory.copies.iter().filter(is_stale).filter(must_move).collect()
 }
 
-/// The backends that were reconciled earlier and hold replicas of partitions that are still undecided.
+/// The already reconciled backends with replicas of partitions whose version after the recovery is still undecided.
 pub(super) fn earlier_holders(state: &State) -> BTreeSet<BackendId> {
     let undecided = state
         .all_partitions()
@@ -163,7 +163,7 @@ pub(super) fn earlier_holders(state: &State) -> BTreeSet<BackendId> {
     replicas.copied().filter(|backend| !state.recovery.awaits(*backend)).collect()
 }
 
-/// The replicas of an already reconciled backend that are behind the version to which their partition rolls forward.
+/// The replicas of an already reconciled backend that are behind the newer version that `settlement` adopts.
 pub(super) fn overtaken<'a>(settlement: &Settlement, inventory: &'a Inventory) -> Vec<&'a Copy> {
     let versions: BTreeMap<PartitionId, u64> =
         settlement.forward.iter().map(|one| (one.partition, one.version)).collect();
@@ -173,7 +173,7 @@ pub(super) fn overtaken<'a>(settlement: &Settlement, inventory: &'a Inventory) -
 
 pub(super) type Surveys = BTreeMap<BackendId, Arc<Inventory>>;
 
-/// An undecided partition and, by tablet, the copies that have all its committed versions.
+/// A partition whose recovered version is undecided and, by tablet, the copies with all its committed versions.
 struct Candidates<'a> {
     partition: &'a Partition,
     tablets: BTreeMap<TabletId, Vec<&'a Copy>>,
@@ -200,7 +200,7 @@ impl Candidates<'_> {
     }
 }
 
-/// The undecided partitions that cannot roll back.
+/// The partitions with an undecided version that cannot return to the metadata's, because compaction merged it away.
 fn merged_partitions<'a>(state: &'a State, surveys: &'a Surveys) -> BTreeMap<PartitionId, Candidates<'a>> {
     let catalog = Catalog::of(state);
     let mut found = BTreeMap::new();
@@ -218,7 +218,7 @@ fn merged_partitions<'a>(state: &'a State, surveys: &'a Surveys) -> BTreeMap<Par
     found
 }
 
-/// The column changes that tables need before their partitions can roll forward.
+/// The column changes that tables need before their partitions can adopt versions newer than the metadata's.
 pub(super) fn column_changes(state: &State, surveys: &Surveys, now_ms: u64) -> Vec<TableChange> {
     let merged = merged_partitions(state, surveys);
     let mut offered: BTreeMap<PartitionId, Vec<&Schema>> = BTreeMap::new();
@@ -236,7 +236,7 @@ pub(super) fn column_changes(state: &State, surveys: &Surveys, now_ms: u64) -> V
     tables.filter_map(|(db, table)| change(db, table)).collect()
 }
 
-/// Decides the final versions of the partitions on the surveyed backends.
+/// Decides the final versions of the partitions on the backends in `surveys`.
 pub(super) fn settlement(state: &State, surveys: &Surveys, now_ms: u64) -> Settlement {
     let forward = merged_partitions(state, surveys).values().filter_map(Candidates::roll_forward).collect();
     let catalog = Catalog::of(state);
@@ -256,8 +256,8 @@ pub(super) fn settlement(state: &State, surveys: &Surveys, now_ms: u64) -> Settl
     }
 }
 
-/// Whether a precommitted load was published or discarded after the metadata was saved. Committing it would block its
-/// partitions permanently.
+/// Whether a precommitted load was published or discarded after the metadata was saved, so that a backend no longer has
+/// its staged rows. Committing it would block its partitions permanently.
 fn has_lost_rows(state: &State, load: &Transaction, surveys: &Surveys) -> bool {
     if !matches!(load.state, TransactionState::Precommitted { .. }) || load.id.0 >= state.recovery.epoch() {
         return false;
@@ -268,10 +268,10 @@ fn has_lost_rows(state: &State, load: &Transaction, surveys: &Surveys) -> bool {
     holders.any(|backend| surveys.get(backend).is_some_and(|inventory| !inventory.staged.contains(&load.id)))
 }
 
-/// The set-aside copies to reinstate, each with its version. A copy with nothing to reinstate is listed at the empty
-/// first version, so that the backend still prepares its rows for the operator. Copies that the catalog expects on
-/// another backend are reinstated too: the replica may have moved here after the metadata was saved, and repairs copy
-/// from it.
+/// The copies under `set_aside/` to put back in service, each with its version. A copy that shares no data with the
+/// metadata is listed at the empty first version, so that the backend still prepares its rows for the operator. Copies
+/// that the catalog expects on another backend are included too: the replica may have moved here after the metadata was
+/// saved, and repairs copy from it.
 pub(super) fn to_reinstate<'a>(state: &State, inventory: &'a Inventory) -> Vec<(&'a Copy, u64)> {
     let catalog = Catalog::of(state);
     let serving: BTreeSet<TabletId> =

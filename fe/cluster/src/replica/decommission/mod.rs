@@ -30,16 +30,16 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Interval between planning passes.
+/// Interval between passes that plan replica moves.
 const TICK: Duration = Duration::from_secs(2);
 const MAX_ROUNDS: usize = 8;
-/// Delay after a failed round. It doubles with each failure, up to 32 times this value.
+/// Delay before a failed `Round` of replica moves is retried. Doubles with each failure, up to 32 times this value.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const MAX_DOUBLINGS: u32 = 5;
 /// How long a backend gets no new copies after one failed on it.
 const FAULTY_TARGET_COOLDOWN: Duration = Duration::from_secs(60);
-/// How long a backend must be unreferenced before it is dropped. A statement that placed replicas on it before the
-/// decommission has committed by then.
+/// How long nothing must refer to a decommissioned backend before it is removed. Any statement that chose it for new
+/// replicas before the decommission has committed by then.
 const UNREFERENCED_GRACE: Duration = Duration::from_secs(5);
 /// Planning passes between warnings about replicas that cannot move.
 const WARN_EVERY_PASSES: u64 = 30;
@@ -48,12 +48,12 @@ const SEARCH_EVERY_PASSES: u64 = 5;
 /// Minimum free disk space for a backend to receive replicas.
 const MIN_ROOM_BYTES: u64 = 1 << 30;
 
-/// Drains backends whenever this frontend is the leader, until `shutdown`.
+/// Moves replicas off decommissioned or lost backends whenever this frontend is the leader, until `shutdown`.
 pub async fn run(replicas: Replicas, shutdown: Shutdown) {
     replicas.meta.while_leading(&shutdown, || Drain::new(replicas.clone()).lead()).await;
 }
 
-/// The result of a background task: a round or a backend removal.
+/// The result of a background task: a `Round` of replica moves, or the removal of a backend.
 enum Ended {
     Round {
         key: Key,
@@ -73,9 +73,9 @@ struct Drain {
     running: JoinSet<Ended>,
     keys: HashSet<Key>,
     removing: HashSet<BackendId>,
-    /// When each backend became unreferenced.
+    /// Since when nothing has referred to each decommissioned backend.
     free: HashMap<BackendId, Instant>,
-    /// The earliest retry time and the failure count of each failed round.
+    /// The earliest retry time and the failure count of each failed `Round` of moves.
     after: HashMap<Key, (Instant, u32)>,
     spared: HashMap<BackendId, Instant>,
     passes: u64,
@@ -106,7 +106,7 @@ impl Drain {
             tokio::select! {
                 Some(ended) = self.running.join_next() => match ended {
                     Ok(ended) => self.ended(ended, Instant::now()),
-                    // The round's key stays busy until the leader changes.
+                    // The task's `Key` stays in `keys`, so its replicas are not moved until the leader changes.
                     Err(error) => tracing::error!(%error, "a round of a drain panicked"),
                 },
                 _ = tick.tick() => (),

@@ -1,7 +1,7 @@
-//! Executes one round: copies replicas and swaps the copies into the catalog.
+//! Executes one `Round` of replica moves: copies the replicas, then swaps the copies into the catalog.
 //!
 //! A lost replica is replaced at the committed version, because that version may need this very replica to become
-//! visible. [`Replicas::moved`] tells the publisher about the swap.
+//! visible. [`Replicas::moved`] tells the task that publishes loads about the swap.
 
 use super::plan::Move;
 use crate::backends::{CopyGuard, Replica};
@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Maximum concurrent copies to and from one backend, across all rounds.
+/// Maximum concurrent replica copies to and from one backend, across all `Mover`s.
 const MAX_COPIES_PER_BACKEND: usize = 4;
 const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Maximum time for which a table's new loads are blocked during its final copies.
@@ -81,7 +81,7 @@ impl Mover {
         {
             return Err(error.clone());
         }
-        // For tablets loaded into meanwhile: copy the new data, then block loads and copy the remainder.
+        // For tablets that got new loads during the copy: copy the new data, then block loads and copy the rest.
         let late = self.outdated(&wanted, &failed);
         if !late.is_empty() {
             self.copy(&late).await;
@@ -189,7 +189,7 @@ impl Mover {
             version: swap.version,
             sources,
         });
-        // Use a new id each time, because the same replica may be copied again.
+        // Use a new task id, or the backend would answer a second copy of this replica with its cached result.
         let id = format!("clone/{}/{}", swap.tablet, shared.backends.unique());
         let copy = tokio::time::timeout(COPY_TIMEOUT, shared.backends.run(swap.to, id, work));
         match self.slots.run((swap.to, *source), copy).await {
@@ -199,7 +199,7 @@ impl Mover {
     }
 
     /// The moves in `wanted` that are still needed, at their current versions. Omits those that `failed`, and tablets
-    /// that were dropped, have moved or must stay because of CANCEL.
+    /// that were dropped, have moved, or must stay because the decommission was cancelled.
     fn outdated(&self, wanted: &[ReplicaSwap], failed: &BTreeMap<TabletId, Error>) -> Vec<Move> {
         let shared = &self.replicas;
         shared.meta.view(|state| {

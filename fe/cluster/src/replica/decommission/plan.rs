@@ -1,8 +1,8 @@
 //! Plans the sources and targets of replicas that move off decommissioned or lost backends, and of extra replicas after
 //! the replica count was raised. Pure.
 //!
-//! The moves of one table form a round. Each bucket of a colocation group is its own round: its tablets in all
-//! partitions and tables move to the same backend in one step, so that the group stays colocated.
+//! The moves of one table form a `Round`, a batch that runs together. Each bucket of a colocation group is its own
+//! round: its tablets in all partitions and tables move to one backend in one step, so the group stays colocated.
 
 use crate::backends::Replica;
 use crate::replica::sources::sources;
@@ -13,17 +13,17 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Maximum moves in a round for one table.
+/// Maximum replica moves in one table's `Round`.
 pub(super) const ROUND_MOVES: usize = 64;
 
 /// Returns the state of a replica as known to the leader.
 pub(super) type ReplicaLookup<'a> = &'a dyn Fn(TabletId, BackendId) -> Replica;
 
-/// The subject of a round. At most one round runs per key.
+/// What a `Round` (a batch of replica moves) covers. At most one round runs per key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Key {
     Table(TableId),
-    /// A bucket of a colocation group of a database.
+    /// One bucket of a colocation group: the database, the group name and the bucket index.
     Bucket(DbId, String, usize),
 }
 
@@ -45,13 +45,13 @@ pub(super) struct Round {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) rounds: Vec<Round>,
-    /// Replicas without a healthy source.
+    /// Tablets that need a new replica but have no healthy one to copy from.
     pub(super) sourceless: BTreeSet<TabletId>,
-    /// Replicas that no backend can take.
+    /// Tablets that need a new replica that no backend can take.
     pub(super) homeless: BTreeSet<TabletId>,
 }
 
-/// A tablet of a colocation bucket, with its partition.
+/// A tablet with its partition.
 type Member<'a> = (PartitionRef<'a>, &'a Tablet);
 
 /// Plans moves onto `targets` from backends that are being decommissioned, `dead` or no longer in the catalog. Skips
@@ -98,7 +98,7 @@ pub(super) fn plan(
 enum Bucket {
     /// Moves to make atomically; empty if none is needed or possible yet.
     Moves(Vec<Move>),
-    /// The bucket's tablets are not colocated.
+    /// The bucket's tablets cannot move as a unit, so each is planned separately.
     Apart,
 }
 
@@ -107,7 +107,7 @@ struct Planner<'a> {
     /// Backends that are being decommissioned or have been dead for too long.
     leaving: BTreeSet<BackendId>,
     dead: &'a BTreeSet<BackendId>,
-    /// The number of current and planned replicas on each target. Leaving backends are not targets.
+    /// The number of current and planned replicas on each backend that may receive replicas.
     load: BTreeMap<BackendId, usize>,
     hosts: HashMap<BackendId, &'a str>,
 }
@@ -143,7 +143,7 @@ impl<'a> Planner<'a> {
         lost.or_else(|| replicas.clone().find(|backend| self.leaving.contains(backend)))
     }
 
-    /// Picks a target outside `kept`, preferring another host and then the fewest replicas.
+    /// Picks a backend outside `kept`, preferring a host that `kept` does not use, then the fewest replicas.
     fn target(&self, kept: &BTreeSet<BackendId>) -> Option<BackendId> {
         let taken: BTreeSet<&str> = kept.iter().filter_map(|backend| self.hosts.get(backend).copied()).collect();
         let near = |backend: &BackendId| self.hosts.get(backend).is_some_and(|host| taken.contains(host));
@@ -194,7 +194,7 @@ impl<'a> Planner<'a> {
         let place = first.replicas.iter().position(|backend| *backend == from).unwrap_or_default();
         let kept: BTreeSet<BackendId> = first.replicas.iter().copied().filter(|backend| *backend != from).collect();
         let forced = gone.first().and_then(|(_, tablet)| tablet.replicas.get(place).copied());
-        // Partitions created after others had moved use the group's placement at that time.
+        // New partitions may already use the moved placement; move as a unit only if all tablets have one of the two.
         let mut moved = first.replicas.clone();
         moved[place] = forced.unwrap_or(from);
         let together = going.iter().all(|(_, tablet)| tablet.replicas == first.replicas)
@@ -235,7 +235,7 @@ impl<'a> Planner<'a> {
         self.all_or_none(&short, to, to, plan)
     }
 
-    /// The moves of all members, or none if one of them has no source.
+    /// Plans the moves of all `members` from `from` to `to`, or none if one of them has no healthy source.
     fn all_or_none(&mut self, members: &[Member<'_>], from: BackendId, to: BackendId, plan: &mut Plan) -> Bucket {
         let mut moves = Vec::with_capacity(members.len());
         for member in members {
@@ -261,7 +261,7 @@ mod tests {
         ids.into_iter().map(BackendId).collect()
     }
 
-    /// Four backends, two of them on one host; the first is leaving.
+    /// Four backends, two of them on one host; the first is being decommissioned.
     fn state(table: Table) -> State {
         let mut state = fixtures::state(table);
         for (id, host) in [(1, "a"), (2, "b"), (3, "b"), (4, "c")] {

@@ -9,7 +9,7 @@ use coffer_proto::ids::{JobId, RepositoryId};
 
 const FINISHED_MS: u64 = 200;
 
-/// A sample in which both partitions are at version 2.
+/// A sample cluster in which both partitions are at version 2.
 fn loaded() -> Sample {
     let mut sample = Sample::new();
     load(&mut sample, "p1");

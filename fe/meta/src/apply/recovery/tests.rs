@@ -1,4 +1,4 @@
-//! Tests how a new epoch affects ids, jobs, loads and schedules, and how a settlement reopens partitions.
+//! Tests how a new epoch affects ids, jobs, loads and schedules, and how a `Settlement` lets partitions accept loads.
 
 use super::*;
 use crate::apply::fixtures::Sample;

@@ -1,4 +1,4 @@
-//! Tests of restores in the replicated state: what is switched, kept and rejected.
+//! Tests of restores in the replicated state: which objects they replace or keep, and which commands are rejected.
 
 use super::*;
 use crate::apply::fixtures::Sample;
@@ -85,7 +85,7 @@ fn one_entry_switches_all_tables() {
     assert_eq!(table.partition("p1").unwrap().visible_version, 7);
     assert_eq!(table.partition("p2"), old.partition("p2"));
     assert!(sample.state.databases[&sample.db].table("copy").is_some());
-    // Too late to cancel.
+    // The tables are installed, so it is too late to cancel.
     let error = JobError { kind: "CANCELLED".to_owned(), message: "user".to_owned() };
     sample.refuses(&Command::CancelJob { job, error, now_ms: 1 }, ErrorKind::Conflict, "state: COMMITTING");
     step(&mut sample, job, RestoreStep::Finished);
@@ -196,7 +196,7 @@ fn an_atomic_restore_replaces_the_whole_table() {
     let old = sample.table;
     let wanted = RestoreTarget { replaces: Some(old), ..only_p1(target(&sample, "t", None)) };
     let job = start(&mut sample, vec![wanted]);
-    // Loads continue until the switch; their rows are then dropped with the old table.
+    // Loads continue until the table is replaced; their rows are then dropped with the old table.
     let load = sample.begin("l");
     let drop = Command::DropTable { db: sample.db, table: old };
     sample.refuses(&drop, ErrorKind::Conflict, "is being restored by job");
@@ -225,7 +225,7 @@ fn cleaning_drops_objects_that_are_not_in_the_restore() {
         RestoreOptions { clean_partitions: true, drop_tables: vec![other], recycle: true, ..RestoreOptions::default() };
     let wanted = only_p1(target(&sample, "t", Some(sample.table)));
     let job = start_with(&mut sample, options, vec![wanted]);
-    // A table created after the submit is not cleaned.
+    // A table created after the restore was submitted is not dropped.
     let later = sample.new_table("later");
     sample.create(&Command::CreateTable(later));
     switch_now(&mut sample, job);
@@ -399,7 +399,7 @@ fn an_unpublished_load_survives_the_recycle_bin_and_blocks_nothing() {
         switch_now(&mut sample, job);
         assert!(sample.state.restores[&job].warnings.concat().contains("is in the recycle bin with a load"));
         step(&mut sample, job, RestoreStep::Finished);
-        // In the recycle bin the loads need not wait for replicas, and they are not forgotten.
+        // While their partition is in the recycle bin, the loads become visible at once and survive a purge.
         let visible = |transaction, now_ms| Command::MakeVisible { transaction, now_ms };
         sample.ok(&visible(first, 5));
         sample.ok(&visible(second, 5));
@@ -447,7 +447,7 @@ fn repeated_restores_keep_the_original_table_in_the_bin() {
     assert!(sample.state.bin.contains_key(&original.0));
 }
 
-/// This behaviour applies during a rolling upgrade, until all frontends are upgraded.
+/// The legacy recycle bin stays in use during a rolling upgrade, until all frontends are upgraded.
 #[test]
 fn earlier_feature_versions_keep_the_legacy_recycle_bin() {
     let mut sample = Sample::new();
@@ -675,7 +675,7 @@ fn a_standby_erases_only_data_from_an_earlier_pass() {
         let marks = [("standby", "true"), (STANDBY_OWNER, "me")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         sample.state.databases.get_mut(&sample.db).unwrap().properties.extend(marks);
         assert_eq!([mirror_pass(&mut sample), mirror_pass(&mut sample)], [keeps, false]);
-        // Simulate a standby that was opened manually, loaded, and made a standby again.
+        // Simulate a standby that was made writable by hand, loaded, and made a standby again.
         let table = sample.state.databases.get_mut(&sample.db).unwrap().tables.get_mut(&sample.table).unwrap();
         table.partitions.values_mut().for_each(|partition| partition.visible_ms += 1);
         assert_eq!([mirror_pass(&mut sample), mirror_pass(&mut sample)], [keeps, false]);

@@ -1,4 +1,4 @@
-//! Schedules in the state machine: claims, outcomes and catalog changes.
+//! Tests of schedules in the state machine: starting queued runs, recording outcomes, and catalog changes.
 
 use super::*;
 use crate::apply::fixtures::Sample;
@@ -31,7 +31,7 @@ fn record(sample: &Sample) -> &Schedule {
     sample.state.find_schedule("s").unwrap()
 }
 
-/// Queue a run and return the command that claims it.
+/// Queue a run and return the command that starts it.
 fn claim(sample: &mut Sample) -> Command {
     sample.ok(&command(ScheduleChange::Run));
     let ticket = record(sample).targets["db"].ticket.unwrap();
@@ -77,7 +77,7 @@ fn only_a_success_triggers_retention_and_an_older_pass_does_not_clear_it() {
     sample.ok(&Command::CancelJob { job, error, now_ms: 150 });
     assert!(record(&sample).has_failed());
     assert_eq!(record(&sample).pending_retention().count(), 0);
-    // The clock stays at 100.
+    // The clock stays at 100, so each run's sequence number is one above the last.
     for sequence in [101, 102] {
         let job = run(&mut sample);
         assert_eq!(sample.state.backups[&job].schedule.as_ref().unwrap().sequence, sequence);

@@ -94,7 +94,7 @@ fn a_flipped_byte_in_acknowledged_data_is_reported_with_its_offset() {
                 let start = ends.iter().rev().find(|end| **end <= at).copied().unwrap_or(HEAD_BYTES);
                 assert!(!last_mark && (start..=at).contains(&(damage.offset as usize)), "{at}: {damage:?}");
             }
-            // Only damage to the newest acknowledgement passes as a torn tail, and that loses no data.
+            // Only damage to the last acknowledgement marker is taken for a torn tail, and that loses no data.
             Ok(scanned) => assert!(last_mark && scanned.records.len() == 4, "byte {at}"),
         }
         assert!(scan(&broken, HEAD, false).is_err(), "byte {at} of an older file");
@@ -112,7 +112,7 @@ fn an_older_file_must_end_with_a_whole_batch() {
     let (file, ends) = sample();
     assert!(scan(&file, HEAD, false).is_ok());
     for length in HEAD_BYTES..file.len() {
-        // Valid only at the end of a batch, with or without its acknowledgement.
+        // A truncated older segment is valid only if it ends after a whole batch, with or without its acknowledgement.
         let whole = length == HEAD_BYTES || ends.contains(&length) || ends.contains(&(length + MARK_BYTES));
         assert_eq!(scan(&file[..length], HEAD, false).is_ok(), whole, "{length}");
     }

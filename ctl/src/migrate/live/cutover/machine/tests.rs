@@ -1,5 +1,5 @@
-//! A seeded simulation of two clusters, a writer, a follower and cutovers that are killed, overlap and lose messages.
-//! A killed run leaves nothing but its statements in flight: there is no state file.
+//! A seeded simulation of two clusters, a writer, a `--follow` process, and cutovers that are killed, overlap and lose
+//! messages. There is no state file, so a killed cutover leaves nothing behind but its statements in flight.
 
 use super::*;
 use crate::migrate::database::{READ_ONLY, STANDBY_OWNER, of};
@@ -22,7 +22,7 @@ enum Statement {
 struct World {
     seed: u64,
     draws: u64,
-    /// The chance of each kind of fault.
+    /// The probability of each kind of fault, in percent.
     fault_percent: u64,
     source: Properties,
     target: Properties,
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// Loads start and commit, and delayed statements arrive in any order.
+    /// Advances time by one step: loads may start and commit, and delayed statements may arrive, in any order.
     fn tick(&mut self) {
         if !is_on(&self.source, READ_ONLY) && self.chance(60) {
             self.open_loads += 1;
@@ -117,7 +117,7 @@ impl World {
     }
 }
 
-/// The next statement of a pass.
+/// The next statement of a simulated backup-and-restore pass.
 #[derive(Debug)]
 enum Pass {
     Drain,
@@ -150,7 +150,7 @@ impl Pass {
 struct Run {
     machine: Cutover,
     claim: Claim,
-    /// The step that was decided, which may be stale by the time that it runs.
+    /// The step that `machine` chose last. The clusters may change before the step is executed.
     step: Option<Step>,
     pass: Pass,
     paused: bool,
@@ -163,7 +163,7 @@ impl Run {
         Run { machine: Cutover::new(id), claim, step: None, pass: Pass::Done, paused: false }
     }
 
-    /// Perform one observation or one statement.
+    /// Reads both clusters to choose a step, or executes one statement. Returns the outcome once the cutover ends.
     fn act(&mut self, world: &mut World) -> Option<Outcome> {
         let Some(step) = self.step.take() else {
             let source = world.fault().map(|()| world.source.clone());
@@ -196,7 +196,7 @@ impl Run {
     }
 }
 
-/// Runs a cutover concurrently with a follower and `rival`, and kills it after `actions` actions.
+/// Runs a cutover concurrently with a `--follow` process and `rival`, and kills the cutover after `actions` actions.
 fn run(world: &mut World, actions: usize, mut rival: Option<Run>) -> Option<Outcome> {
     let mut run = Run::new(world);
     let (mut follower, mut pass) = (Claim::new(Role::Follower, world.new_id()), Pass::Done);
@@ -216,10 +216,10 @@ fn run(world: &mut World, actions: usize, mut rival: Option<Run>) -> Option<Outc
     None
 }
 
-/// Once the network has healed, running the command again completes the cutover.
+/// Turns faults off, and asserts that running the command again completes the cutover.
 fn finish(mut world: World) {
     world.fault_percent = 0;
-    // A late statement of a dead run may still abort one attempt.
+    // A delayed statement from a killed cutover may still abort an attempt, so allow three.
     let moved = (0..3).any(|_| run(&mut world, MAX_ACTIONS, None) == Some(Outcome::Moved));
     assert!(moved, "{world:?}");
     for statement in std::mem::take(&mut world.in_flight) {
@@ -275,7 +275,7 @@ fn overlapping_runs_never_open_both_sides() {
     }
 }
 
-/// A world in which a run was killed right after it paused the source.
+/// A `World` in which a cutover was killed right after it made the source read-only.
 fn paused(source: Properties) -> World {
     let mut world = World { source, ..World::new(0, 0) };
     let pause = marks::pause(&world.source, "dead");

@@ -54,7 +54,7 @@ fn inventory(copies: Vec<Copy>) -> Inventory {
     Inventory { disks: BTreeMap::from([("d".into(), 0)]), copies, ..Inventory::default() }
 }
 
-/// Applies the settlement and returns the versions that the two backends reinstate.
+/// Decides and applies the partition's final version. Returns the versions that each backend puts back in service.
 fn reinstated(mut state: State, first: Vec<Copy>, second: Vec<Copy>) -> [Vec<u64>; 2] {
     let surveys = BTreeMap::from([(FIRST, Arc::new(inventory(first))), (SECOND, Arc::new(inventory(second)))]);
     let settle = Command::Settle(settlement(&state, &surveys, 0));
