@@ -84,7 +84,7 @@ impl Stage<'_> {
     }
 
     async fn measure(&self) -> Result<()> {
-        let started = MARIADB_START.run(|| async { session(self.source).query("SELECT datadir AS dir").await }).await;
+        let started = MARIADB_START.run(|| async { session(self.source).query("SELECT @@datadir AS dir").await }).await;
         let log = || {
             format!("mariadbd did not start: {}", std::fs::read_to_string(self.scratch.join("log")).unwrap_or_default())
         };
