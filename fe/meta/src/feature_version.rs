@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 
 /// The newest feature version that this binary supports.
 pub const KNOWN: u32 = RECOVERY;
-/// The recycle bin keeps all objects of the same name, and objects with loads in flight. Jobs record their running
-/// time. Restores download again any files lost before the commit, and reserve dynamic partition periods. A DELETE is
-/// refused if the columns changed concurrently.
+/// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
+/// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
+/// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
 pub const WHOLE_BIN: u32 = 1;
 /// New accounts get an id, so that sessions of a dropped account are not attributed to a new one of the same name.
 pub const ACCOUNT_IDS: u32 = 2;

@@ -20,7 +20,7 @@ pub(super) trait Metadata: Send + Sync {
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Target {
-    /// The view definitions for those requested names that are views.
+    /// View definitions only; names that are not views are ignored.
     Views,
     /// The tables of a statement. The user needs SELECT on each.
     Tables,

@@ -93,7 +93,8 @@ impl Job {
         repository.put_lease(&self.lease_name(), &lease).await
     }
 
-    /// Takes the lease and claims the base. The index is empty if there is no base or it is gone.
+    /// Writes the job's lease and returns the base snapshot's blob index, which is empty if there is no base or it is
+    /// being dropped.
     pub(crate) async fn begin(&self, repository: &Repository) -> Result<BaseIndex> {
         let Some(base) = &self.base else {
             // A full backup continues without its lease.

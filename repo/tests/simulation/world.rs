@@ -327,8 +327,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that a snapshot that must exist can be restored. A hold counts only if the job reports FINISHED, because
-    /// it does not stop a job from withdrawing its own snapshot.
+    /// Checks that a FINISHED backup can be restored, unless it was dropped and has no hold. Unfinished backups are
+    /// skipped: a cancelled job deletes its snapshot despite a hold.
     fn check(&self, backup: &Backup) {
         let held = backup.progress.held.get();
         if backup.progress.finished.get()

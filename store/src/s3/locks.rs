@@ -57,7 +57,8 @@ impl Inner {
         Ok(state_of(&self.head(&self.key(path)?).await?))
     }
 
-    /// Whether locks are supported and visible. Uses GetObjectRetention, as HEAD omits a retention it may not read.
+    /// Whether the bucket supports Object Lock and these credentials may read retention settings. Uses
+    /// GetObjectRetention, because HEAD silently omits them without that permission.
     pub(super) async fn lock_support(&self, path: &str) -> Result<LockSupport> {
         let key = self.key(path)?;
         // Object Lock requires versioning.

@@ -32,7 +32,8 @@ enum Class {
     Permanent,
 }
 
-/// The class of each error kind. CANCELLED is transient because a task that the job itself cancels reports nothing.
+/// The class of each error kind. Tasks that the job cancels report no result, so a CANCELLED error has an outside
+/// cause and is retried.
 const CLASSES: [(ErrorKind, Class); 14] = [
     (ErrorKind::Unavailable, Class::Transient),
     (ErrorKind::Timeout, Class::Transient),

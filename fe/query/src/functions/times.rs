@@ -1,5 +1,5 @@
 //! MySQL date and time functions, in microseconds for the years 0 to 9999: `date`, `datediff`, `date_trunc`, `date_add`
-//! (into which [`crate::rewrite::dialect`] turns `date_sub` and `+ INTERVAL`), `timestampdiff`, `unix_timestamp` and
+//! and `time_add` (into which `date_sub` and `+ INTERVAL` are rewritten), `timestampdiff`, `unix_timestamp` and
 //! `from_unixtime`. Results outside that range are NULL. No I/O.
 
 use crate::convert::DATETIME;

@@ -111,7 +111,7 @@ pub struct CreateTable {
     /// The columns. Their `key` flag is set only if the statement has a KEY clause.
     pub columns: Vec<Column>,
     pub indexes: Vec<Index>,
-    /// The key model and its columns. `None` without a KEY clause, in which case the eligible columns become the key.
+    /// The key model and its columns. `None` without a KEY clause; the key is then derived from the columns.
     pub keys: Option<(Model, Vec<String>)>,
     pub comment: String,
     pub partition: Option<PartitionBy>,

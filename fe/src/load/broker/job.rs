@@ -124,7 +124,7 @@ impl Job {
         Ok(shares::combine(self.plan.transaction_id, &written))
     }
 
-    /// The storage spec, without a location, for use on the host `near`. `turn` spreads callers over the brokers.
+    /// The storage spec without a location. Brokers on host `near` are preferred; `turn` is a round-robin offset.
     fn storage(&self, near: &str, turn: u64) -> Result<v1::StorageSpec> {
         let shared = &self.loads.shared;
         let brokers = match &self.spec.broker {
