@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::Wire;
 
-/// Number of objects in the `long_listing` case, enough for several listing pages on every store.
-const NAMES: usize = 10_000;
+/// Number of objects in the `long_listing` case, enough for several listing pages of 1,000 on every store.
+const NAMES: usize = 2_400;
 /// Default object size for the `big` case: many upload parts, and larger than any buffer that the data passes through.
 const BIG: u64 = (64 << 20) + 4_321;
 const STREAMS: usize = 200;

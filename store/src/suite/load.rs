@@ -23,7 +23,9 @@ const STREAM_BYTES: usize = 300_000;
 
 pub(super) async fn long_listing(place: Fixture) -> Result<()> {
     let many = place.sizes.names;
-    let names: BTreeSet<String> = (0..many).map(|at| format!("l/{}/{at:05}", at % FOLDERS)).collect();
+    // Half of the objects are in one folder, so that its listing has several pages too.
+    let folder = |at: usize| if at.is_multiple_of(2) { 3 } else { at % FOLDERS };
+    let names: BTreeSet<String> = (0..many).map(|at| format!("l/{}/{at:05}", folder(at))).collect();
     let puts: Vec<BoxFuture<'_, Result<ObjectInfo>>> = names.iter().map(|name| place.put(name, "x").boxed()).collect();
     stream::iter(puts).buffer_unordered(CONCURRENT_PUTS).try_for_each(|_| async { Ok(()) }).await?;
     let found = place.names("l").await?;
