@@ -50,18 +50,21 @@ async fn a_block_is_damaged_only_if_every_replica_is_known_to_be() -> Result<()>
     assert!(read("half").await.unwrap_err().kind().is_transient());
 
     // Once the NameNode marks all DataNodes dead it lists no replica, which still counts as an outage.
-    kill_last_datanode(&hdfs).await?;
+    hdfs.tell("kill dn1")?;
+    wait_for_locations(&hdfs, |locations| !locations.contains("xferPort")).await?;
     assert!(read("half").await.unwrap_err().kind().is_transient());
     hdfs.tell("start dn2")?;
+    // A DataNode counts as live before it has reported its blocks.
+    let port = hdfs.fact("dn2").rsplit(':').next().unwrap();
+    wait_for_locations(&hdfs, |locations| locations.contains(&format!("\"xferPort\":{port}"))).await?;
     assert_eq!(read("half").await?, BYTES);
     Ok(())
 }
 
-async fn kill_last_datanode(hdfs: &Hdfs) -> Result<()> {
-    hdfs.tell("kill dn1")?;
+async fn wait_for_locations(hdfs: &Hdfs, expected: impl Fn(&str) -> bool) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(120);
-    while hdfs.tell("web GET /damage/half op=GET_BLOCK_LOCATIONS")?.contains("xferPort") {
-        assert!(Instant::now() < deadline, "the NameNode still lists a DataNode");
+    while !expected(&hdfs.tell("web GET /damage/half op=GET_BLOCK_LOCATIONS")?) {
+        assert!(Instant::now() < deadline, "the NameNode does not list the expected replicas");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     Ok(())
