@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 #[derive(Debug)]
 pub struct Cluster {
     store: Arc<TabletStore>,
-    greeting: Mutex<()>,
+    hello_lock: Mutex<()>,
     state: RwLock<State>,
     channels: Mutex<HashMap<String, Channel>>,
     loads: Active,
@@ -47,7 +47,7 @@ impl Cluster {
         let state = State { term: store.leader_term()?, leader: None };
         Ok(Arc::new(Cluster {
             store,
-            greeting: Mutex::default(),
+            hello_lock: Mutex::default(),
             state: RwLock::new(state),
             channels: Mutex::default(),
             loads: Active::default(),
@@ -61,7 +61,7 @@ impl Cluster {
 
     /// Accepts a leader's Hello. `Conflict` for a foreign cluster, `NotLeader` for an older term. Blocking.
     pub fn greet(&self, hello: &v1::Hello) -> Result<()> {
-        let _one_at_a_time = sync::lock(&self.greeting);
+        let _one_at_a_time = sync::lock(&self.hello_lock);
         if hello.cluster_id.is_empty() || hello.heartbeat_ms == 0 {
             return Err(Error::invalid("Hello without a cluster id or a heartbeat interval"));
         }
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Persists `term`, so that leaders of earlier terms are rejected from now on. Needs no control stream. Blocking.
     pub(crate) fn fence(&self, cluster_id: &str, term: u64) -> Result<()> {
-        let _one_at_a_time = sync::lock(&self.greeting);
+        let _one_at_a_time = sync::lock(&self.hello_lock);
         self.raise_term(cluster_id, term)
     }
 

@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     allocator::tune();
     match Arguments::parse().config() {
         Err(error) => failed(&error, 2),
-        Ok(config) => serve(config).map_or_else(|error| failed(&error, code_of(&error)), |()| ExitCode::SUCCESS),
+        Ok(config) => serve(config).map_or_else(|error| failed(&error, exit_code(&error)), |()| ExitCode::SUCCESS),
     }
 }
 
@@ -65,7 +65,7 @@ fn serve(config: Config) -> Result<()> {
 }
 
 /// The exit code for an error. 2 means invalid configuration, which a restart will not fix.
-fn code_of(error: &Error) -> u8 {
+fn exit_code(error: &Error) -> u8 {
     if error.kind() == ErrorKind::Invalid { 2 } else { 1 }
 }
 

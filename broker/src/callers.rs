@@ -16,7 +16,7 @@ const TASK_CHARS: usize = 64;
 /// The tasks whose first request this broker has already logged. Clones share the set.
 #[derive(Debug, Clone, Default)]
 pub struct Callers {
-    noted: Arc<Mutex<BTreeSet<(u64, String)>>>,
+    logged: Arc<Mutex<BTreeSet<(u64, String)>>>,
 }
 
 impl Callers {
@@ -34,7 +34,7 @@ impl Callers {
 
     fn is_new(&self, job: u64, task: &str) -> bool {
         // Nothing panics while it holds the lock.
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let one = (job, task.to_owned());
         if noted.len() >= MAX_TASKS && !noted.contains(&one) {
             noted.clear();
@@ -67,7 +67,7 @@ mod tests {
         assert!(callers.is_new(1, "upload/1/1") && callers.is_new(2, "upload/1/0"));
         for job in 0..3 * MAX_TASKS as u64 {
             callers.is_new(job, "");
-            assert!(callers.noted.lock().unwrap().len() <= MAX_TASKS);
+            assert!(callers.logged.lock().unwrap().len() <= MAX_TASKS);
         }
         assert!(callers.is_new(1, "upload/1/0"), "forgotten, and noted once more");
     }
@@ -76,8 +76,8 @@ mod tests {
     fn requests_without_a_job_are_not_recorded() {
         let callers = Callers::default();
         assert!(callers.span(None).is_none() && callers.span(Some(&StorageSpec::default())).is_none());
-        assert!(callers.noted.lock().unwrap().is_empty());
+        assert!(callers.logged.lock().unwrap().is_empty());
         callers.span(Some(&StorageSpec { job_id: 7, ..StorageSpec::default() }));
-        assert_eq!(callers.noted.lock().unwrap().len(), 1);
+        assert_eq!(callers.logged.lock().unwrap().len(), 1);
     }
 }

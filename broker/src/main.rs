@@ -45,7 +45,7 @@ impl Arguments {
 fn main() -> ExitCode {
     match Arguments::parse().config() {
         Err(error) => failed(&error, 2),
-        Ok(config) => serve(config).map_or_else(|error| failed(&error, code_of(&error)), |()| ExitCode::SUCCESS),
+        Ok(config) => serve(config).map_or_else(|error| failed(&error, exit_code(&error)), |()| ExitCode::SUCCESS),
     }
 }
 
@@ -63,7 +63,7 @@ fn serve(config: Config) -> Result<()> {
 }
 
 /// The exit code: 2 for invalid configuration, which a restart cannot fix, otherwise 1.
-fn code_of(error: &Error) -> u8 {
+fn exit_code(error: &Error) -> u8 {
     if error.kind() == ErrorKind::Invalid { 2 } else { 1 }
 }
 

@@ -47,7 +47,7 @@ where
         let _ = ready.send(());
         Ok(Bytes::new())
     });
-    let chunks = stream::try_unfold((messages, Sum::default()), |(mut messages, mut sum)| async move {
+    let chunks = stream::try_unfold((messages, RunningChecksum::default()), |(mut messages, mut sum)| async move {
         match next(&mut messages).await? {
             Some((Kind::Chunk(chunk), data)) => Ok(Some((sum.add(&chunk, data)?, (messages, sum)))),
             Some((Kind::Finish(finish), _)) => {
@@ -99,12 +99,12 @@ where
 
 /// The running length and checksum of the received chunks.
 #[derive(Debug, Default, Clone, Copy)]
-struct Sum {
+struct RunningChecksum {
     length: u64,
     crc32c: u32,
 }
 
-impl Sum {
+impl RunningChecksum {
     fn add(&mut self, chunk: &WriteChunk, data: Bytes) -> Result<Bytes> {
         let due = self.length;
         if chunk.offset != due {

@@ -40,7 +40,7 @@ type Answer<T> = Result<Response<T>, Status>;
 pub struct Service {
     stores: Arc<Stores>,
     metrics: Metrics,
-    pace: Arc<BrokerLimits>,
+    rate_limits: Arc<BrokerLimits>,
     reads: Admission,
     writes: Admission,
     parts: Budget,
@@ -61,12 +61,12 @@ impl Service {
     pub fn new(stores: Arc<Stores>, metrics: Metrics, pace: Arc<BrokerLimits>, memory: Memory) -> Service {
         let Memory { reads, writes, parts } = memory;
         let (fences, callers) = (Fences::default(), Callers::default());
-        Service { stores, metrics, pace, reads, writes, parts, fences, callers, started_ms: now_ms() }
+        Service { stores, metrics, rate_limits: pace, reads, writes, parts, fences, callers, started_ms: now_ms() }
     }
 
     async fn store(&self, spec: Option<v1::StorageSpec>) -> Result<Arc<dyn Store>> {
         self.fences.admit(spec.as_ref())?;
-        let limits = self.pace.of(spec.as_ref().and_then(|spec| spec.limit.as_ref()));
+        let limits = self.rate_limits.of(spec.as_ref().and_then(|spec| spec.limit.as_ref()));
         let is_awaited = client_timeout(&spec).is_some();
         let store = self.stores.get(spec, Instant::now()).await?;
         Ok(if is_awaited { store } else { Arc::new(Limited::new(store, limits)) })
@@ -179,13 +179,13 @@ impl ActiveRequest {
             Ok(stream::iter(first.map(Ok)).chain(entries))
         };
         match self.run(started).await {
-            Ok(entries) => Ok(Response::new(self.answers(entries))),
+            Ok(entries) => Ok(Response::new(self.into_responses(entries))),
             Err(error) => Err(self.fail(&error)),
         }
     }
 
     /// Converts a stream into responses, and ends the request when the stream ends.
-    fn answers<T: Send + 'static>(
+    fn into_responses<T: Send + 'static>(
         mut self,
         items: impl Stream<Item = Result<T>> + Send + 'static,
     ) -> BoxStream<'static, Result<T, Status>> {
@@ -233,7 +233,7 @@ impl Broker for Service {
             let mark = v1::LeaderMark { cluster_id: ping.cluster_id.clone(), term: ping.term };
             self.fences.check(&mark).map_err(|error| to_status(&error))?;
         }
-        self.pace.apply_ping(ping);
+        self.rate_limits.apply_ping(ping);
         let budgets = [self.reads.budget(), self.writes.budget(), &self.parts];
         Ok(Response::new(v1::PingReply {
             start_time_ms: self.started_ms,
@@ -243,7 +243,7 @@ impl Broker for Service {
             running: self.metrics.running(),
             waiting: self.reads.waiting() + self.writes.waiting(),
             now_ms: now_ms(),
-            in_use: self.pace.in_use(),
+            in_use: self.rate_limits.in_use(),
         }))
     }
 

@@ -56,7 +56,7 @@ fn remote(location: String, brokers: &[&str]) -> Result<Arc<dyn Store>> {
 }
 
 /// Opens a location through the broker, with a fault-injecting proxy in front of the broker.
-async fn behind(broker: &Running, location: String) -> Result<(Arc<dyn Store>, Arc<Wire>)> {
+async fn open_through_proxy(broker: &Running, location: String) -> Result<(Arc<dyn Store>, Arc<Wire>)> {
     let wire = Arc::new(Wire::to(&broker.address).await?);
     Ok((remote(location, &[wire.address()])?, wire))
 }
@@ -65,7 +65,7 @@ async fn behind(broker: &Running, location: String) -> Result<(Arc<dyn Store>, A
 async fn memory_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
-    let (store, wire) = behind(&broker, "memory://contract".to_owned()).await?;
+    let (store, wire) = open_through_proxy(&broker, "memory://contract".to_owned()).await?;
     Suite::new(store, "suite").wire(wire, true).silence().run().await
 }
 
@@ -73,7 +73,7 @@ async fn memory_behind_a_broker_passes_the_contract_suite() -> Result<()> {
 async fn a_directory_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
-    let (store, wire) = behind(&broker, below(&dir)).await?;
+    let (store, wire) = open_through_proxy(&broker, below(&dir)).await?;
     let outside = remote("file:///etc".to_owned(), &[&broker.address])?;
     Suite::new(store, "suite").wire(wire, true).denied(outside, true).run().await?;
     // Cancelled or interrupted writes may still be finishing.

@@ -81,13 +81,13 @@ async fn need_login(
 }
 
 async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
-    match pages.metrics.render(&seen(&pages.context)) {
+    match pages.metrics.render(&scrape_sample(&pages.context)) {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 
-fn seen(context: &Context) -> ScrapeSample {
+fn scrape_sample(context: &Context) -> ScrapeSample {
     let count = |number: usize| number as u64;
     // Count on a clone of the state, so that scanning a large catalog does not block metadata changes.
     let state = context.meta.view(coffer_fe_meta::state::State::clone);

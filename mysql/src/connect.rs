@@ -9,7 +9,7 @@ use crate::error::{ACCESS_DENIED, BAD_HANDSHAKE, ServerError, TLS_REQUIRED};
 use crate::handshake::{Greeting, Response, asks_for_tls, capability, encode_auth_switch};
 use crate::options::{Peer, ServerOptions};
 use crate::packet::{Wire, WireError};
-use crate::reply::{Form, Format};
+use crate::reply::{Format, ReplyOptions};
 use crate::session::{Client, Done, Service, Session};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -92,7 +92,7 @@ pub(crate) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     }
     match open(peer, service, &response, account.key, wire.tls()).await {
         Ok(session) => {
-            let form = Form { capabilities: response.capabilities, format: Format::Text, status: 0 };
+            let form = ReplyOptions { capabilities: response.capabilities, format: Format::Text, status: 0 };
             wire.put_ok(form, &Done::default());
             wire.flush().await?;
             Ok(Some(session))

@@ -37,7 +37,7 @@ pub(crate) enum WireError {
     Io(#[from] io::Error),
     /// The client stopped reading.
     #[error("the client took no bytes for {0:?}")]
-    Stuck(Duration),
+    WriteTimeout(Duration),
     /// A payload is longer than allowed.
     #[error("packet larger than {0} bytes")]
     TooLarge(usize),
@@ -75,9 +75,9 @@ impl WriteTimeouts {
             biased;
             done = tokio::time::timeout(self.write_timeout, write) => match done {
                 Ok(done) => Ok(done?),
-                Err(_) => Err(WireError::Stuck(self.write_timeout)),
+                Err(_) => Err(WireError::WriteTimeout(self.write_timeout)),
             },
-            () = stopped => Err(WireError::Stuck(STOP_TIMEOUT)),
+            () = stopped => Err(WireError::WriteTimeout(STOP_TIMEOUT)),
         }
     }
 }
@@ -341,7 +341,7 @@ mod tests {
             let (near, _far) = duplex(8);
             let mut near = Wire::new(near, 10, Duration::from_millis(5));
             near.put(|out| out.extend_from_slice(&[0; 100]));
-            assert!(matches!(near.flush().await, Err(WireError::Stuck(_))));
+            assert!(matches!(near.flush().await, Err(WireError::WriteTimeout(_))));
         });
     }
 

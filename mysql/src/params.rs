@@ -8,7 +8,7 @@ use crate::value::Value;
 
 /// The number of placeholders in `sql`.
 pub fn count(sql: &str) -> Result<u16, ServerError> {
-    u16::try_from(places(sql).count())
+    u16::try_from(placeholder_offsets(sql).count())
         .map_err(|_| TOO_MANY_PLACEHOLDERS.error("Prepared statement contains too many placeholders"))
 }
 
@@ -17,7 +17,7 @@ pub fn substitute(sql: &str, values: &[Value]) -> Result<String, ServerError> {
     let wrong = || WRONG_ARGUMENTS.error("Incorrect arguments to EXECUTE: as many values are needed as placeholders");
     let mut out = String::with_capacity(sql.len() + values.len() * 8);
     let (mut at, mut values) = (0, values.iter());
-    for place in places(sql) {
+    for place in placeholder_offsets(sql) {
         let literal = values.next().ok_or_else(wrong)?.literal().ok_or_else(|| {
             WRONG_ARGUMENTS.error("Incorrect arguments to EXECUTE: not-a-number and infinity have no literal")
         })?;
@@ -33,7 +33,7 @@ pub fn substitute(sql: &str, values: &[Value]) -> Result<String, ServerError> {
 }
 
 /// Byte offsets of the placeholders.
-fn places(sql: &str) -> impl Iterator<Item = usize> + '_ {
+fn placeholder_offsets(sql: &str) -> impl Iterator<Item = usize> + '_ {
     tokens(sql, Comments::Whole).filter(|(kind, _)| *kind == Kind::Symbol(b'?')).map(|(_, range)| range.start)
 }
 

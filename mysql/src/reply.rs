@@ -31,7 +31,7 @@ pub(crate) enum Format {
 
 /// Encoding options of a reply.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Form {
+pub(crate) struct ReplyOptions {
     /// The negotiated capabilities.
     pub(crate) capabilities: u32,
     pub(crate) format: Format,
@@ -39,13 +39,13 @@ pub(crate) struct Form {
     pub(crate) status: u16,
 }
 
-impl Form {
+impl ReplyOptions {
     fn deprecates_eof(self) -> bool {
         self.capabilities & capability::DEPRECATE_EOF != 0
     }
 
-    fn with(self, status: u16) -> Form {
-        Form { status: self.status | status, ..self }
+    fn with(self, status: u16) -> ReplyOptions {
+        ReplyOptions { status: self.status | status, ..self }
     }
 
     fn status(self) -> u16 {
@@ -73,7 +73,7 @@ fn encode_error(out: &mut Vec<u8>, error: &ServerError) {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    pub(crate) fn put_ok(&mut self, form: Form, done: &Done) {
+    pub(crate) fn put_ok(&mut self, form: ReplyOptions, done: &Done) {
         self.put(|out| encode_ok(out, OK, done, form.status()));
     }
 
@@ -82,7 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Queues the terminator of a list of rows.
-    pub(crate) fn put_end(&mut self, form: Form) {
+    pub(crate) fn put_end(&mut self, form: ReplyOptions) {
         if form.deprecates_eof() {
             self.put(|out| encode_ok(out, EOF, &Done::default(), form.status()));
         } else {
@@ -90,13 +90,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    fn put_eof(&mut self, form: Form) {
+    fn put_eof(&mut self, form: ReplyOptions) {
         let [low, high] = form.status().to_le_bytes();
         self.put(|out| out.extend_from_slice(&[EOF, 0, 0, low, high]));
     }
 
     /// Queues column definitions and their terminator.
-    pub(crate) fn put_columns(&mut self, form: Form, columns: &[Column]) {
+    pub(crate) fn put_columns(&mut self, form: ReplyOptions, columns: &[Column]) {
         for column in columns {
             self.put(|out| column.encode(out, false));
         }
@@ -106,7 +106,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Queues a reply, flushing as the buffer fills. Returns false if the reply ended with an error.
-    pub(crate) async fn put_reply(&mut self, form: Form, reply: Result<Reply, ServerError>) -> Result<bool, WireError> {
+    pub(crate) async fn put_reply(
+        &mut self,
+        form: ReplyOptions,
+        reply: Result<Reply, ServerError>,
+    ) -> Result<bool, WireError> {
         let ended = match reply {
             Ok(Reply::Done(done)) => {
                 self.put_ok(form, &done);
@@ -121,7 +125,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(ended.is_ok())
     }
 
-    async fn put_rows(&mut self, form: Form, rows: Rows) -> Result<Result<(), ServerError>, WireError> {
+    async fn put_rows(&mut self, form: ReplyOptions, rows: Rows) -> Result<Result<(), ServerError>, WireError> {
         let Rows { columns, mut batches } = rows;
         if columns.is_empty() {
             return Ok(Err(UNKNOWN.error("the result has no columns")));
@@ -146,7 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Queues the header of a result whose rows the client fetches through a cursor.
-    pub(crate) fn put_cursor(&mut self, form: Form, cursor: &Cursor) {
+    pub(crate) fn put_cursor(&mut self, form: ReplyOptions, cursor: &Cursor) {
         self.put(|out| put_int(out, cursor.columns.len() as u64));
         for column in &cursor.columns {
             self.put(|out| column.encode(out, false));
@@ -155,7 +159,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Queues up to `count` rows of a cursor. Returns whether the cursor may have more rows.
-    pub(crate) async fn put_fetched(&mut self, form: Form, cursor: &mut Cursor, count: u32) -> Result<bool, WireError> {
+    pub(crate) async fn put_fetched(
+        &mut self,
+        form: ReplyOptions,
+        cursor: &mut Cursor,
+        count: u32,
+    ) -> Result<bool, WireError> {
         for _ in 0..count {
             let row = match self.while_connected(true, cursor.next()).await? {
                 Ok(Some(row)) => row,
@@ -213,7 +222,7 @@ mod tests {
     async fn shape(capabilities: u32, format: Format, reply: Reply) -> Vec<(u8, usize)> {
         let (near, mut far) = duplex(1 << 20);
         let mut wire = Wire::new(near, 100, Duration::from_secs(5));
-        wire.put_reply(Form { capabilities, format, status: 0 }, Ok(reply)).await.unwrap();
+        wire.put_reply(ReplyOptions { capabilities, format, status: 0 }, Ok(reply)).await.unwrap();
         wire.flush().await.unwrap();
         drop(wire);
         let mut bytes = Vec::new();

@@ -14,7 +14,7 @@ use crate::error::{
 use crate::handshake::{Response, STATUS_MORE_RESULTS, capability};
 use crate::options::{Peer, ServerOptions};
 use crate::packet::{Wire, WireError};
-use crate::reply::{Form, Format};
+use crate::reply::{Format, ReplyOptions};
 use crate::session::{Done, Prepared, Reply, Service, Session};
 use crate::split;
 use crate::statements::Statements;
@@ -47,7 +47,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         std::future::pending().await
     };
     let ended = tokio::select! {
-        ended = converse(&mut wire, &peer, options, service, stopped) => ended,
+        ended = run_connection(&mut wire, &peer, options, service, stopped) => ended,
         ended = stopping => ended,
     };
     let ended = match ended {
@@ -67,7 +67,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         Ok(()) => Ok(()),
         Err(WireError::Io(error)) if is_disconnect(&error) => Ok(()),
         Err(WireError::Io(error)) => Err(error),
-        Err(error @ WireError::Stuck(_)) => Err(io::Error::new(io::ErrorKind::TimedOut, error.to_string())),
+        Err(error @ WireError::WriteTimeout(_)) => Err(io::Error::new(io::ErrorKind::TimedOut, error.to_string())),
         Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
     }
 }
@@ -88,7 +88,7 @@ async fn send_final_error<S: AsyncRead + AsyncWrite + Unpin>(
     wire.flush().await
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+async fn run_connection<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     peer: &Peer,
     options: &ServerOptions,
@@ -110,7 +110,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         statements: Statements::new(options.max_statements, options.max_packet),
         capabilities,
         multi: capabilities & capability::MULTI_STATEMENTS != 0,
-        asked: 0,
+        command_count: 0,
     };
     loop {
         connection.wire.begin();
@@ -162,12 +162,12 @@ struct Connection<'a, S> {
     capabilities: u32,
     /// Whether multi-statement queries are enabled.
     multi: bool,
-    asked: u64,
+    command_count: u64,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
-    fn form(&self, format: Format, more: bool) -> Form {
-        Form { capabilities: self.capabilities, format, status: if more { STATUS_MORE_RESULTS } else { 0 } }
+    fn form(&self, format: Format, more: bool) -> ReplyOptions {
+        ReplyOptions { capabilities: self.capabilities, format, status: if more { STATUS_MORE_RESULTS } else { 0 } }
     }
 
     fn put_result(&mut self, result: Result<(), ServerError>) {
@@ -185,7 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 return Ok(Next::Command);
             }
         };
-        self.asked += 1;
+        self.command_count += 1;
         match command {
             Command::Quit => return Ok(Next::Leave),
             Command::ChangeUser(rest) => return self.change_user(rest).await,
@@ -367,7 +367,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     fn statistics(&mut self) {
-        let text = format!("Uptime: {}  Questions: {}", self.options.started.elapsed().as_secs(), self.asked);
+        let text = format!("Uptime: {}  Questions: {}", self.options.started.elapsed().as_secs(), self.command_count);
         self.wire.put(|out| out.extend_from_slice(text.as_bytes()));
     }
 

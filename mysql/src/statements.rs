@@ -24,14 +24,14 @@ struct Statement {
     sql: String,
     params: u16,
     types: Vec<ParamType>,
-    pieces: BTreeMap<u16, Vec<u8>>,
-    overflown: bool,
+    long_data: BTreeMap<u16, Vec<u8>>,
+    overflowed: bool,
     cursor: Option<Cursor>,
 }
 
 impl Statement {
-    fn pieces_size(&self) -> usize {
-        self.pieces.values().map(Vec::len).sum()
+    fn long_data_size(&self) -> usize {
+        self.long_data.values().map(Vec::len).sum()
     }
 }
 
@@ -64,14 +64,15 @@ impl Statements {
         }
         self.held += sql.len();
         let (types, pieces) = (Vec::new(), BTreeMap::new());
-        let statement = Statement { sql: sql.to_owned(), params, types, pieces, overflown: false, cursor: None };
+        let statement =
+            Statement { sql: sql.to_owned(), params, types, long_data: pieces, overflowed: false, cursor: None };
         self.open.insert(self.last, statement);
         Ok(self.last)
     }
 
     pub(crate) fn close(&mut self, id: u32) {
         if let Some(statement) = self.open.remove(&id) {
-            self.held -= statement.sql.len() + statement.pieces_size();
+            self.held -= statement.sql.len() + statement.long_data_size();
         }
     }
 
@@ -83,9 +84,9 @@ impl Statements {
     /// Discards a statement's cursor and the parameter data received by COM_STMT_SEND_LONG_DATA.
     pub(crate) fn reset(&mut self, id: u32) -> Result<(), ServerError> {
         let statement = self.open.get_mut(&id).ok_or_else(|| unknown(id, "mysqld_stmt_reset"))?;
-        self.held -= statement.pieces_size();
-        statement.pieces.clear();
-        statement.overflown = false;
+        self.held -= statement.long_data_size();
+        statement.long_data.clear();
+        statement.overflowed = false;
         statement.cursor = None;
         Ok(())
     }
@@ -94,10 +95,10 @@ impl Statements {
     pub(crate) fn append(&mut self, id: u32, parameter: u16, data: &[u8]) {
         let Some(statement) = self.open.get_mut(&id).filter(|statement| parameter < statement.params) else { return };
         if self.held + data.len() > self.max_bytes {
-            statement.overflown = true;
+            statement.overflowed = true;
         } else {
             self.held += data.len();
-            statement.pieces.entry(parameter).or_default().extend_from_slice(data);
+            statement.long_data.entry(parameter).or_default().extend_from_slice(data);
         }
     }
 
@@ -136,9 +137,9 @@ impl Statements {
     pub(crate) fn execute(&mut self, id: u32, arguments: &[u8]) -> Result<(String, Vec<Value>), ServerError> {
         let statement = self.open.get_mut(&id).ok_or_else(|| unknown(id, "mysqld_stmt_execute"))?;
         statement.cursor = None;
-        self.held -= statement.pieces_size();
-        let pieces = take(&mut statement.pieces);
-        if take(&mut statement.overflown) {
+        self.held -= statement.long_data_size();
+        let pieces = take(&mut statement.long_data);
+        if take(&mut statement.overflowed) {
             return Err(PARAMETER_TOO_LARGE.error(format!(
                 "parameters sent in pieces are larger than max_allowed_packet ({} bytes)",
                 self.max_bytes

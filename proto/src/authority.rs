@@ -22,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Size of an HTTP/2 frame header. The next two constants are the offset of its type byte and the SETTINGS type.
 const FRAME_HEADER: usize = 9;
-const TYPE_AT: usize = 3;
+const FRAME_TYPE_OFFSET: usize = 3;
 const SETTINGS: u8 = 4;
 
 /// A trusted certificate authority.
@@ -76,15 +76,15 @@ impl Authority {
 
     /// Whether the peer's certificate expires within `limit`.
     pub fn ends_within(&self, greeted: &TlsStream<TcpStream>, limit: Duration) -> bool {
-        greeted.get_ref().1.peer_certificates().is_some_and(|shown| self.end_within(shown, limit))
+        greeted.get_ref().1.peer_certificates().is_some_and(|shown| self.chain_expires_within(shown, limit))
     }
 
     /// Whether the certificate in a PEM file expires within `limit`.
     pub fn file_ends_within(&self, file: &Path, limit: Duration) -> Result<bool> {
-        Ok(self.end_within(&tls::certificates(file)?, limit))
+        Ok(self.chain_expires_within(&tls::certificates(file)?, limit))
     }
 
-    fn end_within(&self, shown: &[CertificateDer<'_>], limit: Duration) -> bool {
+    fn chain_expires_within(&self, shown: &[CertificateDer<'_>], limit: Duration) -> bool {
         let then = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + limit);
         let Some((first, others)) = shown.split_first() else { return false };
         let judged = self.verifier.verify_client_cert(first, others, then);
@@ -107,7 +107,7 @@ pub async fn check_http2(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
     stream.flush().await?;
     let mut header = [0; FRAME_HEADER];
     stream.read_exact(&mut header).await?;
-    match header[TYPE_AT] {
+    match header[FRAME_TYPE_OFFSET] {
         SETTINGS => Ok(()),
         _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not speak HTTP/2")),
     }

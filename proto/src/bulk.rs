@@ -105,8 +105,8 @@ pub fn answer<M: Carrier>(
         let mut messages = messages?;
         Some(match messages.next().await {
             Some(Ok(message)) => (frames(message).collect(), Some(messages)),
-            Some(Err(status)) => (vec![last(&status)], None),
-            None => (vec![last(&Status::ok(""))], None),
+            Some(Err(status)) => (vec![status_trailers(&status)], None),
+            None => (vec![status_trailers(&Status::ok(""))], None),
         })
     });
     let frames = frames.flat_map(|frames| stream::iter(frames.into_iter().map(Ok::<_, Infallible>)));
@@ -136,7 +136,7 @@ fn frames(mut message: impl Carrier) -> impl Iterator<Item = Frame<Bytes>> {
     [Some(head.freeze()), payload].into_iter().flatten().map(Frame::data)
 }
 
-fn last(status: &Status) -> Frame<Bytes> {
+fn status_trailers(status: &Status) -> Frame<Bytes> {
     let mut trailers = HeaderMap::new();
     // Ignore the error: the status code is added even if the message is not a valid header value.
     let _ = status.add_header(&mut trailers);
@@ -149,12 +149,12 @@ struct Incoming {
     /// The length of the current message, once its prefix has been read.
     length: Option<usize>,
     /// Whether a trailing status is still expected. Requests have none.
-    owes_status: bool,
+    expects_status: bool,
 }
 
 impl Incoming {
     fn new(body: Body, owes_status: bool) -> Incoming {
-        Incoming { body, read: SegmentedBuf::new(), length: None, owes_status }
+        Incoming { body, read: SegmentedBuf::new(), length: None, expects_status: owes_status }
     }
 
     fn messages<M: Message + Default + 'static>(self) -> Messages<M> {
@@ -173,9 +173,9 @@ impl Incoming {
             let frame = match self.body.frame().await {
                 Some(Ok(frame)) => frame,
                 // A client that cancels is not an error; the request stream simply ends.
-                Some(Err(status)) if !self.owes_status && status.code() == Code::Cancelled => return Ok(None),
+                Some(Err(status)) if !self.expects_status && status.code() == Code::Cancelled => return Ok(None),
                 Some(Err(status)) => return Err(status),
-                None if self.owes_status || self.length.is_some() || self.read.has_remaining() => {
+                None if self.expects_status || self.length.is_some() || self.read.has_remaining() => {
                     return Err(Status::unavailable("the stream broke off"));
                 }
                 None => return Ok(None),
@@ -217,7 +217,7 @@ impl Incoming {
         match Status::from_header_map(trailers) {
             Some(status) if status.code() != Code::Ok => Err(status),
             Some(_) => {
-                self.owes_status = false;
+                self.expects_status = false;
                 Ok(())
             }
             None => Ok(()),
@@ -261,13 +261,13 @@ mod tests {
 
     /// The test service, implemented with this module.
     #[derive(Clone)]
-    struct Ours;
+    struct BulkService;
 
-    impl NamedService for Ours {
+    impl NamedService for BulkService {
         const NAME: &'static str = "coffer.v1.Objects";
     }
 
-    impl Service<Request<Body>> for Ours {
+    impl Service<Request<Body>> for BulkService {
         type Response = Response<Body>;
         type Error = Infallible;
         type Future = BoxFuture<Response<Body>, Infallible>;
@@ -314,7 +314,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut server = channel::server();
-        let server = if ours { server.add_service(Ours) } else { server.add_service(ObjectsServer::new(Generated)) };
+        let server =
+            if ours { server.add_service(BulkService) } else { server.add_service(ObjectsServer::new(Generated)) };
         tokio::spawn(server.serve_with_incoming(channel::incoming(listener)));
         channel::connect(&address).unwrap()
     }

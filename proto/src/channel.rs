@@ -87,7 +87,7 @@ fn open(address: &str, stream_window: u32, connection_window: u32, silence: Dura
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(silence)
         .keep_alive_while_idle(true);
-    Ok(match tls::loaded().between {
+    Ok(match tls::loaded().mutual {
         Some((_, opening)) => endpoint.connect_with_connector_lazy(MutualTlsConnector(opening)),
         None => endpoint.connect_lazy(),
     })
@@ -181,7 +181,7 @@ pub fn server() -> Server {
 
 /// Accepts connections on `listener`, with TLS if the cluster uses certificates between processes.
 pub fn incoming(listener: tokio::net::TcpListener) -> impl Stream<Item = io::Result<Io>> {
-    let greeting = tls::loaded().between.map_or(Handshake::Http2, |(accepting, _)| Handshake::Tls(accepting));
+    let greeting = tls::loaded().mutual.map_or(Handshake::Http2, |(accepting, _)| Handshake::Tls(accepting));
     ReceiverStream::new(listener::open(listener, greeting)).map(Ok)
 }
 

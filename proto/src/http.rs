@@ -30,7 +30,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Serves `routes` until shutdown begins and all requests in progress are answered.
 pub async fn serve(listener: TcpListener, routes: Router, shutdown: Shutdown) {
     let tls = tls::loaded();
-    let greeting = tls.front.filter(|_| tls.https).map_or(Handshake::None, Handshake::Https);
+    let greeting = tls.client_facing.filter(|_| tls.https).map_or(Handshake::None, Handshake::Https);
     let mut port_of = listener::open(listener, greeting);
     let mut connections = JoinSet::new();
     loop {

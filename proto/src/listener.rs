@@ -46,7 +46,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of every TLS connection.
 const TLS_RECORD_HANDSHAKE: u8 = 22;
 /// The response to a plain HTTP request on an HTTPS port, which is common just after HTTPS is enabled.
-const WANTS_HTTPS: &str =
+const HTTPS_ONLY_MESSAGE: &str =
     "this port accepts only HTTPS: use https:// and the cluster's CA certificate (curl --cacert ca.pem)\n";
 /// Bytes of a plain HTTP request that are read before it is rejected.
 const PLAIN_BYTES: usize = 4 << 10;
@@ -66,7 +66,7 @@ pub(crate) enum Handshake {
 pub struct Io {
     stream: Stream,
     peer: SocketAddr,
-    _place: Slot,
+    _slot: Slot,
 }
 
 #[derive(Debug)]
@@ -103,7 +103,7 @@ async fn accept(listener: TcpListener, greeting: Handshake, sender: mpsc::Sender
                 tokio::spawn(async move {
                     match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(socket, greeting)).await {
                         // Sending fails only if the service has stopped.
-                        Ok(Ok(stream)) => drop(sender.send(Io { stream, peer, _place: place }).await),
+                        Ok(Ok(stream)) => drop(sender.send(Io { stream, peer, _slot: place }).await),
                         // Warn, because a protocol mismatch is often a cluster process with different [tls] settings.
                         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData && strangers.should_log() => {
                             tracing::warn!(%peer, %error, "rejected a connection");
@@ -144,18 +144,21 @@ async fn handshake(mut socket: TcpStream, greeting: Handshake) -> io::Result<Str
             let mut first = [TLS_RECORD_HANDSHAKE];
             socket.peek(&mut first).await?;
             if first != [TLS_RECORD_HANDSHAKE] {
-                return Err(want_https(socket).await.err().unwrap_or_else(|| io::ErrorKind::ConnectionAborted.into()));
+                return Err(reject_plain_http(socket)
+                    .await
+                    .err()
+                    .unwrap_or_else(|| io::ErrorKind::ConnectionAborted.into()));
             }
             Ok(Stream::Tls(Box::new(TlsAcceptor::from(config).accept(socket).await?)))
         }
     }
 }
 
-async fn want_https(mut socket: TcpStream) -> io::Result<()> {
+async fn reject_plain_http(mut socket: TcpStream) -> io::Result<()> {
     // Read the request first: closing with unread data resets the connection and discards the response.
     socket.read_buf(&mut BytesMut::with_capacity(PLAIN_BYTES)).await?;
     let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length:";
-    socket.write_all(format!("{head} {}\r\n\r\n{WANTS_HTTPS}", WANTS_HTTPS.len()).as_bytes()).await?;
+    socket.write_all(format!("{head} {}\r\n\r\n{HTTPS_ONLY_MESSAGE}", HTTPS_ONLY_MESSAGE.len()).as_bytes()).await?;
     socket.shutdown().await
 }
 
@@ -223,14 +226,14 @@ impl Slots {
     async fn next(&self, listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr, Slot)>> {
         let permit = Arc::clone(&self.all).acquire_owned().await.map_err(io::Error::other)?;
         let (socket, peer) = listener.accept().await?;
-        let place = self.of(peer.ip(), permit);
+        let place = self.claim(peer.ip(), permit);
         if place.is_none() && self.over_limit_warnings.should_log() {
             tracing::warn!(%peer, MAX_PER_ADDRESS, "too many connections from one address");
         }
         Ok(place.map(|place| (socket, peer, place)))
     }
 
-    fn of(&self, address: IpAddr, permit: OwnedSemaphorePermit) -> Option<Slot> {
+    fn claim(&self, address: IpAddr, permit: OwnedSemaphorePermit) -> Option<Slot> {
         let address = origin(address);
         let mut taken = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let count = taken.entry(address).or_default();
@@ -376,16 +379,16 @@ mod tests {
         let places = Slots::default();
         let [one, other] = [IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2])];
         let permit = || Arc::clone(&places.all).try_acquire_owned().unwrap();
-        let mut held: Vec<Slot> = (0..MAX_PER_ADDRESS).map(|_| places.of(one, permit()).unwrap()).collect();
-        assert!(places.of(one, permit()).is_none() && places.of(other, permit()).is_some());
+        let mut held: Vec<Slot> = (0..MAX_PER_ADDRESS).map(|_| places.claim(one, permit()).unwrap()).collect();
+        assert!(places.claim(one, permit()).is_none() && places.claim(other, permit()).is_some());
         held.pop();
-        assert!(places.of(one, permit()).is_some());
+        assert!(places.claim(one, permit()).is_some());
         drop(held);
         assert!(places.by_address.lock().unwrap().is_empty());
         let near = |last| IpAddr::from([0x2001, 0xdb8, 0, 7, 1, 2, 3, last]);
-        let held: Vec<Slot> = (0..MAX_PER_ADDRESS).map(|n| places.of(near(n as u16), permit()).unwrap()).collect();
+        let held: Vec<Slot> = (0..MAX_PER_ADDRESS).map(|n| places.claim(near(n as u16), permit()).unwrap()).collect();
         let next_listener = IpAddr::from([0x2001, 0xdb8, 0, 8, 0, 0, 0, 1]);
-        assert!(places.of(near(0xffff), permit()).is_none() && places.of(next_listener, permit()).is_some());
+        assert!(places.claim(near(0xffff), permit()).is_none() && places.claim(next_listener, permit()).is_some());
         drop(held);
         assert_eq!(places.all.available_permits(), MAX_CONNECTIONS);
     }
@@ -393,7 +396,7 @@ mod tests {
     #[tokio::test]
     async fn a_few_addresses_cannot_take_all_slots() {
         let places = Slots::default();
-        let take = |address| places.of(address, Arc::clone(&places.all).try_acquire_owned().ok()?);
+        let take = |address| places.claim(address, Arc::clone(&places.all).try_acquire_owned().ok()?);
         let mut held = Vec::new();
         for last in 0..12 {
             held.extend(std::iter::from_fn(|| take(IpAddr::from([10, 0, 0, last]))));

@@ -11,20 +11,20 @@ use std::fmt;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-type Follow<C> = dyn Fn(&C, &Changes) -> Result<()> + Send + Sync;
+type OnChange<C> = dyn Fn(&C, &Changes) -> Result<()> + Send + Sync;
 
 /// Creates the service for `config`. `follow` is called after each change.
 pub fn service<C: Options + Send + Sync + 'static>(
     config: Arc<C>,
     follow: impl Fn(&C, &Changes) -> Result<()> + Send + Sync + 'static,
 ) -> OptionsServer<Service<C>> {
-    OptionsServer::new(Service { config, follow: Box::new(follow) })
+    OptionsServer::new(Service { config, on_change: Box::new(follow) })
 }
 
 /// See [`service`].
 pub struct Service<C> {
     config: Arc<C>,
-    follow: Box<Follow<C>>,
+    on_change: Box<OnChange<C>>,
 }
 
 impl<C> fmt::Debug for Service<C> {
@@ -37,7 +37,7 @@ impl<C: Options> Service<C> {
     fn apply(&self, wanted: &Changes) -> Result<OptionList> {
         if !wanted.is_empty() {
             options::change(&*self.config, wanted)?;
-            (self.follow)(&self.config, wanted)?;
+            (self.on_change)(&self.config, wanted)?;
         }
         let options = options::list(&*self.config)?.into_iter().map(|option| ProcessOption {
             key: option.key,

@@ -21,8 +21,8 @@ use tonic::{Request, Status};
 const LENGTH: std::ops::RangeInclusive<usize> = 32..=512;
 const MAX_FILE_BYTES: u64 = 4 << 10;
 const PREFIX: &str = "coffer/";
-const CALLS: &str = "coffer 2026-11 token of calls between processes";
-const METRICS: &str = "coffer 2026-11 token of metrics pages";
+const CALL_TOKEN_CONTEXT: &str = "coffer 2026-11 token of calls between processes";
+const METRICS_TOKEN_CONTEXT: &str = "coffer 2026-11 token of metrics pages";
 
 static KEYS: OnceLock<Keys> = OnceLock::new();
 
@@ -37,7 +37,7 @@ impl Keys {
     fn of(secret: &str, lenient: bool) -> Keys {
         let derived = |purpose: &str| blake3::Hash::from_bytes(blake3::derive_key(purpose, secret.as_bytes()));
         let token = |purpose: &str| derived(purpose).to_hex().to_string();
-        Keys { calls: token(CALLS), metrics: token(METRICS), lenient }
+        Keys { calls: token(CALL_TOKEN_CONTEXT), metrics: token(METRICS_TOKEN_CONTEXT), lenient }
     }
 }
 
@@ -141,10 +141,10 @@ pub fn is_known() -> bool {
 
 /// Whether an `Authorization` header carries the cluster's metrics token. Always false without a secret.
 pub fn is_metrics_token(authorization: Option<&str>) -> bool {
-    KEYS.get().zip(authorization).is_some_and(|(keys, given)| bears(given, &keys.metrics))
+    KEYS.get().zip(authorization).is_some_and(|(keys, given)| has_bearer_token(given, &keys.metrics))
 }
 
-fn bears(authorization: &str, token: &str) -> bool {
+fn has_bearer_token(authorization: &str, token: &str) -> bool {
     match authorization.split_once(' ') {
         Some((scheme, given)) if scheme.eq_ignore_ascii_case("bearer") => constant_time_eq(given.trim(), token),
         _ => false,
@@ -164,7 +164,7 @@ impl Interceptor for Guard {
     fn call(&mut self, request: Request<()>) -> std::result::Result<Request<()>, Status> {
         let Some(keys) = KEYS.get().filter(|keys| !keys.lenient) else { return Ok(request) };
         let given = request.metadata().get("user-agent").and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if carries(given, &keys.calls) {
+        if has_call_token(given, &keys.calls) {
             return Ok(request);
         }
         Err(Status::unauthenticated("the caller does not have the secret of this cluster (option cluster_secret_file)"))
@@ -172,7 +172,7 @@ impl Interceptor for Guard {
 }
 
 /// Whether the first word of a user agent is the token.
-fn carries(agent: &str, token: &str) -> bool {
+fn has_call_token(agent: &str, token: &str) -> bool {
     let word = agent.split(' ').next().unwrap_or_default();
     word.strip_prefix(PREFIX).is_some_and(|given| constant_time_eq(given, token))
 }
@@ -236,15 +236,18 @@ mod tests {
     #[test]
     fn only_the_exact_token_is_accepted() {
         let token = "0123456789abcdef0123456789abcdef";
-        assert!(carries(&format!("coffer/{token} tonic/0.14"), token));
+        assert!(has_call_token(&format!("coffer/{token} tonic/0.14"), token));
         for wrong in
             ["", "coffer/", "tonic/0.14", token, &format!("coffer/{token}x"), &format!("coffer/{}", &token[1..])]
         {
-            assert!(!carries(wrong, token), "{wrong}");
+            assert!(!has_call_token(wrong, token), "{wrong}");
         }
-        assert!(bears(&format!("Bearer {token}"), token) && bears(&format!("bearer  {token} "), token));
+        assert!(
+            has_bearer_token(&format!("Bearer {token}"), token)
+                && has_bearer_token(&format!("bearer  {token} "), token)
+        );
         for wrong in ["", "Bearer", "Bearer ", token, &format!("Basic {token}"), &format!("Bearer {}", &token[1..])] {
-            assert!(!bears(wrong, token), "{wrong}");
+            assert!(!has_bearer_token(wrong, token), "{wrong}");
         }
     }
 }

@@ -68,9 +68,9 @@ impl TlsConfig {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tls {
     /// The server and client configurations for connections between processes.
-    pub(crate) between: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
+    pub(crate) mutual: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
     /// The server configuration for client-facing ports.
-    pub(crate) front: Option<Arc<ServerConfig>>,
+    pub(crate) client_facing: Option<Arc<ServerConfig>>,
     pub(crate) https: bool,
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn loaded() -> Tls {
 
 /// The TLS configuration for the MySQL port, if a certificate is set.
 pub fn mysql() -> Option<Arc<ServerConfig>> {
-    loaded().front
+    loaded().client_facing
 }
 
 /// The scheme of this process's HTTP ports: `https` or `http`.
@@ -121,7 +121,7 @@ fn read(config: &TlsConfig) -> Result<Tls> {
     front.alpn_protocols = vec![HTTP_1.to_vec()];
     let front = Some(Arc::new(front));
     if !config.between_processes() {
-        return Ok(Tls { between: None, front, https: config.https });
+        return Ok(Tls { mutual: None, client_facing: front, https: config.https });
     }
     let roots = Arc::new(roots(&config.ca_file)?);
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
@@ -138,7 +138,7 @@ fn read(config: &TlsConfig) -> Result<Tls> {
         .with_client_auth_cert(certificates, key()?)
         .map_err(|error| wrong(&error))?;
     opening.alpn_protocols = vec![H2.to_vec()];
-    Ok(Tls { between: Some((Arc::new(accepting), Arc::new(opening))), front, https: config.https })
+    Ok(Tls { mutual: Some((Arc::new(accepting), Arc::new(opening))), client_facing: front, https: config.https })
 }
 
 type ServerBuilder = rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier>;
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn incomplete_settings_are_rejected_by_name() {
-        assert!(read(&TlsConfig::default()).unwrap().front.is_none());
+        assert!(read(&TlsConfig::default()).unwrap().client_facing.is_none());
         let some = PathBuf::from("/none");
         for (config, says) in [
             (TlsConfig { cert_file: some.clone(), ..TlsConfig::default() }, "must be set together"),

@@ -80,7 +80,7 @@ async fn call(channel: Channel, bytes: usize) -> Result<(), Code> {
     FrontendClient::new(channel).abort_load(request).await.map(drop).map_err(|status| status.code())
 }
 
-async fn friend(address: SocketAddr) -> Result<(), Code> {
+async fn authenticated_call(address: SocketAddr) -> Result<(), Code> {
     call(channel::connect(&address.to_string()).unwrap(), 1).await
 }
 
@@ -98,7 +98,7 @@ async fn send_raw(address: SocketAddr, bytes: &[u8]) {
 #[tokio::test]
 async fn only_calls_with_the_token_are_served() {
     let address = server().await;
-    assert_eq!(friend(address).await, Ok(()));
+    assert_eq!(authenticated_call(address).await, Ok(()));
     let stranger = || Endpoint::from_shared(format!("http://{address}")).unwrap();
     for agent in ["x", "coffer/", "coffer/0123456789abcdef0123456789abcdef", &format!("coffer/{SECRET}")] {
         let stranger = stranger().user_agent(agent).unwrap().connect_lazy();
@@ -118,7 +118,7 @@ async fn messages_and_headers_are_bounded() {
     let mut request = Request::new(v1::AbortLoadRequest { transaction_id: 7, reason: String::new() });
     request.metadata_mut().insert("x", "y".repeat(64 << 10).parse().unwrap());
     assert!(FrontendClient::new(channel).abort_load(request).await.is_err(), "such a header is too long");
-    assert_eq!(friend(address).await, Ok(()));
+    assert_eq!(authenticated_call(address).await, Ok(()));
 }
 
 /// Random HTTP/2 frames, valid and invalid.
@@ -151,5 +151,5 @@ fn arbitrary_bytes_do_not_stop_the_server() {
         Ok(())
     });
     tried.unwrap();
-    assert_eq!(runtime.block_on(friend(address)), Ok(()));
+    assert_eq!(runtime.block_on(authenticated_call(address)), Ok(()));
 }

@@ -55,12 +55,12 @@ pub struct ReadPlan {
 }
 
 /// A file, and the last version of its rowset.
-type Piece = (DataFile, u64);
+type VersionedFile = (DataFile, u64);
 
 #[derive(Debug)]
 enum Part {
-    File(Piece),
-    Merge(Vec<Piece>),
+    File(VersionedFile),
+    Merge(Vec<VersionedFile>),
 }
 
 #[derive(Debug)]
@@ -120,31 +120,31 @@ impl ReadPlan {
         Ok(RowReader { plan: self, parts: VecDeque::new(), open: Some(open) })
     }
 
-    fn merged(&self, pieces: Vec<Piece>) -> Result<Merge<Run>> {
+    fn merged(&self, pieces: Vec<VersionedFile>) -> Result<Merge<Run>> {
         let bounds = Bounds { rows: None, batch_bytes: MERGE_BYTES / pieces.len().max(1) };
         let runs = pieces.into_iter().map(|(file, last)| {
             let filters = self.deletes.iter().filter(|(version, _)| *version > last);
             let filters = filters.map(|(_, filter)| filter.clone()).collect();
             Run::new(&self.origin, file, &self.table, self.shape.arrow().clone(), bounds)
-                .without(filters)
-                .splitting(self.sums.clone())
+                .with_deletes(filters)
+                .with_widened_sums(self.sums.clone())
         });
         Merge::new(self.sums.as_ref().map_or(&self.shape, |sums| sums.shape()).clone(), runs)
     }
 
     /// Whether a file whose rowset ends at version `last` can be read without a merge, because no later DELETE applies.
     /// The file's equal keys were already merged when it was written.
-    fn is_plain(&self, last: u64) -> bool {
+    fn has_no_later_delete(&self, last: u64) -> bool {
         !self.deletes.iter().any(|(version, _)| *version > last)
     }
 
     fn open(&self, part: Part) -> Result<Open> {
         match part {
-            Part::File((file, last)) if self.is_plain(last) => {
+            Part::File((file, last)) if self.has_no_later_delete(last) => {
                 let bounds = Bounds { rows: self.rows, batch_bytes: BATCH_BYTES };
                 let only = self.condition.as_ref().map(|(condition, _)| condition.clone());
                 let run = Run::new(&self.origin, file, &self.table, self.wanted.clone(), bounds);
-                Ok(Open::Run(Box::new(run.only(only))))
+                Ok(Open::Run(Box::new(run.with_condition(only))))
             }
             Part::File(piece) => self.merged(vec![piece]).map(|merge| Open::Merge(Box::new(merge))),
             Part::Merge(pieces) => self.merged(pieces).map(|merge| Open::Merge(Box::new(merge))),
@@ -169,13 +169,13 @@ impl ReadPlan {
     }
 }
 
-fn pieces(rowset: &Rowset) -> impl Iterator<Item = Piece> + use<> {
+fn pieces(rowset: &Rowset) -> impl Iterator<Item = VersionedFile> + use<> {
     let last = rowset.to;
     rowset.files.clone().into_iter().map(move |file| (file, last))
 }
 
 fn parts(schema: &Schema, rowsets: &[Rowset], ranges: Option<&[Range]>) -> VecDeque<Part> {
-    let files: Vec<Piece> = rowsets.iter().flat_map(pieces).collect();
+    let files: Vec<VersionedFile> = rowsets.iter().flat_map(pieces).collect();
     if !schema.model.is_duplicate() {
         return match files.len() {
             0 => VecDeque::new(),

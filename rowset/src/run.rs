@@ -68,13 +68,13 @@ struct OpenFile {
     /// The condition to apply while reading, and the file columns that it needs.
     condition: Option<(Arc<Condition>, Columns)>,
     /// A condition that must be applied after conversion; its columns are the last entries of `sources`.
-    late: Option<Late>,
+    deferred: Option<DeferredCondition>,
     batch_rows: usize,
     rows: Option<usize>,
 }
 
 /// A condition on columns that the file lacks or stores in another type.
-struct Late {
+struct DeferredCondition {
     condition: Arc<Condition>,
     fields: Vec<Arc<Field>>,
 }
@@ -126,17 +126,17 @@ impl Run {
     }
 
     /// Return only the rows that match `condition`.
-    pub(crate) fn only(self, condition: Option<Arc<Condition>>) -> Run {
+    pub(crate) fn with_condition(self, condition: Option<Arc<Condition>>) -> Run {
         Run { condition, ..self }
     }
 
     /// Omit the rows that these DELETE filters match. The key columns must come first in the schema.
-    pub(crate) fn without(self, filters: Vec<Arc<Filter>>) -> Run {
+    pub(crate) fn with_deletes(self, filters: Vec<Arc<Filter>>) -> Run {
         Run { filters, ..self }
     }
 
     /// For a merge: split each widened SUM column into one column per type that it has had (see `WidenedSums`).
-    pub(crate) fn splitting(self, sums: Option<Arc<WidenedSums>>) -> Run {
+    pub(crate) fn with_widened_sums(self, sums: Option<Arc<WidenedSums>>) -> Run {
         Run { sums, ..self }
     }
 
@@ -154,7 +154,7 @@ impl Run {
         let next =
             open.next_batch().map_err(|error| Error::unavailable(format!("file {}: {error}", self.file.name)))?;
         let Some(batch) = next else { return Ok(None) };
-        let told = open.late.iter().flat_map(|late| &late.fields);
+        let told = open.deferred.iter().flat_map(|late| &late.fields);
         let fields = self.schema.fields().iter().chain(told);
         let columns = open.sources.iter().zip(fields).map(|(source, field)| source.read(&batch, field));
         let columns = columns.collect::<Result<Vec<ArrayRef>>>();
@@ -164,7 +164,7 @@ impl Run {
         let fits = RecordBatch::try_new_with_options(self.schema.clone(), columns, &options);
         let mut batch =
             fits.map_err(|error| Error::corrupt(format!("file {} does not fit the schema: {error}", self.file.name)))?;
-        if let Some(late) = &open.late {
+        if let Some(late) = &open.deferred {
             let chosen = late.condition.choose(&told, batch.num_rows()).map_err(from_arrow)?;
             batch = filter_record_batch(&batch, &chosen).map_err(from_arrow)?;
         }
@@ -253,7 +253,7 @@ impl OpenFile {
         let late = late.map(|condition| {
             let whole = table.arrow();
             let fields = condition.columns().iter().map(|column| whole.fields()[*column].clone()).collect();
-            Late { condition, fields }
+            DeferredCondition { condition, fields }
         });
         let fields: Vec<_> = schema.fields().iter().chain(late.iter().flat_map(|late| &late.fields)).collect();
         let (mask, sources) = sources(&metadata, table, &fields)?;
@@ -277,7 +277,18 @@ impl OpenFile {
         };
         let left = (0..groups.len()).filter(may_hold).collect();
         let rows = bounds.rows.filter(|_| late.is_none());
-        Ok(OpenFile { file, groups: left, reader: None, mask, sources, condition, late, batch_rows, rows, metadata })
+        Ok(OpenFile {
+            file,
+            groups: left,
+            reader: None,
+            mask,
+            sources,
+            condition,
+            deferred: late,
+            batch_rows,
+            rows,
+            metadata,
+        })
     }
 
     fn next_batch(&mut self) -> Result<Option<RecordBatch>, ArrowError> {

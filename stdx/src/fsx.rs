@@ -29,7 +29,7 @@ pub fn sync_dir(dir: &Path) -> Result<()> {
 pub fn sync_filesystem(path: &Path) -> Result<()> {
     let file = File::open(path).context(|| format!("open {}", path.display()))?;
     let device = file.metadata().context(|| format!("look at {}", path.display()))?.dev();
-    shared(device).run(|| {
+    device_sync(device).run(|| {
         rustix::fs::syncfs(&file)
             .map_err(std::io::Error::from)
             .context(|| format!("sync file system of {}", path.display()))
@@ -61,7 +61,7 @@ pub fn begin_write_back(file: &File, offset: u64, bytes: u64) {
 }
 
 /// The [`SharedSync`] that merges concurrent syncs of `device`. Entries are never removed; there is only one per disk.
-fn shared(device: u64) -> Arc<SharedSync> {
+fn device_sync(device: u64) -> Arc<SharedSync> {
     static DEVICES: Mutex<BTreeMap<u64, Arc<SharedSync>>> = Mutex::new(BTreeMap::new());
     Arc::clone(DEVICES.lock().unwrap_or_else(PoisonError::into_inner).entry(device).or_default())
 }

@@ -203,7 +203,7 @@ pub fn list<C: Options>(config: &C) -> Result<Vec<Listed>> {
             kind: kind_of(shown),
             mutable: mutable.contains(&key.as_str()),
             comment,
-            ..valued(key, now)
+            ..listed_with_value(key, now)
         });
     };
     for (key, shown) in &named {
@@ -231,7 +231,7 @@ fn kind_of(shown: &toml::Value) -> &'static str {
     }
 }
 
-fn valued(key: String, now: Option<&toml::Value>) -> Listed {
+fn listed_with_value(key: String, now: Option<&toml::Value>) -> Listed {
     // The path of a secret file is not itself a secret.
     let secret = is_secret_key(&key) && !key.ends_with("_file");
     let value = if secret { MASK.to_owned() } else { now.map_or_else(String::new, plain) };

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 tokio::task_local! {
     /// The most recent retried error within the current [`within`] call.
-    static LAST: Last;
+    static LAST: LastError;
 }
 
-type Last = Arc<Mutex<Option<Error>>>;
+type LastError = Arc<Mutex<Option<Error>>>;
 
 /// Runs `work` with a timeout of `limit`. On timeout, returns the last error that was retried or passed to [`note`], or
 /// `late()` if there was none. Errors in spawned tasks are seen only if the tasks are wrapped in [`carried`].
@@ -24,7 +24,7 @@ pub async fn within<T>(
     late: impl FnOnce() -> Error,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let last = Last::default();
+    let last = LastError::default();
     let outcome = tokio::time::timeout(limit, LAST.scope(Arc::clone(&last), work)).await;
     outcome.unwrap_or_else(|_| {
         // Nothing panics while it holds the lock.

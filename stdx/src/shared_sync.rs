@@ -90,7 +90,11 @@ mod tests {
     use std::sync::{Arc, mpsc};
 
     /// Blocks the sync `first` until `others` callers queue behind it. Returns how many syncs they ran, and results.
-    fn behind_one(others: usize, first: fn() -> Result<()>, outcome: fn() -> Result<()>) -> (usize, Vec<Result<()>>) {
+    fn queue_behind_sync(
+        others: usize,
+        first: fn() -> Result<()>,
+        outcome: fn() -> Result<()>,
+    ) -> (usize, Vec<Result<()>>) {
         let (shared, count) = (Arc::new(SharedSync::default()), Arc::new(AtomicUsize::new(0)));
         let (begun, has_begun) = mpsc::channel();
         let (go, may_go) = mpsc::channel::<()>();
@@ -125,7 +129,7 @@ mod tests {
 
     #[test]
     fn callers_during_a_sync_share_the_next_one() {
-        let (syncs, outcomes) = behind_one(8, || Ok(()), || Ok(()));
+        let (syncs, outcomes) = queue_behind_sync(8, || Ok(()), || Ok(()));
         assert_eq!(syncs, 1);
         assert!(outcomes.iter().all(Result::is_ok));
     }
@@ -133,11 +137,11 @@ mod tests {
     #[test]
     fn errors_and_panics_reach_all_waiters() {
         for outcome in [(|| Err(Error::unavailable("disk"))) as fn() -> Result<()>, || panic!("disk")] {
-            let (syncs, outcomes) = behind_one(4, || Ok(()), outcome);
+            let (syncs, outcomes) = queue_behind_sync(4, || Ok(()), outcome);
             assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
         }
         // A failed sync also fails the queued callers: it may have consumed the only report of their lost writes.
-        let (syncs, outcomes) = behind_one(4, || Err(Error::unavailable("disk")), || Ok(()));
+        let (syncs, outcomes) = queue_behind_sync(4, || Err(Error::unavailable("disk")), || Ok(()));
         assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
     }
 

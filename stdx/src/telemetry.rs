@@ -15,7 +15,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Replaces the active log filter. Set once logging has started.
-static REFILTER: OnceLock<Box<dyn Fn(EnvFilter) -> bool + Send + Sync>> = OnceLock::new();
+static RELOAD_FILTER: OnceLock<Box<dyn Fn(EnvFilter) -> bool + Send + Sync>> = OnceLock::new();
 
 /// Where and how to log. All fields have defaults.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ impl LogConfig {
     /// Applies the currently configured level, overriding any `COFFER_LOG` from startup.
     pub fn apply(&self) -> Result<()> {
         let filter = filter(&self.level.get())?;
-        match REFILTER.get() {
+        match RELOAD_FILTER.get() {
             Some(refilter) if !refilter(filter) => Err(Error::bug("nobody writes logs any more")),
             _ => Ok(()),
         }
@@ -79,14 +79,14 @@ pub fn start(config: &LogConfig) {
             let builder = builder.with_filter_reloading();
             let handle = builder.reload_handle();
             if builder.try_init().is_ok() {
-                let _ = REFILTER.set(Box::new(move |filter| handle.reload(filter).is_ok()));
+                let _ = RELOAD_FILTER.set(Box::new(move |filter| handle.reload(filter).is_ok()));
             }
         }
         LogFormat::Json => {
             let builder = builder.json().with_filter_reloading();
             let handle = builder.reload_handle();
             if builder.try_init().is_ok() {
-                let _ = REFILTER.set(Box::new(move |filter| handle.reload(filter).is_ok()));
+                let _ = RELOAD_FILTER.set(Box::new(move |filter| handle.reload(filter).is_ok()));
             }
         }
     }

@@ -69,7 +69,7 @@ const BATCHES_AHEAD: usize = 1;
 /// Stall timeout for a read. Long enough for hdfs-native to try every replica.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum attempts at a rename when another process keeps removing the target's empty parent folders.
-const FOLDER_TRIES: u32 = 3;
+const RENAME_ATTEMPTS: u32 = 3;
 
 /// A store backed by an HDFS folder.
 #[derive(Debug, Clone)]
@@ -93,7 +93,7 @@ impl HdfsStore {
         let settings = Settings::parse(&spec.location, &spec.properties, site)?;
         let cluster = pool::cluster(&settings.cluster)?;
         let Settings { folder, replication, block_bytes, umask, .. } = settings;
-        let place = HdfsLocation { cluster, folder, replication, block_bytes, umask, made: OnceCell::new() };
+        let place = HdfsLocation { cluster, folder, replication, block_bytes, umask, topmost_created: OnceCell::new() };
         Ok(HdfsStore { place: Arc::new(place), pieces: pieces.clone() })
     }
 
@@ -130,7 +130,7 @@ struct HdfsLocation {
     block_bytes: Option<u64>,
     umask: Umask,
     /// The topmost folder that did not exist before the first put: the location or one of its ancestors.
-    made: OnceCell<Option<String>>,
+    topmost_created: OnceCell<Option<String>>,
 }
 
 fn parent(path: &str) -> &str {
@@ -400,7 +400,7 @@ impl Store for HdfsStore {
         loop {
             self.place.make_folder(parent(&target)).await?;
             match self.place.rename(&source, &target).await {
-                Err(error) if error.kind() == ErrorKind::NotFound && tries < FOLDER_TRIES => {
+                Err(error) if error.kind() == ErrorKind::NotFound && tries < RENAME_ATTEMPTS => {
                     self.place.existing(&source).await?;
                     tries += 1;
                 }

@@ -183,7 +183,7 @@ async fn feed(
             }
         };
         let keeper = threads.clone();
-        let write = threads.run(move || Ok(keeper.keep(pending.take()?.write(&chunks)?)));
+        let write = threads.run(move || Ok(keeper.drop_on_thread(pending.take()?.write(&chunks)?)));
         (pending, next) = tokio::try_join!(write, async { Ok(next_batch(&mut body).await) })?;
     }
 }
@@ -194,7 +194,7 @@ impl Store for LocalStore {
         let target = self.file_path(path)?;
         let dirs = Arc::clone(&self.dirs);
         let keeper = self.threads.clone();
-        let create = move || Ok(keeper.keep(Pending::create(dirs, target, options.create_new)?));
+        let create = move || Ok(keeper.drop_on_thread(Pending::create(dirs, target, options.create_new)?));
         let pending = feed(body, self.threads.run(create).await?, &self.threads).await?;
         let path = path.to_owned();
         self.threads.run(move || pending.take()?.commit().map(|meta| info(&path, &meta))).await
@@ -204,7 +204,7 @@ impl Store for LocalStore {
         let file = self.file_path(path)?;
         let shown = file.display().to_string();
         let keeper = self.threads.clone();
-        let open = move || open_object(&file).map(|(opened, meta)| (keeper.keep(opened), meta));
+        let open = move || open_object(&file).map(|(opened, meta)| (keeper.drop_on_thread(opened), meta));
         let (opened, meta) = self.threads.run(open).await?;
         let range = body::clamp(range, meta.len());
         let opened = Arc::new(opened);

@@ -157,11 +157,11 @@ impl Pair {
 /// The rate limits of repositories, by `RateLimit::key`.
 #[derive(Debug, Default)]
 pub struct Limits {
-    known: Mutex<BTreeMap<String, Known>>,
+    known: Mutex<BTreeMap<String, VersionedLimit>>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct VersionedLimit {
     version: u64,
     pair: Arc<Pair>,
 }
@@ -179,7 +179,7 @@ impl Limits {
         if known.len() >= MAX_KEYS && !known.contains_key(&limit.key) {
             known.retain(|_, entry| Arc::strong_count(&entry.pair) > 1);
         }
-        let fresh = || Known { version: 0, pair: Arc::default() };
+        let fresh = || VersionedLimit { version: 0, pair: Arc::default() };
         let is_new = !known.contains_key(&limit.key);
         let entry = known.entry(limit.key.clone()).or_insert_with(fresh);
         if is_new || limit.version > entry.version {

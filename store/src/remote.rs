@@ -151,7 +151,7 @@ impl RemoteStore {
             |client, wait_ms| {
                 let (go, ready) = oneshot::channel();
                 let messages = upload.messages(v1::OpenWrite { wait_ms, ..open.clone() }, ready);
-                async move { stored(bulk::call(client.channel, bulk::WRITE, messages), go).await }
+                async move { await_stored(bulk::call(client.channel, bulk::WRITE, messages), go).await }
             },
         );
         let answer = asked.await;
@@ -178,7 +178,7 @@ impl RemoteStore {
             },
         );
         let (answer, broker) = asked.await.context(|| format!("list '{prefix}'"))?;
-        Ok(answers(answer.into_inner(), &broker.name))
+        Ok(with_broker_errors(answer.into_inner(), &broker.name))
     }
 }
 
@@ -187,7 +187,7 @@ fn info(info: v1::ObjectInfo) -> ObjectInfo {
 }
 
 /// Converts a message stream's statuses to errors that name the broker.
-fn answers<T: Send + 'static>(
+fn with_broker_errors<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
     broker: &str,
 ) -> stream::BoxStream<'static, Result<T>> {
@@ -252,7 +252,7 @@ impl Store for RemoteStore {
         let (answer, broker) = asked.await.context(|| format!("get '{path}'"))?;
         let (path, name) = (path.to_owned(), broker.name.clone());
         let mut next = range.start;
-        let chunks = answers(answer, &broker.name).map(move |chunk: Result<v1::ReadChunk>| {
+        let chunks = with_broker_errors(answer, &broker.name).map(move |chunk: Result<v1::ReadChunk>| {
             let data = chunk.and_then(|chunk| verify_chunk(chunk, &mut next, &name));
             data.context(|| format!("get '{path}'"))
         });
@@ -290,7 +290,9 @@ impl Store for RemoteStore {
             },
         );
         match asked.await.context(|| format!("list '{prefix}'")) {
-            Ok((answer, broker)) => Ok(answers(answer.into_inner(), &broker.name).map_ok(Into::into).boxed()),
+            Ok((answer, broker)) => {
+                Ok(with_broker_errors(answer.into_inner(), &broker.name).map_ok(Into::into).boxed())
+            }
             // Fall back to a plain listing for an older broker that lacks ListEntries.
             Err(error) if error.kind() == ErrorKind::NotSupported => {
                 crate::plain_entries(self, prefix, recursive).await
@@ -368,7 +370,7 @@ impl Store for RemoteStore {
 }
 
 /// Drives a put's responses: signals `go` when the broker is ready, then waits until the object is stored.
-async fn stored(
+async fn await_stored(
     answers: impl Future<Output = Result<Messages<v1::WriteAnswer>, Status>>,
     go: oneshot::Sender<()>,
 ) -> Result<v1::ObjectInfo, Status> {

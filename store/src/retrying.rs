@@ -45,7 +45,7 @@ struct ResumableBody {
     path: String,
     rest: Range<u64>,
     body: ByteStream,
-    breaks: u32,
+    interruptions: u32,
 }
 
 impl ResumableBody {
@@ -54,14 +54,16 @@ impl ResumableBody {
             match self.body.try_next().await {
                 Ok(Some(chunk)) => {
                     self.rest.start += chunk.len() as u64;
-                    self.breaks = 0;
+                    self.interruptions = 0;
                     return Ok(Some((chunk, self)));
                 }
                 Ok(None) => return Ok(None),
-                Err(error) if self.breaks >= MAX_INTERRUPTIONS || !error.kind().is_transient() => return Err(error),
+                Err(error) if self.interruptions >= MAX_INTERRUPTIONS || !error.kind().is_transient() => {
+                    return Err(error);
+                }
                 Err(error) => {
                     tracing::warn!(path = self.path, at = self.rest.start, %error, "download interrupted; resuming");
-                    self.breaks += 1;
+                    self.interruptions += 1;
                     self.body = self.policy.run(|| self.inner.get(&self.path, Some(self.rest.clone()))).await?;
                 }
             }
@@ -87,7 +89,7 @@ impl Store for Retrying {
             path: path.to_owned(),
             rest: range.unwrap_or(0..u64::MAX),
             body,
-            breaks: 0,
+            interruptions: 0,
         };
         Ok(stream::try_unfold(reading, ResumableBody::next).boxed())
     }
@@ -214,7 +216,7 @@ mod tests {
             path: "a".to_owned(),
             rest: 3..8,
             body: broken,
-            breaks: 0,
+            interruptions: 0,
         };
         let read: Vec<_> = stream::try_unfold(reading, ResumableBody::next).try_collect().await.unwrap();
         assert_eq!(read, ["345", "67"]);

@@ -53,7 +53,7 @@ struct Pool {
 }
 
 /// The permits for one thread: one from the mount's share and one from the pool.
-type Thread = [Option<OwnedSemaphorePermit>; 2];
+type ThreadPermits = [Option<OwnedSemaphorePermit>; 2];
 
 impl Pool {
     fn new(all: usize, share: usize) -> Arc<Pool> {
@@ -109,13 +109,13 @@ impl Threads {
     }
 
     /// Wraps a value so that it is dropped on one of this mount's blocking threads.
-    pub(crate) fn keep<T: Send + 'static>(&self, value: T) -> DropOnThread<T> {
+    pub(crate) fn drop_on_thread<T: Send + 'static>(&self, value: T) -> DropOnThread<T> {
         DropOnThread { value: Some(value), threads: self.clone() }
     }
 
     fn start<T: Send + 'static>(
         &self,
-        thread: Thread,
+        thread: ThreadPermits,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> JoinHandle<Result<T>> {
         let mount = Arc::clone(&self.mount);
@@ -163,12 +163,12 @@ pub(crate) struct DropOnThread<T: Send + 'static> {
 impl<T: Send + 'static> DropOnThread<T> {
     /// Borrows the value. Call this on a blocking thread.
     pub(crate) fn get(&self) -> Result<&T> {
-        self.value.as_ref().ok_or_else(gone)
+        self.value.as_ref().ok_or_else(already_taken)
     }
 
     /// Unwraps the value. Call this on a blocking thread.
     pub(crate) fn take(mut self) -> Result<T> {
-        self.value.take().ok_or_else(gone)
+        self.value.take().ok_or_else(already_taken)
     }
 }
 
@@ -197,7 +197,7 @@ fn joined<T>(outcome: Result<Result<T>, JoinError>) -> Result<T> {
     outcome.unwrap_or_else(|error| Err(Error::bug(format!("file work ended early: {error}"))))
 }
 
-fn gone() -> Error {
+fn already_taken() -> Error {
     Error::bug("file work on something that was taken")
 }
 
@@ -277,7 +277,7 @@ mod tests {
         let threads = pool.threads(Path::new("/dead")).with_stall_timeout(SOON);
         let (tell, told) = mpsc::channel();
         let (let_go, held) = mpsc::channel::<()>();
-        let kept = threads.keep(DropReporter(tell));
+        let kept = threads.drop_on_thread(DropReporter(tell));
         hang(&threads, 1, &Arc::new(Mutex::new(held))).await;
         // If the work times out while waiting for a thread, the value is not dropped until a thread is free.
         threads.run(move || kept.take().map(drop)).await.unwrap_err();

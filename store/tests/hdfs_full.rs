@@ -33,7 +33,7 @@ impl Drop for SmallDisk {
 
 /// Puts an oversized object and returns the final error, retrying transient ones as real callers do. On a busy machine
 /// a DataNode may be slow to respond or to report a block.
-async fn refusal(store: &dyn Store) -> Error {
+async fn oversized_put_error(store: &dyn Store) -> Error {
     let begun = Instant::now();
     loop {
         let put = store.put("large", from_bytes(vec![7; 48 << 20]), ANY);
@@ -64,7 +64,7 @@ async fn a_full_disk_is_reported_and_leaves_no_partial_object() -> Result<()> {
     let store = open(&StorageSpec { location, properties, ..StorageSpec::default() }, &LocalAccess::default())?;
     store.put("kept", from_bytes("x"), ANY).await?;
     for round in 0..2 {
-        let error = refusal(store.as_ref()).await;
+        let error = oversized_put_error(store.as_ref()).await;
         println!("round {round}: {error}");
         assert_eq!(error.kind(), ErrorKind::NoSpace, "{error}");
         for part in ["/full/large: ", "room for", "free space or add DataNodes"] {

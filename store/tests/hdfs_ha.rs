@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
-const BOUND: Duration = Duration::from_secs(240);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(240);
 
 fn store(hdfs: &Hdfs) -> Result<Arc<dyn Store>> {
     let properties = [
@@ -37,7 +37,7 @@ async fn with_retries<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) ->
     let begun = Instant::now();
     loop {
         match call().await {
-            Err(error) if error.kind().is_transient() && begun.elapsed() < BOUND => {
+            Err(error) if error.kind().is_transient() && begun.elapsed() < RETRY_TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
             outcome => return outcome,

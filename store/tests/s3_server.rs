@@ -153,8 +153,8 @@ async fn without_any_keys_the_error_says_where_they_were_looked_for() -> Result<
     let silent = TcpListener::bind("127.0.0.1:0").await?;
     let silent = format!("http://{}", silent.local_addr()?);
     for (service, kind) in [
-        (answering("404 Not Found").await?, "kind: Denied"),
-        (answering("503 Service Unavailable").await?, "kind: Unavailable"),
+        (metadata_service_with_status("404 Not Found").await?, "kind: Denied"),
+        (metadata_service_with_status("503 Service Unavailable").await?, "kind: Unavailable"),
         (silent.clone(), "kind: Unavailable"),
     ] {
         let begun = Instant::now();
@@ -172,7 +172,7 @@ async fn without_any_keys_the_error_says_where_they_were_looked_for() -> Result<
 }
 
 /// A mock metadata service that issues tokens and answers all other requests with `status`.
-async fn answering(status: &'static str) -> Result<String> {
+async fn metadata_service_with_status(status: &'static str) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     tokio::spawn(async move {

@@ -128,17 +128,17 @@ impl Condition {
         }
         let value = |text: &String| {
             let kept = read_value(column, text)?;
-            let rounded = rounded(column.kind, text, &kept);
+            let rounded = rounding_direction(column.kind, text, &kept);
             Ok((kept, rounded))
         };
         let values = self.values.iter().map(value).collect::<Result<Vec<_>>>()?;
-        let (comparison, values) = exactly(self.comparison, values);
+        let (comparison, values) = adjust_for_rounding(self.comparison, values);
         Ok((at, comparison, values))
     }
 }
 
 /// How `kept`, a literal rounded to the column's type, compares with the exact value of the literal's `text`.
-fn rounded(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
+fn rounding_direction(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
     let text = text.as_bytes();
     let exact = match kind {
         ColumnType::Decimal { scale, .. } => Some(rounding(text, scale)),
@@ -153,7 +153,7 @@ fn rounded(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
 
 /// Rewrite a comparison whose literals were rounded to the column's type, so that it matches the same rows as with the
 /// exact literals. Each value comes with the direction in which it was rounded.
-fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Comparison, Vec<ArrayRef>) {
+fn adjust_for_rounding(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Comparison, Vec<ArrayRef>) {
     use Comparison::{Equal, Greater, GreaterOrEqual, In, IsNotNull, Less, LessOrEqual, NotEqual, NotIn};
     let Some(first) = values.iter().map(|(_, rounded)| *rounded).find(|rounded| rounded.is_ne()) else {
         return (comparison, values.into_iter().map(|(value, _)| value).collect());
@@ -181,16 +181,16 @@ fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Compar
 impl Filter {
     /// The rows that match.
     pub fn choose(&self, batch: &RecordBatch) -> Result<RecordBatch> {
-        self.matches(batch).and_then(|meant| filter_record_batch(batch, &meant)).map_err(defect)
+        self.matches(batch).and_then(|meant| filter_record_batch(batch, &meant)).map_err(arrow_bug)
     }
 
     /// The rows that do not match.
     pub fn keep(&self, batch: RecordBatch) -> Result<RecordBatch> {
-        let gone = self.matches(&batch).map_err(defect)?;
+        let gone = self.matches(&batch).map_err(arrow_bug)?;
         if gone.true_count() == 0 {
             return Ok(batch);
         }
-        filter_record_batch(&batch, &not(&gone).map_err(defect)?).map_err(defect)
+        filter_record_batch(&batch, &not(&gone).map_err(arrow_bug)?).map_err(arrow_bug)
     }
 
     fn matches(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
@@ -229,7 +229,7 @@ fn compare(column: &ArrayRef, comparison: Comparison, values: &[ArrayRef]) -> Re
     }
 }
 
-fn defect(error: ArrowError) -> Error {
+fn arrow_bug(error: ArrowError) -> Error {
     Error::bug(format!("conditions on rows: {error}"))
 }
 

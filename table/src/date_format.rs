@@ -39,7 +39,7 @@ pub fn with_specifiers(form: &str) -> &str {
 
 /// The year and week number of `days` since 1970, as MySQL's `WEEK` in `mode` 0 to 7; `None` outside years 0 to 9999.
 pub fn week(days: i32, mode: u8) -> Option<(i32, i32)> {
-    Moment::of(i64::from(days).checked_mul(DAY_US)?).map(|moment| moment.week(Weeks::of(mode)))
+    Moment::of(i64::from(days).checked_mul(DAY_US)?).map(|moment| moment.week(WeekRules::of(mode)))
 }
 
 /// Parse a time in the given format; `None` if the text does not match or the time is invalid. Whitespace in the format
@@ -55,7 +55,7 @@ pub fn parse_prefix(text: &str, form: &str) -> Option<i64> {
 }
 
 fn read(text: &str, form: &str, lenient: bool) -> Option<i64> {
-    let mut reading = Reading { rest: text, ..Reading::default() };
+    let mut reading = Parser { rest: text, ..Parser::default() };
     let mut letters = with_specifiers(form).chars();
     while let Some(letter) = letters.next() {
         if lenient || letter.is_whitespace() {
@@ -74,22 +74,22 @@ fn read(text: &str, form: &str, lenient: bool) -> Option<i64> {
 }
 
 #[derive(Default)]
-struct Reading<'a> {
+struct Parser<'a> {
     rest: &'a str,
     /// Year, month, day.
     date: [Option<u32>; 3],
     /// Hour, minute, second.
     time: [u32; 3],
     /// For a 12-hour clock, whether the time is PM.
-    half: Option<bool>,
+    is_pm: Option<bool>,
     day_of_year: Option<u32>,
-    week: Option<(Weeks, u32)>,
+    week: Option<(WeekRules, u32)>,
     /// The weekday; 0 is Monday.
     weekday: Option<u32>,
     micros: i64,
 }
 
-impl Reading<'_> {
+impl Parser<'_> {
     fn letter(&mut self, letter: char) -> Option<()> {
         match letter {
             'Y' | 'X' | 'x' if self.rest.bytes().take(3).take_while(u8::is_ascii_digit).count() > 2 => {
@@ -112,12 +112,13 @@ impl Reading<'_> {
             'W' => self.weekday = Some(self.name(&DAYS, usize::MAX)?),
             'w' => self.weekday = Some((self.number(1).filter(|day| *day < 7)? + 6) % 7),
             'U' | 'u' | 'V' | 'v' => {
-                self.week = Some((Weeks::of(letter.is_lowercase().into()), self.number(2).filter(|week| *week <= 53)?))
+                self.week =
+                    Some((WeekRules::of(letter.is_lowercase().into()), self.number(2).filter(|week| *week <= 53)?))
             }
             'H' | 'k' => self.time[0] = self.number(2)?,
             'h' | 'I' | 'l' => {
                 self.time[0] = self.number(2).filter(|hour| (1..=12).contains(hour))? % 12;
-                self.half.get_or_insert(false);
+                self.is_pm.get_or_insert(false);
             }
             'i' => self.time[1] = self.number(2)?,
             's' | 'S' => self.time[2] = self.number(2)?,
@@ -128,8 +129,8 @@ impl Reading<'_> {
             'p' => {
                 let half = self.rest.get(..2)?;
                 let after_noon = half.eq_ignore_ascii_case("PM");
-                self.half = Some(after_noon).filter(|after_noon| *after_noon || half.eq_ignore_ascii_case("AM"));
-                self.half?;
+                self.is_pm = Some(after_noon).filter(|after_noon| *after_noon || half.eq_ignore_ascii_case("AM"));
+                self.is_pm?;
                 self.rest = &self.rest[2..];
             }
             'T' => "%H:%i:%S".split('%').skip(1).try_for_each(|part| self.part(part))?,
@@ -178,7 +179,7 @@ impl Reading<'_> {
 
     fn moment(&self) -> Option<i64> {
         let [mut hour, minute, second] = self.time;
-        hour += if self.half == Some(true) { 12 } else { 0 };
+        hour += if self.is_pm == Some(true) { 12 } else { 0 };
         if hour > 23 || minute > 59 || second > 59 {
             return None;
         }
@@ -233,7 +234,7 @@ impl Moment {
             'a' => write!(out, "{}", &self.name_of_day()[..3]),
             'b' => write!(out, "{}", &self.name_of_month()[..3]),
             'c' => write!(out, "{month}"),
-            'D' => write!(out, "{day}{}", ending(day)),
+            'D' => write!(out, "{day}{}", ordinal_suffix(day)),
             'd' => write!(out, "{day:02}"),
             'e' => write!(out, "{day}"),
             'f' => write!(out, "{micros:06}"),
@@ -249,14 +250,14 @@ impl Moment {
             'r' => write!(out, "{twelve:02}:{minute:02}:{second:02} {half}"),
             'S' | 's' => write!(out, "{second:02}"),
             'T' => write!(out, "{hour:02}:{minute:02}:{second:02}"),
-            'U' => write!(out, "{:02}", self.week(Weeks::of(0)).1),
-            'u' => write!(out, "{:02}", self.week(Weeks::of(1)).1),
-            'V' => write!(out, "{:02}", self.week(Weeks::of(2)).1),
-            'v' => write!(out, "{:02}", self.week(Weeks::of(3)).1),
+            'U' => write!(out, "{:02}", self.week(WeekRules::of(0)).1),
+            'u' => write!(out, "{:02}", self.week(WeekRules::of(1)).1),
+            'V' => write!(out, "{:02}", self.week(WeekRules::of(2)).1),
+            'v' => write!(out, "{:02}", self.week(WeekRules::of(3)).1),
             'W' => write!(out, "{}", self.name_of_day()),
             'w' => write!(out, "{}", (weekday(self.days) + 1) % 7),
-            'X' => write!(out, "{:04}", self.week(Weeks::of(2)).0),
-            'x' => write!(out, "{:04}", self.week(Weeks::of(3)).0),
+            'X' => write!(out, "{:04}", self.week(WeekRules::of(2)).0),
+            'x' => write!(out, "{:04}", self.week(WeekRules::of(3)).0),
             'Y' => write!(out, "{year:04}"),
             'y' => write!(out, "{:02}", year % 100),
             other => write!(out, "{other}"),
@@ -272,15 +273,15 @@ impl Moment {
     }
 
     /// The week number of this date under the rules `weeks`, as `(year of that week, number)`.
-    fn week(&self, weeks: Weeks) -> (i32, i32) {
+    fn week(&self, weeks: WeekRules) -> (i32, i32) {
         let start = weeks.start(self.year);
         if self.days < start {
-            if !weeks.of_year {
+            if !weeks.no_week_zero {
                 return (self.year, 0);
             }
             return (self.year - 1, (self.days - weeks.start(self.year - 1)) / 7 + 1);
         }
-        if weeks.of_year && self.days >= weeks.start(self.year + 1) {
+        if weeks.no_week_zero && self.days >= weeks.start(self.year + 1) {
             return (self.year + 1, 1);
         }
         (self.year, (self.days - start) / 7 + 1)
@@ -289,20 +290,20 @@ impl Moment {
 
 /// How weeks are counted.
 #[derive(Debug, Clone, Copy)]
-struct Weeks {
+struct WeekRules {
     /// Weeks begin on Monday instead of Sunday.
     monday_first: bool,
     /// Whether week 1 is the first week with at least four days in the year, instead of the first that begins in it.
     four_days: bool,
     /// Whether days before week 1 belong to the previous year's last week, instead of week 0.
-    of_year: bool,
+    no_week_zero: bool,
 }
 
-impl Weeks {
+impl WeekRules {
     /// The rules for a mode of MySQL's `week`.
-    fn of(mode: u8) -> Weeks {
+    fn of(mode: u8) -> WeekRules {
         let monday_first = mode & 1 != 0;
-        Weeks { monday_first, four_days: monday_first == (mode & 4 == 0), of_year: mode & 2 != 0 }
+        WeekRules { monday_first, four_days: monday_first == (mode & 4 == 0), no_week_zero: mode & 2 != 0 }
     }
 
     /// Days from the start of the week to a weekday (0 is Monday).
@@ -332,7 +333,7 @@ fn weekday(days: i32) -> i32 {
     (days + 3).rem_euclid(7)
 }
 
-fn ending(day: u32) -> &'static str {
+fn ordinal_suffix(day: u32) -> &'static str {
     match day {
         11..=13 => "th",
         _ => match day % 10 {
@@ -369,7 +370,7 @@ mod tests {
         }
         assert_eq!(shown("1900-10-04", "%D %y %a %d %m %b %j"), "4th 00 Thu 04 10 Oct 277");
         assert_eq!(shown("2024-03-01", "%l %p %r %D %j"), "12 AM 12:00:00 AM 1st 061");
-        assert_eq!([11, 12, 13, 21, 22, 23, 24].map(ending), ["th", "th", "th", "st", "nd", "rd", "th"]);
+        assert_eq!([11, 12, 13, 21, 22, 23, 24].map(ordinal_suffix), ["th", "th", "th", "st", "nd", "rd", "th"]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ const MAX_SORTED_RUNS: usize = 16;
 const ORDER: SortOptions = SortOptions { descending: false, nulls_first: true };
 
 /// A row's location: the index of its batch in `Merge::pool`, and its index in that batch.
-type Place = (usize, usize);
+type RowPosition = (usize, usize);
 
 /// The columns of a merge and their aggregation rules.
 #[derive(Debug, Clone)]
@@ -43,7 +43,7 @@ impl Shape {
     pub fn new(schema: &Schema, values: &[usize]) -> Result<Shape> {
         let keys = schema.key_count();
         let columns: Vec<usize> = (0..keys).chain(values.iter().copied()).collect();
-        let arrow = schema.arrow().project(&columns).map_err(defect)?;
+        let arrow = schema.arrow().project(&columns).map_err(arrow_bug)?;
         let sequence = schema.sequence();
         if sequence.is_some_and(|sequence| !values.contains(&sequence)) {
             return Err(Error::bug("a merge must read the sequence column"));
@@ -100,19 +100,19 @@ struct Loaded {
 /// The groups of rows with equal keys: the completed groups, and the one that is still open.
 #[derive(Default)]
 struct Groups {
-    first: Vec<Place>,
-    last: Vec<Place>,
+    first: Vec<RowPosition>,
+    last: Vec<RowPosition>,
     /// Per value column, each group's selected row; used for MIN, MAX and REPLACE_IF_NOT_NULL.
-    chosen: Vec<Vec<Place>>,
+    chosen: Vec<Vec<RowPosition>>,
     /// Per value column, each group's sum; used for SUM.
     sums: Vec<Vec<Option<Sum>>>,
     open: Option<Group>,
 }
 
 struct Group {
-    first: Place,
-    last: Place,
-    chosen: Vec<Place>,
+    first: RowPosition,
+    last: RowPosition,
+    chosen: Vec<RowPosition>,
     sums: Vec<Option<Sum>>,
 }
 
@@ -128,7 +128,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         let keys = shape.arrow.fields()[..shape.keys].iter();
         let fields: Vec<SortField> =
             keys.map(|field| SortField::new_with_options(field.data_type().clone(), ORDER)).collect();
-        let keys = if fields.is_empty() { None } else { Some(RowConverter::new(fields).map_err(defect)?) };
+        let keys = if fields.is_empty() { None } else { Some(RowConverter::new(fields).map_err(arrow_bug)?) };
         let rules = shape.rules.as_ref().map_or(0, Vec::len);
         let groups = Groups { chosen: vec![Vec::new(); rules], sums: vec![Vec::new(); rules], ..Groups::default() };
         let cursors: Vec<Cursor<R>> = runs.into_iter().map(|input| Cursor { input, slot: 0, row: 0 }).collect();
@@ -169,7 +169,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
     }
 
     /// The end index of the rows of cursor `top` that sort before every other cursor's next row, up to `BATCH_ROWS`.
-    fn stretch(&self, top: usize) -> usize {
+    fn leading_rows_end(&self, top: usize) -> usize {
         let Cursor { slot, row, .. } = self.cursors[top];
         let most = self.pool[slot].rows.min(row + BATCH_ROWS);
         let Some(second) = self.order.get(1).copied() else { return most };
@@ -203,7 +203,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
                 self.groups.close();
                 return if self.groups.first.is_empty() { Ok(None) } else { self.flush().map(Some) };
             };
-            let end = self.stretch(top);
+            let end = self.leading_rows_end(top);
             let Cursor { slot, row, .. } = self.cursors[top];
             self.take(slot, row, end)?;
             self.order.remove(0);
@@ -213,7 +213,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
             }
             if self.groups.first.len() >= BATCH_ROWS || self.pool.len() > 2 * self.cursors.len() + SPARE_BATCHES {
                 if self.groups.first.is_empty() {
-                    self.tidy();
+                    self.shrink_pool();
                 } else {
                     return self.flush().map(Some);
                 }
@@ -263,13 +263,13 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         groups.last.clear();
         groups.chosen.iter_mut().for_each(Vec::clear);
         groups.sums.iter_mut().for_each(Vec::clear);
-        self.tidy();
+        self.shrink_pool();
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        RecordBatch::try_new_with_options(self.shape.arrow.clone(), columns, &options).map_err(defect)
+        RecordBatch::try_new_with_options(self.shape.arrow.clone(), columns, &options).map_err(arrow_bug)
     }
 
     /// Drop unreferenced batches from the pool. Call only when no completed rows are pending.
-    fn tidy(&mut self) {
+    fn shrink_pool(&mut self) {
         let mut wanted = vec![false; self.pool.len()];
         for cursor in &self.order {
             wanted[self.cursors[*cursor].slot] = true;
@@ -319,21 +319,21 @@ impl Loaded {
         let mut orders = Vec::new();
         for (rule, column) in shape.rules.iter().flatten().zip(&columns[shape.keys..]) {
             orders.push(match rule {
-                Aggregate::Min | Aggregate::Max | Aggregate::Sequence => Some(in_order(column)?),
+                Aggregate::Min | Aggregate::Max | Aggregate::Sequence => Some(comparable_rows(column)?),
                 Aggregate::Sum | Aggregate::Replace | Aggregate::ReplaceIfNotNull => None,
             });
         }
-        Ok(Loaded { columns, rows, keys: keys.map_err(defect)?, orders })
+        Ok(Loaded { columns, rows, keys: keys.map_err(arrow_bug)?, orders })
     }
 }
 
-fn in_order(column: &ArrayRef) -> Result<Rows> {
+fn comparable_rows(column: &ArrayRef) -> Result<Rows> {
     let field = SortField::new_with_options(column.data_type().clone(), ORDER);
-    let converter = RowConverter::new(vec![field]).map_err(defect)?;
-    converter.convert_columns(std::slice::from_ref(column)).map_err(defect)
+    let converter = RowConverter::new(vec![field]).map_err(arrow_bug)?;
+    converter.convert_columns(std::slice::from_ref(column)).map_err(arrow_bug)
 }
 
-fn compare_keys(pool: &[Loaded], a: Place, b: Place) -> Ordering {
+fn compare_keys(pool: &[Loaded], a: RowPosition, b: RowPosition) -> Ordering {
     match (&pool[a.0].keys, &pool[b.0].keys) {
         (Some(left), Some(right)) => left.row(a.1).cmp(&right.row(b.1)),
         // Without key columns all keys are equal.
@@ -352,7 +352,7 @@ impl Groups {
 }
 
 impl Group {
-    fn new(rules: &[Aggregate], pool: &[Loaded], keys: usize, place: Place) -> Result<Group> {
+    fn new(rules: &[Aggregate], pool: &[Loaded], keys: usize, place: RowPosition) -> Result<Group> {
         let mut sums = vec![None; rules.len()];
         for (at, sum) in sums.iter_mut().enumerate().filter(|(at, _)| rules[*at] == Aggregate::Sum) {
             *sum = Sum::add(None, &pool[place.0].columns[keys + at], place.1)?;
@@ -360,14 +360,14 @@ impl Group {
         Ok(Group { first: place, last: place, chosen: vec![place; rules.len()], sums })
     }
 
-    fn add(&mut self, rules: &[Aggregate], pool: &[Loaded], keys: usize, place: Place) -> Result<()> {
+    fn add(&mut self, rules: &[Aggregate], pool: &[Loaded], keys: usize, place: RowPosition) -> Result<()> {
         let sequence = rules.iter().position(|rule| *rule == Aggregate::Sequence);
         if sequence.is_some_and(|at| order(pool, at, place, self.last) == Ordering::Less) {
             return Ok(());
         }
         self.last = place;
         for (at, rule) in rules.iter().enumerate() {
-            let value = |place: Place| &pool[place.0].columns[keys + at];
+            let value = |place: RowPosition| &pool[place.0].columns[keys + at];
             let chosen = &mut self.chosen[at];
             let takes = match rule {
                 Aggregate::Sum => {
@@ -388,25 +388,25 @@ impl Group {
         Ok(())
     }
 
-    fn places(&mut self) -> impl Iterator<Item = &mut Place> {
+    fn places(&mut self) -> impl Iterator<Item = &mut RowPosition> {
         [&mut self.first, &mut self.last].into_iter().chain(&mut self.chosen)
     }
 }
 
-fn order(pool: &[Loaded], rule: usize, a: Place, b: Place) -> Ordering {
+fn order(pool: &[Loaded], rule: usize, a: RowPosition, b: RowPosition) -> Ordering {
     match (&pool[a.0].orders[rule], &pool[b.0].orders[rule]) {
         (Some(left), Some(right)) => left.row(a.1).cmp(&right.row(b.1)),
         _ => Ordering::Equal,
     }
 }
 
-fn gather(pool: &[Loaded], column: usize, places: &[Place]) -> Result<ArrayRef> {
+fn gather(pool: &[Loaded], column: usize, places: &[RowPosition]) -> Result<ArrayRef> {
     let (slot, row) = places[0];
     if places.iter().enumerate().all(|(at, place)| *place == (slot, row + at)) {
         return Ok(pool[slot].columns[column].slice(row, places.len()));
     }
     let arrays: Vec<&dyn Array> = pool.iter().map(|loaded| loaded.columns[column].as_ref()).collect();
-    interleave(&arrays, places).map_err(defect)
+    interleave(&arrays, places).map_err(arrow_bug)
 }
 
 /// Stably sort complete rows by key, NULL first.
@@ -417,7 +417,7 @@ pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
     }
     let keys = &rows.columns()[..keys];
     let fields = keys.iter().map(|key| SortField::new_with_options(key.data_type().clone(), ORDER)).collect();
-    let encoded = RowConverter::new(fields).and_then(|converter| converter.convert_columns(keys)).map_err(defect)?;
+    let encoded = RowConverter::new(fields).and_then(|converter| converter.convert_columns(keys)).map_err(arrow_bug)?;
     // Most loads are already sorted. Check first, because sorting short rows can need several times their memory.
     let descents = encoded.iter().zip(encoded.iter().skip(1)).filter(|(before, row)| before > row);
     let order: Vec<u32> = match descents.take(MAX_SORTED_RUNS).count() {
@@ -435,7 +435,7 @@ pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
         }
     };
     drop(encoded);
-    take_record_batch(&rows, &UInt32Array::from(order)).map_err(defect)
+    take_record_batch(&rows, &UInt32Array::from(order)).map_err(arrow_bug)
 }
 
 /// Combine sorted rows with equal keys according to the key model. DUPLICATE KEY rows are returned unchanged.
@@ -447,7 +447,7 @@ pub fn combine(schema: &Schema, sorted: RecordBatch) -> Result<Vec<RecordBatch>>
 }
 
 /// Convert an Arrow error. Coffer built the batches, so it indicates a bug.
-fn defect(error: ArrowError) -> Error {
+fn arrow_bug(error: ArrowError) -> Error {
     Error::bug(format!("merge: {error}"))
 }
 

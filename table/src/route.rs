@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, HashMap};
 
 const NULL_BYTES: [u8; 4] = [0; 4];
 /// The partition or tablet index of a row that matches no partition.
-const NOWHERE: u32 = u32::MAX;
+const NO_PARTITION: u32 = u32::MAX;
 
 /// Routes the batches of one load. Keeps the round-robin position of RANDOM tables between batches.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Router {
     pub fn route(&mut self, batch: &RecordBatch) -> Result<Routed> {
         let rows = batch.num_rows();
         let partitions = self.partition_rows(batch)?;
-        let mut targets = vec![NOWHERE; rows];
+        let mut targets = vec![NO_PARTITION; rows];
         if self.bucket_columns.is_empty() {
             for (target, partition) in targets.iter_mut().zip(&partitions) {
                 *target = self.partitions.tablet(*partition, self.turn);
@@ -98,7 +98,7 @@ impl Router {
             return Ok((0..batch.num_rows()).map(|row| self.listed(batch, row)).collect());
         }
         if self.partitions.spans.is_empty() {
-            return Ok(vec![NOWHERE; batch.num_rows()]);
+            return Ok(vec![NO_PARTITION; batch.num_rows()]);
         }
         let width = self.partition_columns.len();
         let mut keys = vec![i128::MIN; batch.num_rows() * width];
@@ -114,7 +114,7 @@ impl Router {
 
     /// The index of the LIST partition that has a row's key, or [`NO_PARTITION`].
     fn listed(&self, batch: &RecordBatch, row: usize) -> u32 {
-        self.partitions.keys.get(&self.key(batch, row)).copied().unwrap_or(NOWHERE)
+        self.partitions.keys.get(&self.key(batch, row)).copied().unwrap_or(NO_PARTITION)
     }
 
     fn collect(&self, targets: &[u32]) -> Routed {
@@ -200,7 +200,7 @@ impl Partitions {
         }
         match low.checked_sub(1) {
             Some(found) if key < self.bound(&self.uppers, found) => found as u32,
-            _ => NOWHERE,
+            _ => NO_PARTITION,
         }
     }
 
@@ -212,7 +212,7 @@ impl Partitions {
     fn tablet(&self, partition: u32, hash: u64) -> u32 {
         match self.spans.get(partition as usize) {
             Some((first, count)) => first + (hash % u64::from(*count)) as u32,
-            None => NOWHERE,
+            None => NO_PARTITION,
         }
     }
 }

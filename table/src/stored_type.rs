@@ -27,7 +27,7 @@ impl Column {
     /// How the file's type `stored` relates to the column's type. Fails with `Corrupt` if they are incompatible.
     pub fn fit(&self, stored: &DataType) -> Result<Fit> {
         let own = self.kind.arrow();
-        if is_same(stored, &own) {
+        if same_type(stored, &own) {
             Ok(Fit::Same)
         } else if widens(stored, &own) {
             Ok(Fit::Narrower)
@@ -74,15 +74,15 @@ impl ColumnType {
 
 /// Whether two types are equal, ignoring what differs between Parquet writers: the names of list and map members, and
 /// the width of offsets.
-fn is_same(stored: &DataType, own: &DataType) -> bool {
+fn same_type(stored: &DataType, own: &DataType) -> bool {
     use DataType::{Binary, BinaryView, LargeBinary, LargeList, LargeUtf8, List, Map, Struct, Utf8, Utf8View};
     match (stored, own) {
         (LargeUtf8 | Utf8View, Utf8) | (LargeBinary | BinaryView, Binary) => true,
         (List(stored) | LargeList(stored), List(own)) | (Map(stored, _), Map(own, _)) => {
-            is_same(stored.data_type(), own.data_type())
+            same_type(stored.data_type(), own.data_type())
         }
         (Struct(stored), Struct(own)) => {
-            stored.len() == own.len() && stored.iter().zip(own).all(|(a, b)| is_same(a.data_type(), b.data_type()))
+            stored.len() == own.len() && stored.iter().zip(own).all(|(a, b)| same_type(a.data_type(), b.data_type()))
         }
         _ => stored == own || digits(stored).is_some_and(|stored| Some(stored) == digits(own)),
     }

@@ -34,7 +34,7 @@ impl Sum {
         Ok(Some(match (before, value) {
             (None, value) => value,
             (Some(Sum::Whole(a)), Sum::Whole(b)) => Sum::Whole(match column.data_type() {
-                DataType::Decimal128(precision, _) => add_digits(a, b, *precision),
+                DataType::Decimal128(precision, _) => wrapping_add_decimal(a, b, *precision),
                 _ => a.wrapping_add(b),
             }),
             (Some(Sum::Single(a)), Sum::Single(b)) => Sum::Single(a + b),
@@ -78,7 +78,7 @@ fn whole<T: ArrowPrimitiveType>(sums: &[Option<Sum>], cut: impl Fn(i128) -> T::N
 }
 
 /// Add two decimals, wrapping around at `precision` digits.
-fn add_digits(a: i128, b: i128, precision: u8) -> i128 {
+fn wrapping_add_decimal(a: i128, b: i128, precision: u8) -> i128 {
     let most = 10_i128.pow(u32::from(precision.min(38))) - 1;
     if a > 0 && b > most - a {
         (a - most) + (b - most) - 1
@@ -96,12 +96,12 @@ mod tests {
 
     #[test]
     fn sums_wrap_around_on_overflow() {
-        assert_eq!(add_digits(99, 1, 2), -99);
-        assert_eq!(add_digits(-99, -1, 2), 99);
-        assert_eq!(add_digits(99, 99, 2), -1);
+        assert_eq!(wrapping_add_decimal(99, 1, 2), -99);
+        assert_eq!(wrapping_add_decimal(-99, -1, 2), 99);
+        assert_eq!(wrapping_add_decimal(99, 99, 2), -1);
         let most = 10_i128.pow(38) - 1;
-        assert_eq!(add_digits(most, most, 38), -1);
-        assert_eq!(add_digits(most, -most, 38), 0);
+        assert_eq!(wrapping_add_decimal(most, most, 38), -1);
+        assert_eq!(wrapping_add_decimal(most, -most, 38), 0);
         let column = Sum::column(&[Some(Sum::Whole(128)), None], &DataType::Int8).unwrap();
         assert_eq!(column.as_primitive::<Int8Type>(), &PrimitiveArray::<Int8Type>::from(vec![Some(-128), None]));
         assert!(Sum::column(&[], &DataType::Utf8).is_err());
@@ -110,11 +110,11 @@ mod tests {
     proptest! {
         #[test]
         fn sums_are_independent_of_order(mut values in proptest::collection::vec(-999_i128..=999, 1..9), seed in any::<usize>()) {
-            let sum = |values: &[i128]| values.iter().copied().reduce(|a, b| add_digits(a, b, 3));
+            let sum = |values: &[i128]| values.iter().copied().reduce(|a, b| wrapping_add_decimal(a, b, 3));
             let all = sum(&values);
             let middle = seed % values.len();
             let halves = [sum(&values[..middle]), sum(&values[middle..])].into_iter().flatten();
-            prop_assert_eq!(halves.reduce(|a, b| add_digits(a, b, 3)), all);
+            prop_assert_eq!(halves.reduce(|a, b| wrapping_add_decimal(a, b, 3)), all);
             values.reverse();
             prop_assert_eq!(sum(&values), all);
         }

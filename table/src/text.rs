@@ -232,12 +232,12 @@ impl ColumnBuilder {
         match &mut self.values {
             Values::Text { offsets, data } => return push_string(kind, text, offsets, data),
             Values::Boolean(values) => values.push(parse_boolean(text.trim_ascii())?),
-            Values::Int8(values) => values.push(small(text)?),
-            Values::Int16(values) => values.push(small(text)?),
+            Values::Int8(values) => values.push(parse_small_int(text)?),
+            Values::Int16(values) => values.push(parse_small_int(text)?),
             Values::Int32(values) if kind == ColumnType::Date => {
                 values.push(instant::parse_date(text.trim_ascii(), self.zone).ok_or(Misfit::Value)?);
             }
-            Values::Int32(values) => values.push(small(text)?),
+            Values::Int32(values) => values.push(parse_small_int(text)?),
             Values::Int64(values) => match kind {
                 ColumnType::DateTime { scale } => {
                     values.push(instant::parse_datetime(text.trim_ascii(), scale, self.zone).ok_or(Misfit::Value)?);
@@ -302,7 +302,7 @@ fn push_string(kind: ColumnType, text: &[u8], offsets: &mut Vec<i32>, data: &mut
     Ok(())
 }
 
-fn small<T: TryFrom<i64>>(text: &[u8]) -> Result<T, Misfit> {
+fn parse_small_int<T: TryFrom<i64>>(text: &[u8]) -> Result<T, Misfit> {
     T::try_from(parse_whole(text)?).map_err(|_| Misfit::Value)
 }
 
@@ -364,15 +364,15 @@ fn parse_boolean(text: &[u8]) -> Result<bool, Misfit> {
 }
 
 /// A number written as `[+-]digits[.digits][e[+-]digits]`.
-struct Written<'t> {
+struct DecimalText<'t> {
     negative: bool,
     whole: &'t [u8],
     fraction: &'t [u8],
     exponent: i32,
 }
 
-impl<'t> Written<'t> {
-    fn read(text: &'t [u8]) -> Option<Written<'t>> {
+impl<'t> DecimalText<'t> {
+    fn read(text: &'t [u8]) -> Option<DecimalText<'t>> {
         let (negative, text) = sign(text.trim_ascii());
         let (mantissa, exponent) = match text.iter().position(|byte| matches!(byte, b'e' | b'E')) {
             Some(at) => (&text[..at], std::str::from_utf8(&text[at + 1..]).ok()?.parse::<i32>().ok()?),
@@ -382,7 +382,7 @@ impl<'t> Written<'t> {
             Some(at) => (&mantissa[..at], &mantissa[at + 1..]),
             None => (mantissa, [].as_slice()),
         };
-        (!whole.is_empty() || !fraction.is_empty()).then_some(Written { negative, whole, fraction, exponent })
+        (!whole.is_empty() || !fraction.is_empty()).then_some(DecimalText { negative, whole, fraction, exponent })
     }
 
     fn digits(&self) -> impl Iterator<Item = &'t u8> + Clone {
@@ -391,15 +391,15 @@ impl<'t> Written<'t> {
 
     /// How many leading digits remain after rounding to `scale` fractional digits; the next digit decides the rounding.
     /// A negative count means that the value rounds to zero.
-    fn kept(&self, scale: u8) -> i64 {
+    fn kept_digits(&self, scale: u8) -> i64 {
         self.whole.len() as i64 + i64::from(scale) + i64::from(self.exponent)
     }
 }
 
 /// How the number `text`, rounded to `scale` fractional digits, compares with its exact value.
 pub(crate) fn rounding(text: &[u8], scale: u8) -> Ordering {
-    let Some(number) = Written::read(text) else { return Ordering::Equal };
-    let kept = number.kept(scale);
+    let Some(number) = DecimalText::read(text) else { return Ordering::Equal };
+    let kept = number.kept_digits(scale);
     let mut left = number.digits().skip(usize::try_from(kept).unwrap_or(0));
     let away = kept >= 0 && left.clone().next().is_some_and(|digit| *digit >= b'5');
     match left.any(|digit| *digit != b'0') {
@@ -411,8 +411,8 @@ pub(crate) fn rounding(text: &[u8], scale: u8) -> Ordering {
 
 /// Parse `[+-]digits[.digits][e[+-]digits]` as an unscaled decimal; `None` if it is invalid or overflows.
 pub fn parse_decimal(text: &[u8], precision: u8, scale: u8) -> Option<i128> {
-    let number = Written::read(text)?;
-    let kept = number.kept(scale);
+    let number = DecimalText::read(text)?;
+    let kept = number.kept_digits(scale);
     let mut value = 0_i128;
     let mut count = 0_i64;
     for byte in number.digits() {

@@ -14,7 +14,7 @@ pub fn client() -> anyhow::Result<Client> {
 pub async fn get(node: &Node, path: &str) -> anyhow::Result<(StatusCode, String)> {
     let reply = client()?.get(format!("http://{}{path}", node.http)).basic_auth("root", Some("")).send().await?;
     let (status, text) = (reply.status(), reply.text().await?);
-    leaks::none_in(&text);
+    leaks::assert_no_secrets(&text);
     Ok((status, text))
 }
 
@@ -84,7 +84,7 @@ impl StreamLoad {
             reply = put(&url, body.into()).await.with_context(|| format!("PUT {url}"))?;
         }
         let (status, text) = (reply.status(), reply.text().await?);
-        leaks::none_in(&text);
+        leaks::assert_no_secrets(&text);
         serde_json::from_str(&text).with_context(|| format!("{}: {status}: {text}", self.url))
     }
 

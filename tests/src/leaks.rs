@@ -10,7 +10,7 @@ static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// Fail the test if `text` (an error, a SHOW result or a page) contains one of the secrets.
-pub(crate) fn none_in(text: &str) {
+pub(crate) fn assert_no_secrets(text: &str) {
     let shown = SECRETS.iter().find(|secret| text.contains(secret.as_str()));
     assert!(shown.is_none(), "the secret {shown:?} is shown: {text}");
 }

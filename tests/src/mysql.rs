@@ -67,10 +67,10 @@ impl Sql {
         if matches!(rows, Ok(_) | Err(mysql_async::Error::Server(_))) {
             self.conn = Some(conn);
         }
-        let rows = rows.inspect_err(|error| leaks::none_in(&error.to_string()))?;
+        let rows = rows.inspect_err(|error| leaks::assert_no_secrets(&error.to_string()))?;
         let rows: Vec<Row> = rows.into_iter().map(from_wire).collect();
         if statement.split_whitespace().take(2).any(|word| word.eq_ignore_ascii_case("SHOW")) {
-            leaks::none_in(&format!("{rows:?}"));
+            leaks::assert_no_secrets(&format!("{rows:?}"));
         }
         Ok(rows)
     }

@@ -22,13 +22,14 @@ pub struct Power {
     disks: PathBuf,
     /// A temporary directory for the `LD_PRELOAD` library and, per disk, its record of the synced files and
     /// directories.
-    own: TempDir,
+    records_dir: TempDir,
 }
 
 impl Power {
     /// Make each existing folder in `disks` a simulated disk whose current contents are durable.
     pub fn new(disks: &Path) -> anyhow::Result<Power> {
-        let power = Power { disks: disks.to_owned(), own: tempfile::Builder::new().prefix("coffer-power-").tempdir()? };
+        let power =
+            Power { disks: disks.to_owned(), records_dir: tempfile::Builder::new().prefix("coffer-power-").tempdir()? };
         let source = crate::crate_dir().join("powercut/powercut.c");
         let mut cc = Command::new("cc");
         cc.args(["-Wall", "-Wextra", "-Werror", "-O1", "-shared", "-fPIC", "-o"]).arg(power.library()).arg(source);
@@ -43,11 +44,11 @@ impl Power {
     }
 
     fn library(&self) -> PathBuf {
-        self.own.path().join("powercut.so")
+        self.records_dir.path().join("powercut.so")
     }
 
     pub fn environment(&self) -> Vec<(&'static str, PathBuf)> {
-        let records = self.own.path().to_owned();
+        let records = self.records_dir.path().to_owned();
         vec![("LD_PRELOAD", self.library()), ("POWERCUT_DISKS", self.disks.clone()), ("POWERCUT_RECORDS", records)]
     }
 
@@ -61,13 +62,13 @@ impl Power {
 
     /// Create the record of a disk's synced state, starting with the disk's current contents.
     fn begin(&self, disk: &str) -> anyhow::Result<()> {
-        fs::create_dir(self.own.path().join(disk))?;
+        fs::create_dir(self.records_dir.path().join(disk))?;
         self.shell(disk, "sync -f .")
     }
 
     /// Cut the power of these disks simultaneously. `kill` must kill every process that uses them.
     pub fn cut(&self, disks: &[&str], loss: Loss, kill: impl FnOnce()) -> anyhow::Result<()> {
-        let records = disks.iter().map(|disk| File::open(self.own.path().join(disk)));
+        let records = disks.iter().map(|disk| File::open(self.records_dir.path().join(disk)));
         let records: Vec<File> = records.collect::<Result<_, _>>()?;
         // Lock each disk's record. This blocks further syncs, so no write is acknowledged while processes are killed.
         records.iter().try_for_each(File::lock)?;
@@ -77,9 +78,9 @@ impl Power {
             if loss == Loss::Bytes {
                 self.shell(disk, "find . -type d -exec sync {} +")?;
             }
-            let (record, place) = (self.own.path().join(disk), self.disks.join(disk));
+            let (record, place) = (self.records_dir.path().join(disk), self.disks.join(disk));
             fs::remove_dir_all(&place)?;
-            put(&record, &fs::read_link(record.join("top"))?, &place, &mut HashMap::new())?;
+            recreate(&record, &fs::read_link(record.join("top"))?, &place, &mut HashMap::new())?;
             fs::remove_dir_all(&record)?;
             self.begin(disk)?;
         }
@@ -88,7 +89,7 @@ impl Power {
 }
 
 /// Recreate the synced file or directory `key` of `record` at `place`. Files in `put_before` become hard links.
-fn put(record: &Path, key: &Path, place: &Path, put_before: &mut HashMap<PathBuf, PathBuf>) -> anyhow::Result<()> {
+fn recreate(record: &Path, key: &Path, place: &Path, put_before: &mut HashMap<PathBuf, PathBuf>) -> anyhow::Result<()> {
     let kept = record.join(key);
     if let Some(first) = put_before.get(key) {
         fs::hard_link(first, place)?;
@@ -96,7 +97,7 @@ fn put(record: &Path, key: &Path, place: &Path, put_before: &mut HashMap<PathBuf
         fs::create_dir(place)?;
         for entry in fs::read_dir(&kept)? {
             let entry = entry?;
-            put(record, &fs::read_link(entry.path())?, &place.join(entry.file_name()), put_before)?;
+            recreate(record, &fs::read_link(entry.path())?, &place.join(entry.file_name()), put_before)?;
         }
     } else {
         // A file that was never synced keeps its name but is empty.

@@ -127,7 +127,7 @@ async fn fault_of(disks: &[Arc<Disk>], store: &Arc<TabletStore>, within: Duratio
         }
         let look = move || {
             let begun = Instant::now();
-            store.set_failed_disks_aside();
+            store.probe_usable_disks();
             *last = Some(begun);
         };
         tokio::task::spawn_blocking(look).await

@@ -62,7 +62,7 @@ struct Running {
 }
 
 #[derive(Debug)]
-struct Entered {
+struct AdmittedTask {
     /// Cancels the task's `Running::ended` token on drop, even after a panic.
     ended: DropGuard,
     /// The end signals of the tasks that must finish first.
@@ -101,7 +101,7 @@ impl TaskQueue {
                 return self.push_result(result_of(id, Err(error)));
             }
         };
-        if let Some(entered) = self.enter(&id, &context, &work) {
+        if let Some(entered) = self.admit(&id, &context, &work) {
             tracing::debug!(task = id, "task accepted");
             let queue = self.clone();
             self.deps.shutdown.spawn(async move { queue.work(context, work, entered).await });
@@ -109,7 +109,7 @@ impl TaskQueue {
     }
 
     /// Admits the task, unless it is a duplicate or the queue is full.
-    fn enter(&self, id: &str, context: &TaskContext, work: &Work) -> Option<Entered> {
+    fn admit(&self, id: &str, context: &TaskContext, work: &Work) -> Option<AdmittedTask> {
         let mut state = sync::lock(&self.state);
         if state.running.contains_key(id) || state.results.iter().any(|result| result.id == id) {
             return None;
@@ -143,10 +143,10 @@ impl TaskQueue {
             ended: ended.clone(),
         };
         state.running.insert(id.to_owned(), running);
-        Some(Entered { ended: ended.drop_guard(), after })
+        Some(AdmittedTask { ended: ended.drop_guard(), after })
     }
 
-    async fn work(self: Arc<Self>, context: TaskContext, work: Work, entered: Entered) {
+    async fn work(self: Arc<Self>, context: TaskContext, work: Work, entered: AdmittedTask) {
         let (kind, job) = (kind(&context.id).to_owned(), job_of(&context.id));
         let lane = self.lanes.of(dispatch::lane(&work));
         let cancel = context.cancel.clone();

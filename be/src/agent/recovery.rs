@@ -123,7 +123,7 @@ fn open_all(disk: &Disk, request: &v1::CopyCuts) -> Result<Vec<Reinstatement>> {
 fn available(Reinstatement { copy, version, schema }: &Reinstatement) -> v1::AvailableVersions {
     let last = copy.meta.version;
     let later = last.saturating_sub(LAST_VERSIONS).max(*version) + 1..=last;
-    let is_available = |version: &u64| schema.as_ref().is_some_and(|schema| copy.cut(*version, schema).is_some());
+    let is_available = |version: &u64| schema.as_ref().is_some_and(|schema| copy.meta_at(*version, schema).is_some());
     let versions: Vec<u64> = std::iter::once(*version).chain(later).filter(is_available).collect();
     let own = Some(&copy.meta.schema).filter(|own| schema.as_deref() != Some(own) && !versions.contains(version));
     v1::AvailableVersions { versions, schema: own.and_then(|own| serde_json::to_string(own).ok()).unwrap_or_default() }

@@ -87,7 +87,7 @@ impl AgentService {
             store: self.shared.store.clone(),
             cluster: self.shared.cluster.clone(),
             queue: self.shared.queue.clone(),
-            up,
+            to_leader: up,
             heartbeat: Duration::from_millis(u64::from(heartbeat_ms)),
         };
         let shutdown = self.shared.shutdown.clone();

@@ -22,7 +22,7 @@ pub(super) struct Session {
     pub(super) store: Arc<TabletStore>,
     pub(super) cluster: Arc<Cluster>,
     pub(super) queue: Arc<TaskQueue>,
-    pub(super) up: mpsc::Sender<Result<v1::BackendMessage, Status>>,
+    pub(super) to_leader: mpsc::Sender<Result<v1::BackendMessage, Status>>,
     pub(super) heartbeat: Duration,
 }
 
@@ -32,8 +32,8 @@ impl Session {
         let talk = async {
             tokio::select! {
                 ended = self.listen(down) => ended,
-                ended = self.beat() => ended,
-                ended = self.deliver() => ended,
+                ended = self.send_heartbeats() => ended,
+                ended = self.send_results() => ended,
                 ended = self.report() => ended,
             }
         };
@@ -45,7 +45,7 @@ impl Session {
 
     async fn send(&self, kind: Kind) -> Result<()> {
         let message = v1::BackendMessage { kind: Some(kind) };
-        self.up.send(Ok(message)).await.map_err(|_| Error::unavailable("leading frontend: closed the stream"))
+        self.to_leader.send(Ok(message)).await.map_err(|_| Error::unavailable("leading frontend: closed the stream"))
     }
 
     async fn listen(&self, mut down: Streaming<v1::LeaderMessage>) -> Result<Infallible> {
@@ -58,7 +58,7 @@ impl Session {
                     let greeted = blocking(move || cluster.greet(&hello)).await;
                     if let Err(error) = greeted {
                         // Send the error to the leader as the stream's final status.
-                        let _ = self.up.send(Err(status::to_status(&error))).await;
+                        let _ = self.to_leader.send(Err(status::to_status(&error))).await;
                         return Err(error);
                     }
                 }
@@ -69,7 +69,7 @@ impl Session {
         }
     }
 
-    async fn beat(&self) -> Result<Infallible> {
+    async fn send_heartbeats(&self) -> Result<Infallible> {
         let mut ticks = interval(self.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -81,7 +81,7 @@ impl Session {
         }
     }
 
-    async fn deliver(&self) -> Result<Infallible> {
+    async fn send_results(&self) -> Result<Infallible> {
         let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -131,7 +131,8 @@ impl World {
         let tablet = replica.store.tablet(TABLET).unwrap();
         // Loads may commit after a job picks its version, which is then read from replaced rowsets if they still exist.
         let lag: u64 = if self.has_boundaries { 0 } else { rng.random_range(0..3) };
-        let (meta, _pin) = tablet.pinned((self.version - lag).max(2), |_| true).unwrap_or_else(|_| tablet.hold());
+        let (meta, _pin) =
+            tablet.pinned((self.version - lag).max(2), |_| true).unwrap_or_else(|_| tablet.pin_current());
         let local = record_of(&meta);
         let mut record = self.plan(rng, local.clone());
         self.upload(&tablet, &mut record);

@@ -65,7 +65,7 @@ fn changed(schema: &Schema, change: impl FnOnce(&mut Schema)) -> Schema {
 }
 
 fn files(tablet: &Arc<Tablet>, store: &Arc<TabletStore>) -> Vec<Vec<String>> {
-    let (meta, pin) = tablet.hold();
+    let (meta, pin) = tablet.pin_current();
     let origin = Pinned::origin(store, pin);
     meta.files().map(|file| coffer_rowset::columns_of(&*origin, file).unwrap()).collect()
 }
@@ -164,7 +164,7 @@ fn a_merge_keeps_the_types_of_its_inputs_and_applies_deletes_in_the_current_ones
     let condition = Condition { column: "id".to_owned(), comparison: Comparison::NotIn, values };
     delete(store, 7, 9, &wide, Predicate { conditions: vec![condition] });
     assert!(merge_once(&compaction, 7).unwrap());
-    let (meta, pin) = store.tablet(7).unwrap().hold();
+    let (meta, pin) = store.tablet(7).unwrap().pin_current();
     let origin = Pinned::origin(store, pin);
     let is_wider: Vec<bool> =
         meta.files().map(|file| coffer_rowset::has_wider_column(&*origin, file, &first).unwrap()).collect();

@@ -41,7 +41,7 @@ pub(super) fn chosen_by(
     mut choose: impl FnMut(&TabletMeta, &[(u64, u64)]) -> Option<Range<usize>>,
 ) -> Result<bool> {
     let Some(tablet) = compaction.store.tablet(id) else { return Ok(false) };
-    let (held, pin) = tablet.hold();
+    let (held, pin) = tablet.pin_current();
     let segments = segment::split(&tablet, held)?;
     // Choose under the lock, so that no rowset is in two merges.
     let mut merging = sync::lock(&compaction.merging);
@@ -67,7 +67,7 @@ pub(super) fn chosen_by(
     let origin = Pinned::origin(&compaction.store, pin);
     let output = write(compaction, &tablet, &meta, origin, &inputs)?;
     let rowsets = inputs.len();
-    install(compaction, &tablet, inputs, (from, to), output)?;
+    install(compaction, &tablet, inputs, from, to, output)?;
     compaction.metrics.compactions.inc();
     compaction.metrics.compaction_bytes.inc_by(bytes);
     tracing::debug!(tablet = id, from, to, rowsets, bytes, "rowsets merged");
@@ -169,7 +169,8 @@ fn install(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
     inputs: Vec<Rowset>,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     output: Option<PendingOutput>,
 ) -> Result<()> {
     let files: Vec<DataFile> = output.iter().map(|output| output.file.clone()).collect();

@@ -63,20 +63,20 @@ impl Compaction {
                     // Check the tablet again, since more may need merging. After a failure, wait for the next scan.
                     if well { vec![tablet] } else { Vec::new() }
                 }
-                grown = self.store.wait_for_growth() => grown.into_iter().collect(),
+                grown = self.store.wait_for_new_versions() => grown.into_iter().collect(),
                 _ = looks.tick() => {
                     self.forget_replaced().await;
                     self.store.tablets().into_iter().map(|tablet| tablet.id()).collect()
                 }
             };
             for tablet in found {
-                self.wanted(tablet).for_each(|size| lines.add(tablet, size));
+                self.needed_merges(tablet).for_each(|size| lines.add(tablet, size));
             }
         }
     }
 
     /// The sizes (small, large) of the merges that a tablet currently needs.
-    fn wanted(&self, id: u64) -> impl Iterator<Item = Size> + use<> {
+    fn needed_merges(&self, id: u64) -> impl Iterator<Item = Size> + use<> {
         let tablet = self.store.tablet(id).filter(|_| self.config.compaction_workers > 0);
         let merging = merge::versions(&sync::lock(&self.merging), id);
         let meta = tablet.map(|tablet| tablet.meta());

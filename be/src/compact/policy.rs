@@ -37,7 +37,7 @@ const BASE_MERGE_RATIO: u64 = 4;
 /// then uploads at most three times the changed bytes.
 const CROSSING_RATIO: u64 = 2;
 /// How many of the latest compaction boundaries are never crossed: the newest backup's version and the visible version.
-const FIRM_BOUNDARIES: usize = 2;
+const PROTECTED_BOUNDARIES: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Size {
@@ -113,7 +113,7 @@ fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usiz
     };
     let oldest = segments.iter().find(|segment| segment.contains(&first))?;
     merge(first + 1, oldest.end, BASE_MERGE_RATIO).or_else(|| {
-        let firm = meta.boundaries.iter().rev().take(FIRM_BOUNDARIES).min()?;
+        let firm = meta.boundaries.iter().rev().take(PROTECTED_BOUNDARIES).min()?;
         let next = segments.iter().find(|segment| segment.start >= oldest.end && bytes((*segment).clone()) > 0)?;
         merge(oldest.end, next.end, CROSSING_RATIO).filter(|window| meta.rowsets[window.end - 1].to <= *firm)
     })
@@ -330,7 +330,7 @@ mod tests {
         ) {
             let (meta, _) = settle(keyed(model, &sizes, &boundaries));
             for rowset in meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty()) {
-                let firm = if model.is_duplicate() { usize::MAX } else { FIRM_BOUNDARIES };
+                let firm = if model.is_duplicate() { usize::MAX } else { PROTECTED_BOUNDARIES };
                 prop_assert!(!boundaries.iter().rev().take(firm).any(|boundary| (rowset.from..rowset.to).contains(boundary)));
             }
         }

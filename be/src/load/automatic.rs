@@ -60,7 +60,7 @@ pub(super) struct Ids {
     left: u64,
     used: u64,
     /// The largest id that the input rows supplied, and whether it has yet to be reported to the leader.
-    above: i64,
+    max_supplied: i64,
     unreported: bool,
     /// Whether rows with equal ids would be merged. `generated` and `supplied` are tracked only in that case.
     merges: bool,
@@ -87,7 +87,7 @@ impl Ids {
             next: 0,
             left: 0,
             used: 0,
-            above: -1,
+            max_supplied: -1,
             unreported: false,
             merges,
             generated: None,
@@ -99,13 +99,13 @@ impl Ids {
     pub(super) async fn assign(&mut self, cluster: &Cluster, batch: RecordBatch) -> Result<RecordBatch> {
         let (_, mut columns, _) = batch.into_parts();
         let values = columns[self.column].as_primitive::<Int64Type>();
-        if let Some(largest) = arrow::compute::max(values).filter(|largest| *largest > self.above) {
-            (self.above, self.unreported) = (largest, true);
+        if let Some(largest) = arrow::compute::max(values).filter(|largest| *largest > self.max_supplied) {
+            (self.max_supplied, self.unreported) = (largest, true);
         }
         self.check_supplied(values)?;
         let needed = values.null_count() as u64;
         if needed > 0 {
-            if needed > self.left || self.next <= self.above {
+            if needed > self.left || self.next <= self.max_supplied {
                 self.reserve(cluster, needed.max(self.used.min(MAX_RESERVATION))).await?;
             }
             columns[self.column] = Arc::new(auto_increment::fill(values, self.next));
@@ -131,7 +131,7 @@ impl Ids {
     }
 
     async fn reserve(&mut self, cluster: &Cluster, count: u64) -> Result<()> {
-        let request = v1::ReserveIdsRequest { transaction_id: self.transaction_id, count, above: self.above };
+        let request = v1::ReserveIdsRequest { transaction_id: self.transaction_id, count, above: self.max_supplied };
         let reply = call(cluster, |mut client| async move { client.reserve_ids(request).await }).await?;
         (self.next, self.left, self.unreported) = (reply.first, count, false);
         Ok(())

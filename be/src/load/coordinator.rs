@@ -207,7 +207,7 @@ impl Coordinator {
             });
         }
         let rows = Rows::new(tablet, batch);
-        let late = self.offer(&replicas, &rows).await;
+        let late = self.send_to_majority(&replicas, &rows).await;
         if !late.is_empty() {
             self.drop_slow_backends(late, &rows).await;
         }
@@ -226,7 +226,7 @@ impl Coordinator {
     }
 
     /// Send rows to their replicas at the pace of the majority. Returns the backends that did not accept them in time.
-    async fn offer(&mut self, replicas: &[u64], rows: &Arc<Rows>) -> Vec<u64> {
+    async fn send_to_majority(&mut self, replicas: &[u64], rows: &Arc<Rows>) -> Vec<u64> {
         let may_leave_behind = self.may_drop_slow_backends();
         let targets = self.targets.iter_mut().filter(|(backend, _)| replicas.contains(backend));
         let sending = targets.map(|(backend, target)| async move {
@@ -261,7 +261,7 @@ impl Coordinator {
     /// Drops the `late` backends from the load. If a tablet would lose its majority, waits for them to accept `rows`.
     async fn drop_slow_backends(&mut self, late: Vec<u64>, rows: &Arc<Rows>) {
         let gone = self.failed().map(|(backend, _)| backend).chain(late.iter().copied()).collect();
-        let spared = can_spare(&self.replicas, &gone);
+        let spared = keeps_majorities(&self.replicas, &gone);
         for backend in late {
             let Some(target) = self.targets.get_mut(&backend) else { continue };
             if spared {
@@ -373,7 +373,7 @@ fn remaining_wait(elapsed: Duration, waited: Duration) -> Duration {
 }
 
 /// Whether every tablet keeps a majority of its replicas without the backends in `gone`.
-fn can_spare(replicas: &HashMap<u64, Vec<u64>>, gone: &HashSet<u64>) -> bool {
+fn keeps_majorities(replicas: &HashMap<u64, Vec<u64>>, gone: &HashSet<u64>) -> bool {
     let kept = |all: &Vec<u64>| all.iter().filter(|backend| !gone.contains(backend)).count();
     replicas.values().all(|all| kept(all) > all.len() / 2)
 }
@@ -462,9 +462,9 @@ mod tests {
         assert_eq!((remaining_wait(s(0), s(0)), remaining_wait(s(60), s(30))), (SEND_GRACE, SEND_GRACE));
         assert_eq!((remaining_wait(s(60), s(32)), remaining_wait(s(60), s(40))), (SEND_GRACE - s(4), s(0)));
         let replicas = HashMap::from([(7, vec![1, 2, 3]), (8, vec![2, 3, 4])]);
-        let spare = |gone: &[u64]| can_spare(&replicas, &gone.iter().copied().collect());
+        let spare = |gone: &[u64]| keeps_majorities(&replicas, &gone.iter().copied().collect());
         assert!(spare(&[]) && spare(&[3]) && spare(&[1, 4]) && !spare(&[1, 3]));
-        assert!(!can_spare(&HashMap::from([(7, vec![1, 2])]), &HashSet::from([2])));
+        assert!(!keeps_majorities(&HashMap::from([(7, vec![1, 2])]), &HashSet::from([2])));
     }
 
     #[test]

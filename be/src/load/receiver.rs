@@ -37,7 +37,7 @@ pub struct Receiver {
     writer: Writer,
     buffers: BTreeMap<u64, Buffer>,
     /// Rows received per tablet. The files may hold fewer, because rows with equal keys are merged.
-    taken: BTreeMap<u64, u64>,
+    received_rows: BTreeMap<u64, u64>,
     /// Bytes of rows in memory: those in `buffers`, plus those being written in the background.
     buffered: usize,
     held: Held,
@@ -53,7 +53,7 @@ enum Writer {
         bytes: usize,
     },
     /// A file operation failed, which fails the load.
-    Gone,
+    Failed,
 }
 
 /// Rows of one tablet that are not in a data file yet, in arrival order: first `runs` (spill files), then `batches`.
@@ -82,7 +82,7 @@ impl Receiver {
             schema,
             writer: Writer::Idle(deps.writers.join(&deps.store, transaction, sender)?),
             buffers: BTreeMap::new(),
-            taken: BTreeMap::new(),
+            received_rows: BTreeMap::new(),
             buffered: 0,
             held: deps.memory.hold(),
         })
@@ -91,7 +91,7 @@ impl Receiver {
     /// Accept rows of one tablet, in table column order.
     pub async fn push(&mut self, tablet: u64, batch: RecordBatch) -> Result<()> {
         let bytes = batch_bytes(&batch);
-        *self.taken.entry(tablet).or_default() += batch.num_rows() as u64;
+        *self.received_rows.entry(tablet).or_default() += batch.num_rows() as u64;
         let buffer = self.buffers.entry(tablet).or_default();
         buffer.batches.push(batch);
         buffer.bytes += bytes;
@@ -116,12 +116,12 @@ impl Receiver {
         let memory = self.deps.memory.clone();
         self.with_writer(move |writer, schema| write_files(writer, schema, &memory, work)).await?;
         self.hold(0);
-        let written = self.idle().await?.finish().await?;
+        let written = self.take_writer().await?.finish().await?;
         for (_, rows, bytes) in &written {
             self.deps.metrics.written_rows.inc_by(*rows);
             self.deps.metrics.written_bytes.inc_by(*bytes);
         }
-        let taken = |tablet: u64| self.taken.get(&tablet).copied().unwrap_or_default();
+        let taken = |tablet: u64| self.received_rows.get(&tablet).copied().unwrap_or_default();
         let tablet = |(tablet_id, _, bytes)| v1::TabletWritten {
             tablet_id,
             rows: taken(tablet_id),
@@ -162,7 +162,7 @@ impl Receiver {
 
     /// Write a full tablet buffer to a file in the background.
     async fn write_behind(&mut self, tablet: u64, buffer: Buffer) -> Result<()> {
-        let (mut writer, schema, bytes) = (self.idle().await?, self.schema.clone(), buffer.bytes);
+        let (mut writer, schema, bytes) = (self.take_writer().await?, self.schema.clone(), buffer.bytes);
         let memory = self.deps.memory.clone();
         let write = move || write_files(&mut writer, &schema, &memory, vec![(tablet, buffer)]).map(|()| writer);
         self.writer = Writer::Busy { task: tokio::spawn(blocking(write)), bytes };
@@ -171,21 +171,21 @@ impl Receiver {
 
     /// Waits for the background file write, if any, to finish.
     async fn wait(&mut self) -> Result<()> {
-        let writer = self.idle().await?;
+        let writer = self.take_writer().await?;
         self.writer = Writer::Idle(writer);
         Ok(())
     }
 
     /// Take the writer once it is idle; the caller must put it back.
-    async fn idle(&mut self) -> Result<SenderWriter> {
-        match std::mem::replace(&mut self.writer, Writer::Gone) {
+    async fn take_writer(&mut self) -> Result<SenderWriter> {
+        match std::mem::replace(&mut self.writer, Writer::Failed) {
             Writer::Idle(writer) => Ok(writer),
             Writer::Busy { task, bytes } => {
                 let writer = task.await.map_err(|_| Error::bug("writing a file of a load panicked"))??;
                 self.hold(self.buffered - bytes);
                 Ok(writer)
             }
-            Writer::Gone => Err(Error::cancelled("the load failed before")),
+            Writer::Failed => Err(Error::cancelled("the load failed before")),
         }
     }
 
@@ -194,7 +194,7 @@ impl Receiver {
         &mut self,
         work: impl FnOnce(&mut SenderWriter, &Schema) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (mut writer, schema) = (self.idle().await?, self.schema.clone());
+        let (mut writer, schema) = (self.take_writer().await?, self.schema.clone());
         let (writer, done) = blocking(move || work(&mut writer, &schema).map(|done| (writer, done))).await?;
         self.writer = Writer::Idle(writer);
         Ok(done)

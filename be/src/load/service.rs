@@ -44,7 +44,7 @@ impl TabletsService {
                 Some(write_message::Kind::Open(_)) => {
                     return Err(Error::invalid("only rows may follow the opening of a write"));
                 }
-                None => return Err(gone_on()),
+                None => return Err(excluded_error()),
             };
             whole |= rows.last;
             // Copy the message: it is a slice of a larger buffer, which would stay allocated as long as any of its rows
@@ -56,7 +56,7 @@ impl TabletsService {
             }
         }
         if !whole {
-            return Err(gone_on());
+            return Err(excluded_error());
         }
         receiver.finish().await.map(|tablets| v1::WriteReply { tablets })
     }
@@ -92,7 +92,7 @@ impl TabletsService {
     }
 }
 
-fn gone_on() -> Error {
+fn excluded_error() -> Error {
     Error::cancelled("the sender continued the load without this backend")
 }
 

@@ -62,14 +62,14 @@ pub struct LoadHead {
 }
 
 /// A queue item: rows, or `None` for the end of the load.
-type Next = Option<Arc<Rows>>;
+type QueueItem = Option<Arc<Rows>>;
 
 /// One backend that a load writes to, with its send queue and the task that drains the queue.
 #[derive(Debug)]
 pub struct Target {
     backend: u64,
     /// The send queue. If it closes without a final `None`, the load was aborted.
-    rows: Option<mpsc::Sender<Next>>,
+    rows: Option<mpsc::Sender<QueueItem>>,
     /// Cancelled when the coordinator no longer waits for this backend.
     cancelled: CancellationToken,
     task: JoinHandle<Result<Vec<v1::TabletWritten>>>,
@@ -159,7 +159,11 @@ fn load_aborted() -> Error {
     Error::cancelled("the load was broken off")
 }
 
-async fn receive(deps: &LoadDeps, head: &LoadHead, mut rows: mpsc::Receiver<Next>) -> Result<Vec<v1::TabletWritten>> {
+async fn receive(
+    deps: &LoadDeps,
+    head: &LoadHead,
+    mut rows: mpsc::Receiver<QueueItem>,
+) -> Result<Vec<v1::TabletWritten>> {
     let mut receiver = Receiver::begin_for(deps, head.transaction_id, head.schema.clone(), head.sender)?;
     while let Some(next) = rows.recv().await {
         let Some(rows) = next else { return receiver.finish().await };
@@ -172,7 +176,7 @@ async fn send(
     deps: &LoadDeps,
     head: &LoadHead,
     address: &str,
-    rows: mpsc::Receiver<Next>,
+    rows: mpsc::Receiver<QueueItem>,
     over: &CancellationToken,
     whole: &CancellationToken,
 ) -> Result<Vec<v1::TabletWritten>> {

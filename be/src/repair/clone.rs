@@ -4,7 +4,7 @@
 //! BLAKE3 hash in the tablet's metadata. The old replica is untouched until the new one is complete (see
 //! `tablet::replace`). If a source fails, the next one is tried.
 
-use crate::tablet::replace::{Replacement, check_description};
+use crate::tablet::replace::{Replacement, check_ids_and_version};
 use crate::tablet::{DataFile, TabletMeta, checksum_mismatch};
 use crate::task::{TaskContext, blocking, changed_tablets, stat};
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
@@ -50,7 +50,7 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
     let described = client.describe(v1::DescribeTablet { tablet_id: work.tablet_id }).await;
     let described = described.map_err(|error| status::from_status(&error, &peer))?.into_inner();
     let meta = TabletMeta::decode(&described.meta).context(|| format!("{peer}: description of the tablet"))?;
-    check_description(&meta, work.tablet_id, work.table_id, work.partition_id, work.version)
+    check_ids_and_version(&meta, work.tablet_id, work.table_id, work.partition_id, work.version)
         .context(|| peer.clone())?;
     let files: Vec<DataFile> = meta.files().cloned().collect();
     ctx.progress.set_total(meta.bytes(), files.len() as u64);

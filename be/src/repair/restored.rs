@@ -66,7 +66,7 @@ pub(super) async fn read(
     request: v1::ReadRestoredFiles,
 ) -> Result<impl Stream<Item = Result<v1::FileBytes>>> {
     check_count(request.files.len())?;
-    let files = on_disk(move || Files::named(&store, &request)).await?;
+    let files = on_disk(move || Files::resolve(&store, &request)).await?;
     Ok(stream::try_unfold(files, |mut files| {
         on_disk(move || {
             let data = files.next_message()?;
@@ -84,7 +84,7 @@ struct Files {
 
 impl Files {
     /// Resolves the requested files to paths. Fails on a name that its tablet's metadata does not list.
-    fn named(store: &TabletStore, request: &v1::ReadRestoredFiles) -> Result<Files> {
+    fn resolve(store: &TabletStore, request: &v1::ReadRestoredFiles) -> Result<Files> {
         let mut waiting = VecDeque::new();
         for of_tablet in request.files.chunk_by(|one, next| one.tablet_id == next.tablet_id) {
             let (job, tablet) = (request.job_id, of_tablet[0].tablet_id);

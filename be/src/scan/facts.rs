@@ -26,12 +26,12 @@ pub(super) fn facts(store: &TabletStore, ticket: &v1::ScanTicket) -> Result<v1::
         }
         let tablet = store.find(wanted.tablet_id)?;
         let (meta, _pin) = tablet.pinned(wanted.version, |_| true)?;
-        tablets.push(of_tablet(&tablet, &meta, &ticket.columns)?);
+        tablets.push(tablet_facts(&tablet, &meta, &ticket.columns)?);
     }
     Ok(v1::ScanFacts { tablets })
 }
 
-fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Result<v1::TabletFacts> {
+fn tablet_facts(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Result<v1::TabletFacts> {
     let rows_exact = counts_are_exact(meta);
     let mut all_verified = true;
     let mut found: Vec<Option<Extent>> = vec![None; columns.len()];

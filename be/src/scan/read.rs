@@ -18,16 +18,16 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 /// Maximum rows in a count-only batch (one without columns): larger than any normal batch, but far from overflowing.
-const COUNT_ROWS: u64 = 1 << 30;
+const MAX_COUNT_BATCH_ROWS: u64 = 1 << 30;
 
 /// A scan whose tablets are all available at the requested versions. It holds no thread between batches.
 #[derive(Debug)]
 pub struct Scan {
-    tablets: VecDeque<Wanted>,
+    tablets: VecDeque<PinnedTablet>,
     schema: SchemaRef,
     open: Option<RowReader>,
     /// Rows of the current tablet that are still to be returned in count-only batches (those without columns).
-    counted: u64,
+    count_only_rows: u64,
     /// Rows remaining before the scan's limit.
     left: u64,
     /// The version ranges of the replica whose scan this one resumes; they fix the row order. Single-tablet scans only.
@@ -36,7 +36,7 @@ pub struct Scan {
 
 /// A tablet to read. Its files stay pinned until the scan has finished reading it.
 #[derive(Debug)]
-struct Wanted {
+struct PinnedTablet {
     origin: Arc<dyn Origin>,
     meta: TabletMeta,
     /// The columns to read, by position in the tablet's schema.
@@ -52,7 +52,7 @@ impl Scan {
         if layout.is_some() && ticket.tablets.len() != 1 {
             return Err(Error::invalid("a layout is that of one tablet"));
         }
-        let changed = changed_columns(ticket)?;
+        let changed = altered_schema(ticket)?;
         let mut tablets = VecDeque::with_capacity(ticket.tablets.len());
         let mut schema = None;
         for wanted in &ticket.tablets {
@@ -91,7 +91,7 @@ impl Scan {
             }
             let condition = ticket.condition.as_ref().map(|wanted| Condition::new(wanted, &meta.schema).map(Arc::new));
             let origin = Pinned::origin(store, pin);
-            tablets.push_back(Wanted { origin, meta, columns, condition: condition.transpose()? });
+            tablets.push_back(PinnedTablet { origin, meta, columns, condition: condition.transpose()? });
         }
         let mut schema = schema.unwrap_or_else(ArrowSchema::empty);
         let mut told = HashMap::new();
@@ -109,7 +109,7 @@ impl Scan {
         }
         schema = schema.with_metadata(told);
         let left = if ticket.limit == 0 { u64::MAX } else { ticket.limit };
-        Ok(Scan { tablets, schema: Arc::new(schema), open: None, counted: 0, left, layout })
+        Ok(Scan { tablets, schema: Arc::new(schema), open: None, count_only_rows: 0, left, layout })
     }
 
     /// The schema of every batch; empty if none of the tablets was ever loaded.
@@ -120,7 +120,7 @@ impl Scan {
     /// The next batch, or `None` at the end. Blocking.
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         while self.left > 0 {
-            if self.counted > 0 {
+            if self.count_only_rows > 0 {
                 return self.count().map(Some);
             }
             if let Some(open) = &mut self.open {
@@ -133,9 +133,9 @@ impl Scan {
                 self.left -= batch.num_rows() as u64;
                 return Ok(Some(batch));
             }
-            let Some(Wanted { origin, meta, columns, condition }) = self.tablets.pop_front() else { break };
+            let Some(PinnedTablet { origin, meta, columns, condition }) = self.tablets.pop_front() else { break };
             if columns.is_empty() && condition.is_none() && counts_are_exact(&meta) {
-                self.counted = meta.rows();
+                self.count_only_rows = meta.rows();
                 continue;
             }
             let plan = ReadPlan::build(origin, &meta.schema, &meta.deletes, &columns, self.schema.clone(), condition)?;
@@ -147,9 +147,9 @@ impl Scan {
 
     /// A batch without columns that carries only a row count.
     fn count(&mut self) -> Result<RecordBatch> {
-        let rows = self.counted.min(self.left).min(COUNT_ROWS);
+        let rows = self.count_only_rows.min(self.left).min(MAX_COUNT_BATCH_ROWS);
         self.left -= rows;
-        self.counted -= rows;
+        self.count_only_rows -= rows;
         let options = RecordBatchOptions::new().with_row_count(Some(rows as usize));
         RecordBatch::try_new_with_options(self.schema.clone(), vec![], &options).map_err(from_arrow)
     }
@@ -177,7 +177,7 @@ fn keep_after(meta: &mut TabletMeta, version: u64) -> Result<()> {
 }
 
 /// The table's schema from the ticket, set if ALTER TABLE changed it. A tablet's own copy lags until its next load.
-fn changed_columns(ticket: &v1::ScanTicket) -> Result<Option<Schema>> {
+fn altered_schema(ticket: &v1::ScanTicket) -> Result<Option<Schema>> {
     if ticket.schema.is_empty() {
         return Ok(None);
     }

@@ -57,13 +57,13 @@ struct Entry {
 }
 
 pub(super) struct Writer {
-    bundle: Written,
+    bundle: TempBundle,
     index: Vec<Entry>,
     metas: Vec<u8>,
 }
 
 /// A bundle directory that has not been renamed to its final name yet.
-pub(super) struct Written {
+pub(super) struct TempBundle {
     pub(super) tmp: PathBuf,
     /// The bundle's final path.
     pub(super) path: PathBuf,
@@ -74,7 +74,7 @@ impl Writer {
         let path = job_dir.join(format!("{}-{}-{}", tablets.start(), tablets.end(), run.0));
         let tmp = path.with_extension(TMP_SUFFIX);
         fs::create_dir_all(&tmp).context(|| format!("create directory {}", tmp.display()))?;
-        Ok(Writer { bundle: Written { tmp, path }, index: Vec::new(), metas: Vec::new() })
+        Ok(Writer { bundle: TempBundle { tmp, path }, index: Vec::new(), metas: Vec::new() })
     }
 
     pub(super) fn tablets(&self) -> impl Iterator<Item = (u64, Size)> + use<> {
@@ -100,7 +100,7 @@ impl Writer {
     }
 
     /// Write the bundle's `metas` and `index` files. They are durable only after the file system is synced.
-    pub(super) fn finish(self) -> Result<Written> {
+    pub(super) fn finish(self) -> Result<TempBundle> {
         for (name, bytes) in [(METAS, self.metas), (INDEX, encode(&self.index)?)] {
             let path = self.bundle.tmp.join(name);
             fs::write(&path, bytes).context(|| format!("write {}", path.display()))?;
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn a_bundle_name_encodes_its_tablet_range() {
         let dir = tempfile::tempdir().unwrap();
-        let Written { tmp, path } = Writer::new(dir.path(), &(7..=70), &RunId::new()).unwrap().finish().unwrap();
+        let TempBundle { tmp, path } = Writer::new(dir.path(), &(7..=70), &RunId::new()).unwrap().finish().unwrap();
         assert_eq!(range(path.file_name().unwrap().to_str().unwrap()), Some(7..=70));
         assert_eq!(range(tmp.file_name().unwrap().to_str().unwrap()), None);
         for other in ["part-3.json", "7", "7-x-1", "x-7-1"] {

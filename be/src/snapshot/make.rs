@@ -9,7 +9,7 @@
 //! reported and does not stop the others; the leader picks another replica for it. A missing or wrongly sized file
 //! marks its tablet bad, as in a scan or scrub, so that it is repaired.
 
-use crate::snapshot::bundle::{self, Bundle, Size, TabletSnapshot, Writer, Written};
+use crate::snapshot::bundle::{self, Bundle, Size, TabletSnapshot, TempBundle, Writer};
 use crate::snapshot::{RunId, commit, deleted};
 use crate::tablet::{Disk, TabletStore};
 use crate::task::blocking;
@@ -30,13 +30,13 @@ use std::sync::Arc;
 /// Tablets linked by one blocking call, into one bundle for each data directory.
 const TABLETS_PER_BUNDLE: usize = 64;
 /// Maximum concurrent blocking calls.
-const CALLS: usize = 4;
+const MAX_BLOCKING_CALLS: usize = 4;
 
 pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
     ctx.check()?;
     let v1::MakeSnapshot { job_id: job, mut tablets } = work;
     let mut asked = tablets.clone();
-    let earlier = made_before(ctx, job, &tablets).await?;
+    let earlier = earlier_snapshots(ctx, job, &tablets).await?;
     let mut made: Vec<(u64, Size)> = earlier.values().map(|snapshot| (snapshot.tablet(), snapshot.size())).collect();
     tablets.retain(|tablet| !earlier.contains_key(&tablet.tablet_id));
     tablets.sort_unstable_by_key(|tablet| tablet.tablet_id);
@@ -45,7 +45,7 @@ pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
     let chunks: Vec<Vec<v1::TabletVersion>> = tablets.chunks(TABLETS_PER_BUNDLE).map(<[_]>::to_vec).collect();
     let linked: Vec<Linked> = stream::iter(chunks)
         .map(|tablets| link_all(ctx, job, &run, tablets))
-        .buffer_unordered(CALLS)
+        .buffer_unordered(MAX_BLOCKING_CALLS)
         .try_collect()
         .await?;
     ctx.check()?;
@@ -73,10 +73,10 @@ pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
         tracing::warn!(job, %error, "cannot tell whether DELETEs left any rows in a snapshot");
         false
     });
-    Ok(Output::Snapshot(v1::SnapshotMade { all_deleted, ..answer(&made, failures) }))
+    Ok(Output::Snapshot(v1::SnapshotMade { all_deleted, ..snapshot_summary(&made, failures) }))
 }
 
-fn answer(made: &[(u64, Size)], failures: Vec<v1::TabletFailure>) -> v1::SnapshotMade {
+fn snapshot_summary(made: &[(u64, Size)], failures: Vec<v1::TabletFailure>) -> v1::SnapshotMade {
     let mut sum = Size::default();
     made.iter().for_each(|(_, size)| sum += *size);
     let size = |(tablet_id, size): &(u64, Size)| {
@@ -99,12 +99,12 @@ struct Linked {
     made: Vec<(u64, Size)>,
     failures: Vec<(u64, Error)>,
     /// The written bundles, each with its data directory.
-    bundles: Vec<(PathBuf, Written)>,
+    bundles: Vec<(PathBuf, TempBundle)>,
 }
 
 /// The tablet snapshots that an earlier run of this task made. A bundle that is invalid or has a tablet at another
 /// version is removed, so that its tablets are linked again.
-async fn made_before(
+async fn earlier_snapshots(
     ctx: &TaskContext,
     job: u64,
     tablets: &[v1::TabletVersion],
@@ -183,7 +183,7 @@ struct Writers {
 }
 
 impl Writers {
-    fn on(&mut self, disk: &Disk) -> Result<&mut Writer> {
+    fn for_disk(&mut self, disk: &Disk) -> Result<&mut Writer> {
         match self.open.entry(disk.root().to_owned()) {
             Entry::Occupied(there) => Ok(there.into_mut()),
             Entry::Vacant(room) => {
@@ -197,7 +197,7 @@ fn link_one(store: &TabletStore, tablet: &v1::TabletVersion, writers: &mut Write
     let found = store.find(tablet.tablet_id)?;
     // Pin the files until they are linked, in case compaction replaces them.
     let (meta, _pin) = found.pinned(tablet.version, |_| true)?;
-    if let Err((file, error)) = writers.on(found.disk())?.add(&found.dir(), &meta) {
+    if let Err((file, error)) = writers.for_disk(found.disk())?.add(&found.dir(), &meta) {
         if let Some(file) = file.filter(|_| matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)) {
             // Marks the tablet bad if the file is damaged; the snapshot fails either way.
             let _ = store.check_file(&found, file);

@@ -33,17 +33,17 @@ pub struct Disk {
     trash_bytes: AtomicU64,
     promised_bytes: AtomicU64,
     /// Serializes probes of the directory, which all use the same file.
-    testing: Mutex<()>,
+    probe_lock: Mutex<()>,
 }
 
 /// A guard for space that a restore is about to use; see [`Disk::reserve_space`].
 #[derive(Debug)]
-pub(crate) struct Promise {
+pub(crate) struct SpaceReservation {
     disk: Arc<Disk>,
     bytes: u64,
 }
 
-impl Drop for Promise {
+impl Drop for SpaceReservation {
     fn drop(&mut self) {
         self.disk.promised_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -88,7 +88,7 @@ impl Disk {
             data_bytes: AtomicU64::new(0),
             trash_bytes: AtomicU64::new(0),
             promised_bytes: AtomicU64::new(0),
-            testing: Mutex::default(),
+            probe_lock: Mutex::default(),
         })
     }
 
@@ -137,12 +137,12 @@ impl Disk {
         }
         Err(Error::no_space(format!(
             "{}: add a disk, or check SHOW DATA and SHOW CATALOG RECYCLE BIN for data that is no longer needed",
-            self.describe_room()
+            self.describe_free_space()
         )))
     }
 
     /// Describe the free space, for error messages.
-    pub(crate) fn describe_room(&self) -> String {
+    pub(crate) fn describe_free_space(&self) -> String {
         let (total, available) = self.space();
         let (path, mib) = (self.root().display(), |bytes: u64| bytes >> 20);
         format!(
@@ -161,9 +161,9 @@ impl Disk {
     }
 
     /// Record that a restore is about to write `bytes` here, until the guard drops. Only a hint for disk selection.
-    pub(crate) fn promise(self: &Arc<Disk>, bytes: u64) -> Promise {
+    pub(crate) fn reserve_space(self: &Arc<Disk>, bytes: u64) -> SpaceReservation {
         self.promised_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Promise { disk: Arc::clone(self), bytes }
+        SpaceReservation { disk: Arc::clone(self), bytes }
     }
 
     pub(crate) fn promised_bytes(&self) -> u64 {
@@ -202,7 +202,7 @@ impl Disk {
 
     /// Probe whether the directory is writable and readable, locking it first if that failed earlier. Blocking.
     pub(crate) fn probe(&self) -> Result<()> {
-        let _alone = sync::lock(&self.testing);
+        let _alone = sync::lock(&self.probe_lock);
         let place_of = |claim: &Claim| claim.lock.metadata().map(|held| (held.dev(), held.ino()));
         let held = sync::lock(&self.state).claim.as_ref().map(place_of);
         let Some(held) = held else {

@@ -44,7 +44,7 @@ impl TabletStore {
         if let Some(chosen) = choose(tablet, bytes, &rooms) {
             return Ok(self.disks()[chosen].clone());
         }
-        let full: Vec<String> = self.usable_disks().map(|disk| disk.describe_room()).collect();
+        let full: Vec<String> = self.usable_disks().map(|disk| disk.describe_free_space()).collect();
         let wanted = if bytes == 0 { String::new() } else { format!("tablet {tablet} has {} MiB; ", bytes >> 20) };
         Err(Error::no_space(format!(
             "{wanted}{}: add a disk, or check SHOW DATA and SHOW CATALOG RECYCLE BIN for data that is no longer needed",
@@ -53,7 +53,7 @@ impl TabletStore {
     }
 
     /// The disk with the most free space, for small or temporary files.
-    pub(crate) fn roomiest_disk(&self) -> Result<Arc<Disk>> {
+    pub(crate) fn disk_with_most_free_space(&self) -> Result<Arc<Disk>> {
         self.check_some_disk_works()?;
         let roomiest = self.usable_disks().max_by_key(|disk| disk.space().1);
         roomiest.cloned().ok_or_else(|| Error::unavailable("no data directory of this backend works"))
@@ -75,7 +75,7 @@ impl TabletStore {
     }
 
     /// Probe the usable disks, and take the tablets on failed ones offline. Blocking.
-    pub(crate) fn set_failed_disks_aside(&self) {
+    pub(crate) fn probe_usable_disks(&self) {
         for disk in self.usable_disks() {
             if let Err(error) = disk.probe() {
                 self.fail(disk, &error);

@@ -24,7 +24,7 @@ pub(super) fn write(
     fsx::remove(&extra)?;
     fs::create_dir(&extra).context(|| format!("create {}", extra.display()))?;
     let renamed = renamed(&meta.schema, catalog.unwrap_or(&meta.schema));
-    while let Some(next) = following(rowsets, version) {
+    while let Some(next) = next_rowset(rowsets, version) {
         let name = |file: &str| extra.join(format!("{:010}-{file}", next.to));
         match &renamed {
             Some(target) if !next.files.is_empty() => {
@@ -40,7 +40,7 @@ pub(super) fn write(
 
 /// The next rowset after `version`: the longest that starts at `version + 1`, or else the shortest that spans
 /// `version`. The latter is an empty rowset, or an overwrite, which spans all earlier versions.
-fn following(rowsets: &[Rowset], version: u64) -> Option<&Rowset> {
+fn next_rowset(rowsets: &[Rowset], version: u64) -> Option<&Rowset> {
     let later = || rowsets.iter().filter(|rowset| rowset.to > version);
     let starting = later().filter(|rowset| rowset.from == version + 1).max_by_key(|rowset| rowset.to);
     starting.or_else(|| later().filter(|rowset| rowset.from <= version).min_by_key(|rowset| rowset.to))

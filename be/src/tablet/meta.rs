@@ -147,7 +147,7 @@ impl TabletMeta {
         meta.deletes.retain(|delete| delete.version <= version);
         let mut at = version;
         while at > FIRST_VERSION {
-            let Some((_, Some(last))) = ways.get(&at) else { return Err(self.merged_away(version)) };
+            let Some((_, Some(last))) = ways.get(&at) else { return Err(self.compacted_error(version)) };
             meta.rowsets.push(Rowset { to: at, ..(*last).clone() });
             at = last.from - 1;
         }
@@ -155,7 +155,7 @@ impl TabletMeta {
         Ok(meta)
     }
 
-    fn merged_away(&self, version: u64) -> Error {
+    fn compacted_error(&self, version: u64) -> Error {
         let over = self.rowsets.iter().find(|rowset| rowset.from <= version && version < rowset.to);
         let which =
             over.map_or_else(String::new, |over| format!(": versions {} to {} were merged", over.from, over.to));

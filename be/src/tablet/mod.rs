@@ -27,7 +27,7 @@ mod writer;
 
 pub use coffer_rowset::write as rowset;
 pub use disk::Disk;
-pub(crate) use disk::Promise;
+pub(crate) use disk::SpaceReservation;
 pub use meta::{DataFile, Deletion, Rowset, TabletMeta};
 pub use provenance::Provenance;
 pub(crate) use publish::Histories;

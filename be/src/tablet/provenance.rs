@@ -11,7 +11,7 @@ pub struct Provenance {
     /// The last version that `pieces` describe; 0 if there are no pieces.
     pub(crate) version: u64,
     /// A fingerprint of each of the snapshot's non-empty rowsets and DELETEs, sorted by version.
-    pub(crate) pieces: Vec<Piece>,
+    pub(crate) pieces: Vec<Fingerprint>,
     /// Bytes restored from each source, kept so that a retried task reports the same result.
     pub(crate) downloaded: u64,
     pub(crate) peer_copied: u64,
@@ -20,24 +20,28 @@ pub struct Provenance {
 
 /// The version range and content digest of a rowset or a DELETE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub(crate) struct Fingerprint {
     pub(crate) from: u64,
     pub(crate) to: u64,
     /// 128 bits of a BLAKE3 hash of the rowset's file hashes, or of the DELETE's conditions.
     digest: u128,
 }
 
-impl Piece {
-    pub(crate) fn new(from: u64, to: u64, content: &str) -> Piece {
+impl Fingerprint {
+    pub(crate) fn new(from: u64, to: u64, content: &str) -> Fingerprint {
         let hash = blake3::hash(content.as_bytes());
-        Piece { from, to, digest: hash.as_bytes()[..16].iter().fold(0, |digest, byte| digest << 8 | u128::from(*byte)) }
+        Fingerprint {
+            from,
+            to,
+            digest: hash.as_bytes()[..16].iter().fold(0, |digest, byte| digest << 8 | u128::from(*byte)),
+        }
     }
 }
 
 impl Provenance {
     /// Whether `self` and `other` both reach version `to`, and have the same `pieces` in the range `from..=to`.
     pub(crate) fn agrees(&self, other: &Provenance, from: u64, to: u64) -> bool {
-        let overlaps = |piece: &&Piece| piece.from <= to && from <= piece.to;
+        let overlaps = |piece: &&Fingerprint| piece.from <= to && from <= piece.to;
         to <= self.version.min(other.version)
             && self.pieces.iter().filter(overlaps).eq(other.pieces.iter().filter(overlaps))
     }

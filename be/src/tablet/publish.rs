@@ -51,7 +51,7 @@ pub(crate) struct Histories {
 }
 
 /// A tablet whose new meta is ready to be written.
-struct Step {
+struct TabletUpdate {
     tablet_id: u64,
     tablet: Option<Arc<Tablet>>,
     meta: TabletMeta,
@@ -62,7 +62,7 @@ struct Step {
 enum Planned {
     /// Nothing to do: the tablet already has the version.
     Done,
-    Step(Arc<Disk>, Box<Step>),
+    Step(Arc<Disk>, Box<TabletUpdate>),
 }
 
 impl TabletStore {
@@ -77,7 +77,7 @@ impl TabletStore {
         let _one_at_a_time = sync::lock(self.publishing());
         let mut failures = Vec::new();
         let mut done = Vec::new();
-        let mut disks: BTreeMap<PathBuf, (Arc<Disk>, Vec<Step>)> = BTreeMap::new();
+        let mut disks: BTreeMap<PathBuf, (Arc<Disk>, Vec<TabletUpdate>)> = BTreeMap::new();
         for tablet in &publish.tablets {
             match self.plan(publish, tablet) {
                 Ok(Planned::Done) => done.push(tablet.tablet_id),
@@ -97,7 +97,7 @@ impl TabletStore {
                 Err(error) => failures.extend(ids.into_iter().map(|id| (id, error.clone()))),
             }
         }
-        self.grew(done.iter().copied());
+        self.notify_new_versions(done.iter().copied());
         self.staging().forget(publish.transaction_id, done);
         self.changed();
         failures
@@ -135,7 +135,7 @@ impl TabletStore {
             (Some(tablet), _) => tablet.disk().clone(),
             (None, Some(staged)) => staged.disk.clone(),
             // A version without rows needs no space, so a full disk is acceptable.
-            (None, None) => self.disk_for(wanted.tablet_id, 0).or_else(|_| self.roomiest_disk())?,
+            (None, None) => self.disk_for(wanted.tablet_id, 0).or_else(|_| self.disk_with_most_free_space())?,
         };
         let files = staged.map(|staged| link_staged_files(&disk, publish.transaction_id, wanted.tablet_id, staged));
         let files = files.transpose()?.unwrap_or_default();
@@ -152,10 +152,10 @@ impl TabletStore {
         if publish.schema.past.changes > meta.schema.past.changes {
             meta.schema = publish.schema.clone();
         }
-        Ok(Planned::Step(disk, Box::new(Step { tablet_id: wanted.tablet_id, tablet, meta, replaced })))
+        Ok(Planned::Step(disk, Box::new(TabletUpdate { tablet_id: wanted.tablet_id, tablet, meta, replaced })))
     }
 
-    fn publish_on(&self, disk: &Arc<Disk>, steps: Vec<Step>) -> Result<()> {
+    fn publish_on(&self, disk: &Arc<Disk>, steps: Vec<TabletUpdate>) -> Result<()> {
         let mut batch = fsx::Batch::new();
         for step in &steps {
             let dir = disk.layout().tablet(step.tablet_id);

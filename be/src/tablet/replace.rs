@@ -131,7 +131,7 @@ fn files_by_length(dir: &Path) -> HashMap<u64, Vec<PathBuf>> {
 }
 
 /// Check that `meta` has the expected ids and is at `version` or later.
-pub(crate) fn check_description(
+pub(crate) fn check_ids_and_version(
     meta: &TabletMeta,
     tablet: u64,
     table: u64,
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn a_meta_of_another_tablet_or_version_is_rejected() {
         let meta = TabletMeta::empty(7, 1, 2, schema()).next(vec![]);
-        assert!(check_description(&meta, 7, 1, 2, 2).is_ok());
-        assert_eq!(check_description(&meta, 7, 1, 3, 2).unwrap_err().kind(), ErrorKind::Corrupt);
-        assert_eq!(check_description(&meta, 7, 1, 2, 3).unwrap_err().kind(), ErrorKind::Conflict);
+        assert!(check_ids_and_version(&meta, 7, 1, 2, 2).is_ok());
+        assert_eq!(check_ids_and_version(&meta, 7, 1, 3, 2).unwrap_err().kind(), ErrorKind::Corrupt);
+        assert_eq!(check_ids_and_version(&meta, 7, 1, 2, 3).unwrap_err().kind(), ErrorKind::Conflict);
     }
 }

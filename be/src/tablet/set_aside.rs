@@ -48,7 +48,7 @@ impl SetAside {
 
     /// The tablet's meta at `version`, under the catalog's `schema`. `None` if compaction merged that version away, or
     /// if the version needs a file that is missing or damaged, or a file or DELETE that does not fit `schema`.
-    pub(crate) fn cut(&self, version: u64, schema: &Schema) -> Option<TabletMeta> {
+    pub(crate) fn meta_at(&self, version: u64, schema: &Schema) -> Option<TabletMeta> {
         let same_schema = self.meta.schema == *schema;
         let bad = fs::read_to_string(self.dir.join(BAD)).unwrap_or_default();
         let usable = |rowset: &Rowset| {
@@ -161,7 +161,7 @@ impl TabletStore {
             if *version <= FIRST_VERSION {
                 copy.write_extra(FIRST_VERSION, schema.as_deref());
             } else if self.find(id).is_err_and(|error| error.kind() == ErrorKind::NotFound)
-                && let Some(meta) = schema.as_ref().and_then(|schema| copy.cut(*version, schema))
+                && let Some(meta) = schema.as_ref().and_then(|schema| copy.meta_at(*version, schema))
             {
                 let dir = disk.layout().clones().join(format!("{id}-recovery.{}", fsx::TMP_SUFFIX));
                 build(&copy.dir, &meta, &dir)?;
@@ -260,8 +260,8 @@ mod tests {
                 store.find(TABLET).unwrap().forget_replaced(std::time::Duration::ZERO).unwrap();
             }
             let copy = set_aside(&store);
-            assert_eq!(copy.cut(3, &schema()).map(|meta| meta.rows()), (!expired).then_some(2));
-            assert_eq!(copy.cut(5, &schema()).unwrap().rows(), 1);
+            assert_eq!(copy.meta_at(3, &schema()).map(|meta| meta.rows()), (!expired).then_some(2));
+            assert_eq!(copy.meta_at(5, &schema()).unwrap().rows(), 1);
         }
     }
 
@@ -272,8 +272,8 @@ mod tests {
         let (mut unknown, mut dropped) = (schema(), schema());
         unknown.columns.pop();
         dropped.drop_column(1);
-        assert!(copy.cut(3, &unknown).is_none());
-        assert_eq!(copy.cut(3, &dropped).unwrap().schema, dropped);
+        assert!(copy.meta_at(3, &unknown).is_none());
+        assert_eq!(copy.meta_at(3, &dropped).unwrap().schema, dropped);
     }
 
     #[test]

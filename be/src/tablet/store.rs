@@ -134,7 +134,7 @@ impl TabletStore {
             self.set_bad(disk, id, reason);
             return Ok(None);
         }
-        if let Err(error) = tidy(&dir, &meta) {
+        if let Err(error) = remove_leftovers(&dir, &meta) {
             self.set_bad(disk, id, error.message().to_owned());
             return Ok(None);
         }
@@ -405,13 +405,13 @@ impl TabletStore {
     }
 
     /// Tell compaction that these tablets have a new version.
-    pub(crate) fn grew(&self, tablets: impl IntoIterator<Item = u64>) {
+    pub(crate) fn notify_new_versions(&self, tablets: impl IntoIterator<Item = u64>) {
         sync::lock(&self.grown).extend(tablets);
         self.growth.notify_one();
     }
 
     /// Take the ids of the tablets that got a new version since the last call, waiting until there is at least one.
-    pub(crate) async fn wait_for_growth(&self) -> BTreeSet<u64> {
+    pub(crate) async fn wait_for_new_versions(&self) -> BTreeSet<u64> {
         loop {
             let grown = std::mem::take(&mut *sync::lock(&self.grown));
             if !grown.is_empty() {
@@ -458,7 +458,7 @@ fn still_bad(dir: &Path, meta: &TabletMeta) -> Option<String> {
 
 /// Remove the leftovers of an interrupted publish or compaction from a tablet's directory, and check that no file is
 /// missing.
-fn tidy(dir: &Path, meta: &TabletMeta) -> Result<()> {
+fn remove_leftovers(dir: &Path, meta: &TabletMeta) -> Result<()> {
     let mut missing: HashSet<&str> = meta.files().map(|file| file.name.as_str()).collect();
     let replaced = history::read(dir, meta);
     let files = replaced.iter().flat_map(|replaced| &replaced.rowset.files);

@@ -170,7 +170,7 @@ impl Tablet {
     }
 
     /// The current meta, with its files pinned.
-    pub(crate) fn hold(self: &Arc<Self>) -> (TabletMeta, Pin) {
+    pub(crate) fn pin_current(self: &Arc<Self>) -> (TabletMeta, Pin) {
         let mut history = sync::lock(&self.history);
         let meta = (*self.meta()).clone();
         let files = history.pin(&meta);

@@ -81,7 +81,7 @@ impl Bases {
         let packs = |ids: &[bytes::Bytes]| ids.iter().map(|id| PackId::from_slice(id)).collect::<Result<_>>();
         let rules =
             Rules { unusable: packs(&reuse.unusable_packs)?, sparse: packs(&reuse.sparse_packs)?, round: reuse.round };
-        let spool = Spool { dir: store.roomiest_disk()?.root().to_owned(), ..Spool::default() };
+        let spool = Spool { dir: store.disk_with_most_free_space()?.root().to_owned(), ..Spool::default() };
         let mut bases = Bases { rules, spool, by_tablet: HashMap::new() };
         for part in &reuse.parts {
             bases.read_part(repository, part).await?;

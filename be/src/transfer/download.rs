@@ -18,10 +18,10 @@ use crate::transfer::limits::{
     TINY_FETCH_SLOTS, TINY_FETCHES,
 };
 use crate::transfer::peer::{Peer, Request};
-use crate::transfer::plan::{Fetch, Want, frugal_fetches};
+use crate::transfer::plan::{Fetch, Want, low_waste_fetches};
 use crate::transfer::receive::{Targets, receive};
-use crate::transfer::restored_meta::Wanted;
-use crate::transfer::stage::{Room, Staged, Staging};
+use crate::transfer::restored_meta::TargetMeta;
+use crate::transfer::stage::{FreeSpace, Staged, Staging};
 use crate::transfer::{RunId, blocking, open, or_cancelled, parse_tmp};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
@@ -58,7 +58,7 @@ async fn unfinished(
 ) -> Result<(Vec<v1::RestoreTablet>, v1::Downloaded)> {
     let store = Arc::clone(&ctx.store);
     blocking("restored tablets", move || {
-        remove_half_made(&store, job, &tablets.iter().map(|tablet| tablet.tablet_id).collect())?;
+        remove_partial_tablets(&store, job, &tablets.iter().map(|tablet| tablet.tablet_id).collect())?;
         let (mut open, mut done) = (Vec::new(), v1::Downloaded::default());
         for tablet in tablets {
             match completed_meta(&store, job, &tablet)? {
@@ -71,7 +71,7 @@ async fn unfinished(
     .await
 }
 
-fn remove_half_made(store: &TabletStore, job: u64, tablets: &HashSet<u64>) -> Result<()> {
+fn remove_partial_tablets(store: &TabletStore, job: u64, tablets: &HashSet<u64>) -> Result<()> {
     for disk in store.usable_disks() {
         let folder = disk.layout().restore_job(job);
         fsx::create_dir(&folder)?;
@@ -128,28 +128,32 @@ enum Source {
 }
 
 /// A tablet to restore, with its file list from a manifest record or from a peer backend.
-struct Found {
+struct LocatedTablet {
     target: v1::RestoreTablet,
-    wanted: Wanted,
+    wanted: TargetMeta,
     source: Source,
 }
 
-impl Found {
-    fn in_repository(target: v1::RestoreTablet, record: Arc<TabletRecord>) -> Result<Found> {
-        Ok(Found { wanted: Wanted::from_record(&target, &record)?, target, source: Source::Repository(record) })
+impl LocatedTablet {
+    fn in_repository(target: v1::RestoreTablet, record: Arc<TabletRecord>) -> Result<LocatedTablet> {
+        Ok(LocatedTablet {
+            wanted: TargetMeta::from_record(&target, &record)?,
+            target,
+            source: Source::Repository(record),
+        })
     }
 }
 
 /// A tablet whose files are being fetched.
-struct Begun {
+struct StagingTablet {
     target: v1::RestoreTablet,
     staged: Staged,
     source: Source,
 }
 
 /// Split tablets into batches, to limit both the work lost on a failure and the size of each plan.
-fn batches(found: Vec<Found>) -> Vec<Vec<Found>> {
-    let mut batches: Vec<Vec<Found>> = Vec::new();
+fn batches(found: Vec<LocatedTablet>) -> Vec<Vec<LocatedTablet>> {
+    let mut batches: Vec<Vec<LocatedTablet>> = Vec::new();
     let (mut bytes, mut files) = (0, 0);
     for tablet in found {
         if batches.is_empty() || bytes >= BYTES_PER_BATCH || files >= FILES_PER_BATCH {
@@ -175,7 +179,7 @@ struct Reads {
 }
 
 impl Reads {
-    fn add(&mut self, Begun { target, staged, source }: &Begun) -> Result<()> {
+    fn add(&mut self, StagingTablet { target, staged, source }: &StagingTablet) -> Result<()> {
         let (dir, first) = (self.targets.dirs.len() as u32, self.targets.files.len());
         self.targets.dirs.push(staged.tmp.clone());
         self.targets.files.extend(staged.missing.iter().map(|file| (dir, file.name.as_str().into())));
@@ -221,15 +225,19 @@ impl Downloader<'_> {
     async fn copy(&self, tablets: Vec<v1::RestoreTablet>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
         let mut by_peer: BTreeMap<String, Vec<v1::RestoreTablet>> = BTreeMap::new();
         tablets.into_iter().for_each(|tablet| by_peer.entry(tablet.peer.clone()).or_default().push(tablet));
-        let asked = stream::iter(by_peer).map(|(address, tablets)| self.ask(address, tablets));
+        let asked = stream::iter(by_peer).map(|(address, tablets)| self.describe_on_peer(address, tablets));
         let (found, failed): (Vec<_>, Vec<_>) = asked.buffer_unordered(PEER_STREAMS).unzip().await;
         let mut failed = failed.concat();
-        failed.extend(self.make(found.into_iter().flatten().collect(), done).await?);
+        failed.extend(self.build_tablets(found.into_iter().flatten().collect(), done).await?);
         Ok(failed)
     }
 
     /// Ask the backend at `address` for the metas of `tablets`. Returns the tablets that it can supply, and the rest.
-    async fn ask(&self, address: String, tablets: Vec<v1::RestoreTablet>) -> (Vec<Found>, Vec<v1::RestoreTablet>) {
+    async fn describe_on_peer(
+        &self,
+        address: String,
+        tablets: Vec<v1::RestoreTablet>,
+    ) -> (Vec<LocatedTablet>, Vec<v1::RestoreTablet>) {
         let describe = async {
             let peer = Peer::connect(&address, self.work.job_id)?;
             let metas = peer.describe(tablets.iter().map(|tablet| tablet.tablet_id).collect()).await?;
@@ -242,8 +250,8 @@ impl Downloader<'_> {
         for target in tablets {
             let meta = metas.remove(&target.tablet_id);
             let meta = meta.ok_or_else(|| Error::not_found(format!("it has no tablet {}", target.tablet_id)));
-            match meta.and_then(|meta| Wanted::from_peer(&target, meta)) {
-                Ok(wanted) => found.push(Found { target, wanted, source: Source::Peer(Arc::clone(&peer)) }),
+            match meta.and_then(|meta| TargetMeta::from_peer(&target, meta)) {
+                Ok(wanted) => found.push(LocatedTablet { target, wanted, source: Source::Peer(Arc::clone(&peer)) }),
                 Err(error) => {
                     peer_failed(&address, &error);
                     failed.push(target);
@@ -266,9 +274,9 @@ impl Downloader<'_> {
                 TabletRecord::decode(target.record.clone())
                     .map_err(|error| Error::bug(format!("record of the task: {error}")))?
             };
-            found.push(Found::in_repository(target, Arc::new(record))?);
+            found.push(LocatedTablet::in_repository(target, Arc::new(record))?);
         }
-        self.make(found, done).await?;
+        self.build_tablets(found, done).await?;
         let snapshot = SnapshotId::new(&self.work.label, &self.work.timestamp)?;
         let mut damage = None;
         for name in &self.work.manifests {
@@ -282,12 +290,12 @@ impl Downloader<'_> {
                 records => {
                     for record in records? {
                         for target in unknown.remove(&record.tablet_id).unwrap_or_default() {
-                            found.push(Found::in_repository(target, Arc::clone(&record))?);
+                            found.push(LocatedTablet::in_repository(target, Arc::clone(&record))?);
                         }
                     }
                 }
             }
-            self.make(found, done).await?;
+            self.build_tablets(found, done).await?;
         }
         match unknown.into_values().flatten().min_by_key(|tablet| tablet.source_tablet_id) {
             None => Ok(()),
@@ -303,7 +311,11 @@ impl Downloader<'_> {
     }
 
     /// Fetch the files of the `found` tablets and make them durable. Returns the tablets whose peer backend failed.
-    async fn make(&self, found: Vec<Found>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
+    async fn build_tablets(
+        &self,
+        found: Vec<LocatedTablet>,
+        done: &mut v1::Downloaded,
+    ) -> Result<Vec<v1::RestoreTablet>> {
         let mut left = Vec::new();
         for batch in batches(found) {
             let begun = self.begin(batch).await?;
@@ -312,7 +324,7 @@ impl Downloader<'_> {
             let targets = Arc::new(reads.targets);
             self.read_blobs(&reads.blobs, &targets).await?;
             let failed = self.read_streams(reads.streams.into_values().collect(), &targets).await;
-            let (failed, complete): (Vec<Begun>, Vec<Begun>) =
+            let (failed, complete): (Vec<StagingTablet>, Vec<StagingTablet>) =
                 begun.into_iter().partition(|tablet| failed.contains(&tablet.target.tablet_id));
             left.extend(failed.iter().map(|tablet| tablet.target.clone()));
             for meta in self.finish(complete, failed).await? {
@@ -323,17 +335,17 @@ impl Downloader<'_> {
     }
 
     /// Create the temporary directories and link the files that are available locally.
-    async fn begin(&self, batch: Vec<Found>) -> Result<Vec<Begun>> {
+    async fn begin(&self, batch: Vec<LocatedTablet>) -> Result<Vec<StagingTablet>> {
         let store = Arc::clone(&self.ctx.store);
-        let room = Arc::new(Mutex::new(blocking("disk space", move || Ok(Room::new(&store))).await?));
-        let begin = |Found { target, wanted, source }| {
+        let room = Arc::new(Mutex::new(blocking("disk space", move || Ok(FreeSpace::new(&store))).await?));
+        let begin = |LocatedTablet { target, wanted, source }| {
             let (staging, room) = (self.staging.clone(), Arc::clone(&room));
             blocking("restored directory", move || {
                 let staged = staging.begin(&target, wanted, &room)?;
                 let (bytes, files) = (staged.meta.bytes(), staged.meta.files().count() as u64);
                 staging.ctx.progress.add_total(bytes, files);
                 staging.ctx.progress.add(bytes - staged.missing_bytes, files - staged.missing.len() as u64);
-                Ok(Begun { target, staged, source })
+                Ok(StagingTablet { target, staged, source })
             })
         };
         stream::iter(batch).map(begin).buffered(LOCAL_CHECKS).try_collect().await
@@ -342,7 +354,7 @@ impl Downloader<'_> {
     async fn read_blobs(&self, blobs: &[(PackId, Want)], targets: &Arc<Targets>) -> Result<()> {
         let length = |fetch: &Fetch| fetch.range.end - fetch.range.start;
         let (tiny, others): (Vec<Fetch>, Vec<Fetch>) =
-            frugal_fetches(blobs).into_iter().partition(|fetch| length(fetch) <= TINY_FETCH_BYTES);
+            low_waste_fetches(blobs).into_iter().partition(|fetch| length(fetch) <= TINY_FETCH_BYTES);
         let all = |fetches: Vec<Fetch>, slots: &'static Semaphore, at_once| {
             let reads = stream::iter(fetches).map(move |fetch| self.read_range(fetch, slots, targets));
             reads.buffer_unordered(at_once).try_collect::<()>()
@@ -388,12 +400,12 @@ impl Downloader<'_> {
     }
 
     /// Rename the `complete` tablets to their final names, and remove the `failed` ones.
-    async fn finish(&self, complete: Vec<Begun>, failed: Vec<Begun>) -> Result<Vec<TabletMeta>> {
+    async fn finish(&self, complete: Vec<StagingTablet>, failed: Vec<StagingTablet>) -> Result<Vec<TabletMeta>> {
         let staging = self.staging.clone();
         let finished = blocking("restored metas", move || {
             failed.iter().try_for_each(|tablet| fsx::remove(&tablet.staged.tmp))?;
             let (mut batches, mut metas) = (BTreeMap::new(), Vec::new());
-            for Begun { mut staged, source, .. } in complete {
+            for StagingTablet { mut staged, source, .. } in complete {
                 let (fetched, reused) = (staged.missing_bytes, staged.meta.bytes() - staged.missing_bytes);
                 let provenance = staged.meta.provenance.get_or_insert_default();
                 provenance.reused = reused;

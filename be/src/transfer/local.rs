@@ -33,7 +33,7 @@ impl Donor {
 
     fn healthy(store: &TabletStore, id: u64) -> Option<Donor> {
         let tablet = store.tablet(id)?;
-        let (meta, pin) = tablet.hold();
+        let (meta, pin) = tablet.pin_current();
         let replaced = tablet.replaced_rowsets();
         let by_hash = by_hash(replaced.iter().flat_map(|rowset| &rowset.files).chain(meta.files()));
         Some(Donor { disk: tablet.disk().clone(), meta, by_hash, pin: Some(pin) })

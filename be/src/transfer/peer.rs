@@ -26,7 +26,7 @@ pub(super) struct Peer {
     timeout: Duration,
     /// The first connection-level error. Later fetches return it at once, so that a dead peer costs one timeout instead
     /// of one per stream.
-    lost: OnceLock<Error>,
+    connection_error: OnceLock<Error>,
 }
 
 /// The files to fetch in one stream.
@@ -53,10 +53,16 @@ impl Request {
 impl Peer {
     pub(super) fn connect(address: &str, job: u64) -> Result<Peer> {
         let client = ReplicasClient::new(channel::connect(address)?).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        Ok(Peer { name: format!("backend {address}"), job, client, timeout: PEER_TIMEOUT, lost: OnceLock::new() })
+        Ok(Peer {
+            name: format!("backend {address}"),
+            job,
+            client,
+            timeout: PEER_TIMEOUT,
+            connection_error: OnceLock::new(),
+        })
     }
 
-    async fn in_time<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T> {
+    async fn with_timeout<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T> {
         let late = |_| Error::timeout(format!("{} sent no message for {} s", self.name, self.timeout.as_secs()));
         let answer = tokio::time::timeout(self.timeout, call).await.map_err(late)?;
         answer.map_err(|error| status::from_status(&error, &self.name))
@@ -66,10 +72,10 @@ impl Peer {
     pub(super) async fn describe(&self, tablet_ids: Vec<u64>) -> Result<HashMap<u64, TabletMeta>> {
         let (mut client, most) = (self.client.clone(), tablet_ids.len());
         let request = v1::DescribeRestoredTablets { job_id: self.job, tablet_ids };
-        let mut answers = self.in_time(client.describe_restored(request)).await?.into_inner();
+        let mut answers = self.with_timeout(client.describe_restored(request)).await?.into_inner();
         let mut metas = HashMap::new();
         for _ in 0..most {
-            let Some(described) = self.in_time(answers.message()).await? else { break };
+            let Some(described) = self.with_timeout(answers.message()).await? else { break };
             let meta = TabletMeta::decode(&described.meta)?;
             metas.insert(meta.tablet_id, meta);
         }
@@ -80,7 +86,7 @@ impl Peer {
     pub(super) async fn fetch(&self, request: &Request, targets: Arc<Targets>, progress: ProgressSink) -> Result<()> {
         // `acquire` fails only on a closed semaphore, and this one is never closed.
         let _slot = PEER_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
-        if let Some(error) = self.lost.get() {
+        if let Some(error) = self.connection_error.get() {
             return Err(error.clone());
         }
         let sink = Sink::new(format!("the stream from {}", self.name), 0, request.wants.clone(), targets, progress);
@@ -88,7 +94,7 @@ impl Peer {
         if let Some(error) =
             outcome.as_ref().err().filter(|error| !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound))
         {
-            self.lost.get_or_init(|| error.clone());
+            self.connection_error.get_or_init(|| error.clone());
         }
         outcome
     }
@@ -96,9 +102,9 @@ impl Peer {
     async fn stream_into(&self, sink: Sink, request: &Request) -> Result<()> {
         let mut client = self.client.clone();
         let read = v1::ReadRestoredFiles { job_id: self.job, files: request.files.clone() };
-        let answers = self.in_time(client.read_restored(read)).await?.into_inner();
+        let answers = self.with_timeout(client.read_restored(read)).await?.into_inner();
         let body = stream::try_unfold((answers, request.bytes), |(mut answers, left)| async move {
-            let Some(v1::FileBytes { data }) = self.in_time(answers.message()).await? else { return Ok(None) };
+            let Some(v1::FileBytes { data }) = self.with_timeout(answers.message()).await? else { return Ok(None) };
             match left.checked_sub(data.len() as u64) {
                 Some(left) => Ok(Some((data, (answers, left)))),
                 None => Err(Error::corrupt(format!("{} sent more bytes than the files have", self.name))),

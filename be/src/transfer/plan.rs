@@ -52,7 +52,7 @@ pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
 }
 
 /// Like [`fetches`], but reads across only the smallest gaps, since gaps hold blobs that other backends download.
-pub(super) fn frugal_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
+pub(super) fn low_waste_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
     let exact = joined(wants.iter().copied(), 0);
     let neighbours = exact.windows(2).filter(|pair| pair[0].pack == pair[1].pack);
     let gaps = neighbours.filter_map(|pair| pair[1].range.start.checked_sub(pair[0].range.end));
@@ -140,7 +140,7 @@ mod tests {
         let pack = PackId::random(PackPrefix::random(), 0);
         let requests = |count: u64, length: u64, gap: u64| {
             let wants: Vec<_> = (0..count).map(|n| (pack, want(n * (length + gap), length, n as usize))).collect();
-            frugal_fetches(&wants).len()
+            low_waste_fetches(&wants).len()
         };
         assert_eq!(requests(10, 1_000, 30), 1);
         assert_eq!(requests(10, 1_000, 2_000), 10);

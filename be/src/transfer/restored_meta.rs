@@ -1,8 +1,8 @@
 //! Builds the meta of a restored tablet, from a manifest record or a peer's meta. Pure.
 
 use crate::tablet::layout::META;
-use crate::tablet::provenance::Piece;
-use crate::tablet::replace::check_description;
+use crate::tablet::provenance::Fingerprint;
+use crate::tablet::replace::check_ids_and_version;
 use crate::tablet::{DataFile, Deletion, Provenance, Rowset, TabletMeta};
 use coffer_proto::v1;
 use coffer_repo::{DeleteRecord, RowsetRecord, TabletRecord};
@@ -13,7 +13,7 @@ use coffer_table::schema::RestoreSchema;
 use std::collections::HashSet;
 
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct TargetMeta {
     pub(super) meta: TabletMeta,
     /// The schema to convert the files to, if they need conversion.
     pub(super) convert_to: Option<Schema>,
@@ -34,22 +34,22 @@ fn schemas(target: &v1::RestoreTablet) -> Result<(Schema, Option<Schema>)> {
     }
 }
 
-impl Wanted {
-    pub(super) fn from_record(target: &v1::RestoreTablet, record: &TabletRecord) -> Result<Wanted> {
+impl TargetMeta {
+    pub(super) fn from_record(target: &v1::RestoreTablet, record: &TabletRecord) -> Result<TargetMeta> {
         let (schema, convert_to) = schemas(target)?;
         let mut meta = new_meta(target, schema, record).context(|| name_of(target))?;
         meta.provenance = Some(Box::new(Provenance { source_key: target.source_key, ..provenance_of(&meta)? }));
-        Ok(Wanted { meta, convert_to, converted: false })
+        Ok(TargetMeta { meta, convert_to, converted: false })
     }
 
-    pub(super) fn from_peer(target: &v1::RestoreTablet, meta: TabletMeta) -> Result<Wanted> {
+    pub(super) fn from_peer(target: &v1::RestoreTablet, meta: TabletMeta) -> Result<TargetMeta> {
         let (schema, convert_to) = schemas(target)?;
-        check_description(&meta, target.tablet_id, target.table_id, target.partition_id, target.version)?;
+        check_ids_and_version(&meta, target.tablet_id, target.table_id, target.partition_id, target.version)?;
         if meta.version != target.version || meta.schema != *convert_to.as_ref().unwrap_or(&schema) {
             return Err(Error::conflict(format!("its tablet {} has another version or schema", meta.tablet_id)));
         }
         check_file_names(&meta)?;
-        Ok(Wanted { meta, convert_to: None, converted: convert_to.is_some() })
+        Ok(TargetMeta { meta, convert_to: None, converted: convert_to.is_some() })
     }
 }
 
@@ -58,11 +58,11 @@ pub(super) fn provenance_of(meta: &TabletMeta) -> Result<Provenance> {
     let mut pieces = Vec::new();
     for rowset in meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty()) {
         let hashes: String = rowset.files.iter().map(|file| file.blake3.as_str()).collect();
-        pieces.push(Piece::new(rowset.from, rowset.to, &hashes));
+        pieces.push(Fingerprint::new(rowset.from, rowset.to, &hashes));
     }
     for Deletion { version, predicate } in &meta.deletes {
         let text = serde_json::to_string(predicate).map_err(|error| Error::bug(format!("write a DELETE: {error}")))?;
-        pieces.push(Piece::new(*version, *version, &text));
+        pieces.push(Fingerprint::new(*version, *version, &text));
     }
     pieces.sort_unstable();
     Ok(Provenance { version: meta.version, pieces, ..Provenance::default() })

@@ -4,10 +4,10 @@ use crate::snapshot::RunId;
 use crate::sync;
 use crate::tablet::convert::convert;
 use crate::tablet::layout::meta_file;
-use crate::tablet::{DataFile, Disk, Promise, TabletMeta, TabletStore};
+use crate::tablet::{DataFile, Disk, SpaceReservation, TabletMeta, TabletStore};
 use crate::task::TaskContext;
 use crate::transfer::local::{Donor, LocalFile, Search};
-use crate::transfer::restored_meta::{Wanted, name_of};
+use crate::transfer::restored_meta::{TargetMeta, name_of};
 use crate::transfer::verified;
 use coffer_proto::v1;
 use coffer_rowset::{Directory, has_wider_column};
@@ -41,12 +41,17 @@ pub(super) struct Staged {
     disk: Arc<Disk>,
     convert_to: Option<Schema>,
     /// Reserves the tablet's space on its disk, as a hint to other batches.
-    _promise: Promise,
+    _promise: SpaceReservation,
 }
 
 impl Staging {
     /// Create the tablet's temporary directory, and link the files that can be reused from local tablets.
-    pub(super) fn begin(&self, target: &v1::RestoreTablet, wanted: Wanted, room: &Mutex<Room>) -> Result<Staged> {
+    pub(super) fn begin(
+        &self,
+        target: &v1::RestoreTablet,
+        wanted: TargetMeta,
+        room: &Mutex<FreeSpace>,
+    ) -> Result<Staged> {
         let donors = Donor::open(&self.ctx.store, &target.donor_tablet_ids);
         let original = (self.same_lineage && !wanted.converted).then_some(target.source_tablet_id);
         let search = Search { ctx: &self.ctx, donors: &donors, original, standby: self.standby };
@@ -100,7 +105,11 @@ fn has_wider_file(dir: &Path, meta: &TabletMeta) -> Result<bool> {
 }
 
 /// Reserve space on the disk where most bytes can be hard-linked, or failing that on the disk with the most space.
-fn choose_disk(meta: &TabletMeta, local: &HashMap<String, LocalFile>, room: &mut Room) -> Result<(Arc<Disk>, Promise)> {
+fn choose_disk(
+    meta: &TabletMeta,
+    local: &HashMap<String, LocalFile>,
+    room: &mut FreeSpace,
+) -> Result<(Arc<Disk>, SpaceReservation)> {
     let mut linkable: BTreeMap<&Path, (u64, &Arc<Disk>)> = BTreeMap::new();
     for (file, LocalFile { disk, .. }) in meta.files().filter_map(|file| Some((file, local.get(&file.name)?))) {
         linkable.entry(disk.root()).or_insert((0, disk)).0 += file.bytes;
@@ -119,26 +128,28 @@ fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Each disk, its free bytes minus this batch's planned writes, and the bytes that other batches have reserved.
-pub(super) struct Room {
+pub(super) struct FreeSpace {
     disks: Vec<(Arc<Disk>, u64, u64)>,
 }
 
-impl Room {
-    pub(super) fn new(store: &TabletStore) -> Room {
-        Room { disks: store.usable_disks().map(|disk| (disk.clone(), disk.room(), disk.promised_bytes())).collect() }
+impl FreeSpace {
+    pub(super) fn new(store: &TabletStore) -> FreeSpace {
+        FreeSpace {
+            disks: store.usable_disks().map(|disk| (disk.clone(), disk.room(), disk.promised_bytes())).collect(),
+        }
     }
 
     /// Reserve `bytes` on the disk `wanted`, if they fit.
-    fn take_on(&mut self, wanted: &Arc<Disk>, bytes: u64) -> Option<(Arc<Disk>, Promise)> {
+    fn take_on(&mut self, wanted: &Arc<Disk>, bytes: u64) -> Option<(Arc<Disk>, SpaceReservation)> {
         let (disk, left, _) =
             self.disks.iter_mut().find(|(disk, left, _)| Arc::ptr_eq(disk, wanted) && *left >= bytes)?;
         *left -= bytes;
-        Some((disk.clone(), disk.promise(bytes)))
+        Some((disk.clone(), disk.reserve_space(bytes)))
     }
 
     /// Reserve `bytes` on the disk with the most space left. Reservations of other batches affect the choice but never
     /// cause a failure, because some of those bytes may already be written.
-    fn take(&mut self, bytes: u64) -> Result<(Arc<Disk>, Promise)> {
+    fn take(&mut self, bytes: u64) -> Result<(Arc<Disk>, SpaceReservation)> {
         let best =
             |(_, left, promised): &&mut (Arc<Disk>, u64, u64)| (*left >= bytes, left.saturating_sub(*promised), *left);
         let Some((disk, left, _)) = self.disks.iter_mut().max_by_key(best) else {
@@ -151,6 +162,6 @@ impl Room {
             )));
         }
         *left -= bytes;
-        Ok((disk.clone(), disk.promise(bytes)))
+        Ok((disk.clone(), disk.reserve_space(bytes)))
     }
 }

@@ -69,11 +69,11 @@ pub(super) fn spans<'a>(wanted: &'a TabletMeta, donor: &'a TabletMeta, same_line
             donor.deletes.iter().filter(|delete| !by_provenance && delete.version <= wanted.version).collect();
         Some(Span { replaced, taken, deletes, by_provenance })
     };
-    cut(wanted, donor).into_iter().filter_map(span).collect()
+    span_ranges(wanted, donor).into_iter().filter_map(span).collect()
 }
 
 /// Split the versions into the smallest ranges that no rowset of either tablet, or of the original snapshot, crosses.
-fn cut(wanted: &TabletMeta, donor: &TabletMeta) -> Vec<(u64, u64)> {
+fn span_ranges(wanted: &TabletMeta, donor: &TabletMeta) -> Vec<(u64, u64)> {
     let pieces = wanted.provenance.iter().flat_map(|provenance| &provenance.pieces).map(|piece| (piece.from, piece.to));
     let rowsets = occupied(wanted).chain(occupied(donor)).map(|rowset| (rowset.from, rowset.to));
     let mut ranges: Vec<(u64, u64)> = rowsets.chain(pieces).collect();

@@ -64,14 +64,14 @@ pub(super) async fn upload(
         } else {
             work.pack_target_bytes
         },
-        notes: UploadCheckpoint::read(local.notes.clone()).await,
+        checkpoint: UploadCheckpoint::read(local.checkpoint.clone()).await,
     };
-    let Sent { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
+    let UploadedPacks { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
     uploader.manifest(&written, &local.spool).await?;
     uploader.check(&written, &packs).await?;
     let packs = packs.len() as u64;
     let counts = written.counts;
-    let uploaded = Done {
+    let uploaded = SavedResult {
         request: local.request,
         manifest: written.name,
         manifest_bytes: written.bytes,
@@ -88,15 +88,15 @@ pub(super) async fn upload(
 }
 
 #[derive(Clone, Copy)]
-struct Stored {
+struct StoredPack {
     id: PackId,
     bytes: u64,
 }
 
 /// The packs of a task, and the manifest part that is still to be uploaded.
-struct Sent {
+struct UploadedPacks {
     written: WrittenPart,
-    packs: Vec<Stored>,
+    packs: Vec<StoredPack>,
     new_bytes: u64,
 }
 
@@ -108,13 +108,13 @@ struct Uploader<'a> {
     part: u32,
     prefix: PackPrefix,
     target: u64,
-    notes: UploadCheckpoint,
+    checkpoint: UploadCheckpoint,
     bases: Option<Arc<Bases>>,
 }
 
 impl Uploader<'_> {
     /// Upload the packs of all tablets and write the manifest part to `spool`.
-    async fn tablets(&self, tablets: &[u64], spool: &Path) -> Result<Sent> {
+    async fn tablets(&self, tablets: &[u64], spool: &Path) -> Result<UploadedPacks> {
         let snapshots = self.find(tablets).await?;
         let mut size = Size::default();
         for snapshot in &snapshots {
@@ -149,7 +149,7 @@ impl Uploader<'_> {
             .await?;
         }
         let written = blocking("manifest", move || writer.finish().map(|(written, _)| written)).await?;
-        Ok(Sent { written, packs, new_bytes })
+        Ok(UploadedPacks { written, packs, new_bytes })
     }
 
     async fn find(&self, tablets: &[u64]) -> Result<Vec<TabletSnapshot>> {
@@ -158,9 +158,9 @@ impl Uploader<'_> {
     }
 
     /// Upload the new files of these tablets and record their locations. Also returns the packs.
-    async fn batch(&self, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<Stored>)> {
+    async fn batch(&self, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<StoredPack>)> {
         let from = &sources;
-        let places: Vec<(Stored, Vec<(FileAt, u64)>)> = stream::iter(source::packs(from, self.target))
+        let places: Vec<(StoredPack, Vec<(FileAt, u64)>)> = stream::iter(source::packs(from, self.target))
             .map(|pack| self.pack(from, pack))
             .buffer_unordered(PACKS_PER_TASK)
             .try_collect()
@@ -175,24 +175,24 @@ impl Uploader<'_> {
     }
 
     /// Upload one pack unless an earlier attempt stored it. Returns the pack and the offsets of its files.
-    async fn pack(&self, sources: &[Source], pack: Vec<FileAt>) -> Result<(Stored, Vec<(FileAt, u64)>)> {
+    async fn pack(&self, sources: &[Source], pack: Vec<FileAt>) -> Result<(StoredPack, Vec<(FileAt, u64)>)> {
         let files = pack.iter().map(|at| source::pack_file(sources, *at)).collect::<Result<Vec<PackFile>>>()?;
         let content = checkpoint::pack_digest(&files);
         let id = match self.stored(&content, &files).await? {
             Some(id) => id,
             None => {
                 let id = self.send_pack(sources, &pack, &files).await?;
-                self.notes.add(content, id).await;
+                self.checkpoint.add(content, id).await;
                 id
             }
         };
         let places = pack.into_iter().zip(entries(&files)).map(|(at, entry)| (at, entry.offset)).collect();
-        Ok((Stored { id, bytes: packed_bytes(&files) }, places))
+        Ok((StoredPack { id, bytes: packed_bytes(&files) }, places))
     }
 
     /// The pack with this content that an earlier attempt stored, if it still exists.
     async fn stored(&self, content: &Checksum, files: &[PackFile]) -> Result<Option<PackId>> {
-        let Some(id) = self.notes.find(content) else { return Ok(None) };
+        let Some(id) = self.checkpoint.find(content) else { return Ok(None) };
         let is_there = Policy::STORE.run(|| self.repository.has_pack(&id, packed_bytes(files))).await?;
         if is_there {
             self.ctx.progress.add(files.iter().map(|file| file.bytes).sum(), files.len() as u64);
@@ -265,7 +265,7 @@ impl Uploader<'_> {
 
     /// Check that the manifest part and all packs still exist: files written while the repository was unmounted are
     /// hidden once it is remounted. On failure, the next attempt uploads what is missing.
-    async fn check(&self, manifest: &WrittenPart, packs: &[Stored]) -> Result<()> {
+    async fn check(&self, manifest: &WrittenPart, packs: &[StoredPack]) -> Result<()> {
         let packs: Vec<(PackId, u64)> = packs.iter().map(|pack| (pack.id, pack.bytes)).collect();
         self.repository.check_there().await?;
         let (has_manifest, missing) = futures::try_join!(
@@ -349,13 +349,13 @@ struct LocalPart {
     request: Checksum,
     path: PathBuf,
     /// The checkpoint file of stored packs.
-    notes: PathBuf,
+    checkpoint: PathBuf,
     /// The temporary file that holds the manifest part until it is uploaded; the part's name is known only at the end.
     spool: PathBuf,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Done {
+struct SavedResult {
     request: Checksum,
     manifest: String,
     manifest_bytes: u64,
@@ -368,9 +368,10 @@ struct Done {
     reused_bytes: u64,
 }
 
-impl Done {
+impl SavedResult {
     fn into_message(self) -> v1::Uploaded {
-        let Done { request: _, manifest, manifest_bytes, tablets, blobs, bytes, packs, rows, reused_bytes } = self;
+        let SavedResult { request: _, manifest, manifest_bytes, tablets, blobs, bytes, packs, rows, reused_bytes } =
+            self;
         v1::Uploaded { manifest, manifest_bytes, tablets, blobs, bytes, packs, rows, reused_bytes }
     }
 }
@@ -387,7 +388,7 @@ impl LocalPart {
             hasher.update(&tablet.to_le_bytes());
         }
         let (spool, notes) = (RunId::new().tmp(&path), path.with_extension("packs"));
-        Ok(LocalPart { request: Checksum::finish(&hasher), path, notes, spool })
+        Ok(LocalPart { request: Checksum::finish(&hasher), path, checkpoint: notes, spool })
     }
 
     /// The result of an earlier run of the same task, if its manifest part is still in the repository.
@@ -399,13 +400,13 @@ impl LocalPart {
         });
         let Some(bytes) = read.await? else { return Ok(None) };
         // An unreadable result was truncated by a crash, so upload again.
-        let Ok(done) = serde_json::from_slice::<Done>(&bytes) else { return Ok(None) };
+        let Ok(done) = serde_json::from_slice::<SavedResult>(&bytes) else { return Ok(None) };
         let valid = done.request == self.request
             && repository.has_manifest(snapshot, &done.manifest, done.manifest_bytes).await?;
         Ok(valid.then(|| done.into_message()))
     }
 
-    async fn finish(&self, done: &Done) -> Result<()> {
+    async fn finish(&self, done: &SavedResult) -> Result<()> {
         let bytes = serde_json::to_vec(done).map_err(|error| Error::bug(format!("write JSON: {error}")))?;
         let (path, spool) = (self.path.clone(), self.spool.clone());
         blocking("upload result", move || {

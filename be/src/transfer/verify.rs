@@ -22,8 +22,8 @@ async fn check(ctx: &TaskContext, work: v1::CheckPacks) -> Result<v1::PacksCheck
     let packs: Vec<PackContents> = serde_json::from_str(&work.packs).map_err(unreadable)?;
     let repository = open(ctx, work.storage.as_ref(), &work.repository).await?;
     let damage = match work.check() {
-        PackCheck::Quick => return find_suspects(ctx, &repository, packs, Depth::Quick).await,
-        PackCheck::Full => return find_suspects(ctx, &repository, packs, Depth::Full).await,
+        PackCheck::Quick => return find_failing_packs(ctx, &repository, packs, Depth::Quick).await,
+        PackCheck::Full => return find_failing_packs(ctx, &repository, packs, Depth::Full).await,
         PackCheck::Diagnose => repository.examine(packs).await?,
         PackCheck::Repair => {
             repair(ctx, &repository, &packs, serde_json::from_str(&work.damage).map_err(unreadable)?).await?
@@ -33,7 +33,7 @@ async fn check(ctx: &TaskContext, work: v1::CheckPacks) -> Result<v1::PacksCheck
     Ok(v1::PacksChecked { suspects: Vec::new(), damage })
 }
 
-async fn find_suspects(
+async fn find_failing_packs(
     ctx: &TaskContext,
     repository: &Repository,
     packs: Vec<PackContents>,
@@ -60,7 +60,8 @@ async fn repair(
     let mut remaining = Vec::new();
     for (pack, mut found) in damaged {
         let store = Arc::clone(&ctx.store);
-        let spool = blocking("repair", move || Ok(tempfile::tempfile_in(store.roomiest_disk()?.root())?)).await?;
+        let spool =
+            blocking("repair", move || Ok(tempfile::tempfile_in(store.disk_with_most_free_space()?.root())?)).await?;
         match repository.rebuild_pack(pack, &found, &sources, spool).await {
             Ok(true) => remaining.extend(repository.diagnose(pack).await?),
             Ok(false) => remaining.push(found),

@@ -74,7 +74,7 @@ impl Service {
             sent.inc_by(chunk.data.len() as u64);
             chunk
         });
-        Ok(running.answers(chunks))
+        Ok(running.into_responses(chunks))
     }
 
     async fn write(&self, mut messages: Messages<v1::WriteObject>) -> Result<Messages<v1::WriteAnswer>, Status> {
@@ -90,7 +90,7 @@ impl Service {
         };
         let (ready, asked) = oneshot::channel();
         let put = running.run(self.clone().write_body(Incoming { open, messages, ready, permit }));
-        Ok(running.answers(progress(put.boxed(), asked)))
+        Ok(running.into_responses(put_responses(put.boxed(), asked)))
     }
 
     async fn read_body(&self, request: v1::ReadRequest) -> Result<ByteStream> {
@@ -127,7 +127,7 @@ struct Incoming {
 
 /// The response stream of a put: `Ready`, then `Done`. Polling the stream drives the put, so the put is cancelled when
 /// the client disconnects.
-fn progress(
+fn put_responses(
     put: BoxFuture<'static, Result<ObjectInfo>>,
     asked: oneshot::Receiver<()>,
 ) -> impl Stream<Item = Result<v1::WriteAnswer>> + Send {

@@ -5,7 +5,7 @@
 //! is only printed; wrong rows fail the command.
 
 use crate::cli::BrokerLoadArgs;
-use crate::common::{self, Wanted, median};
+use crate::common::{self, Target, median};
 use crate::files::Files;
 use crate::report;
 use coffer_ctl::UpArgs;
@@ -80,7 +80,7 @@ async fn measure(args: &BrokerLoadArgs, home: &Home, state: &State) -> Result<()
     report::target(
         "speed of Broker Load / faster stream loads",
         report::time_ratio(faster, broker),
-        Wanted::AtLeast(1.0),
+        Target::AtLeast(1.0),
     );
     Ok(())
 }

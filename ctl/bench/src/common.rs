@@ -22,23 +22,23 @@ const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const STABLE_MEMORY_BYTES: u64 = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Wanted {
+pub(crate) enum Target {
     AtMost(f64),
     AtLeast(f64),
 }
 
-impl Wanted {
+impl Target {
     pub(crate) fn holds(self, ratio: f64) -> bool {
         match self {
-            Wanted::AtMost(bound) => ratio <= bound,
-            Wanted::AtLeast(bound) => ratio >= bound,
+            Target::AtMost(bound) => ratio <= bound,
+            Target::AtLeast(bound) => ratio >= bound,
         }
     }
 
     pub(crate) fn shown(self) -> String {
         match self {
-            Wanted::AtMost(bound) => format!("at most {bound}"),
-            Wanted::AtLeast(bound) => format!("at least {bound}"),
+            Target::AtMost(bound) => format!("at most {bound}"),
+            Target::AtLeast(bound) => format!("at least {bound}"),
         }
     }
 }

@@ -6,7 +6,7 @@
 mod writer;
 
 use crate::cli::{CutoverArgs, Size};
-use crate::common::{self, Wanted, mebibytes};
+use crate::common::{self, Target, mebibytes};
 use crate::{report, rows};
 use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
@@ -80,9 +80,9 @@ impl Stage<'_> {
         report::target(
             "pause / first pass, large",
             report::time_ratio(&large.pause, &large.first_pass),
-            Wanted::AtMost(0.1),
+            Target::AtMost(0.1),
         );
-        report::target("pause, large / small", report::time_ratio(&large.pause, &small.pause), Wanted::AtMost(2.0));
+        report::target("pause, large / small", report::time_ratio(&large.pause, &small.pause), Target::AtMost(2.0));
         Ok(())
     }
 

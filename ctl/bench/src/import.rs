@@ -5,7 +5,7 @@
 //! rows. A missed performance target is only printed; a copy with wrong rows fails the command.
 
 use crate::cli::ImportBenchArgs;
-use crate::common::{self, Wanted, mebibytes};
+use crate::common::{self, Target, mebibytes};
 use crate::report;
 use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
@@ -137,13 +137,13 @@ impl Stage<'_> {
         report::times("cofferctl import, with its comparison", &imports);
         if !dumps.is_empty() {
             report::times("mariadb-dump | mariadb", &dumps);
-            report::target("times as fast", report::time_ratio(&dumps, &imports), Wanted::AtLeast(3.0));
+            report::target("times as fast", report::time_ratio(&dumps, &imports), Target::AtLeast(3.0));
         }
         if peak == 0 {
             return Err(Error::unavailable("the import did not report its memory; /proc is needed"));
         }
         let what = format!("peak memory of the import in MiB ({})", mebibytes(peak));
-        report::target(&what, report::ratio(peak, 1 << 20), Wanted::AtMost(MAX_MEMORY_MIB));
+        report::target(&what, report::ratio(peak, 1 << 20), Target::AtMost(MAX_MEMORY_MIB));
         Ok(())
     }
 

@@ -7,7 +7,7 @@
 mod stage;
 
 use crate::cli::ProtectionArgs;
-use crate::common::{self, Wanted};
+use crate::common::{self, Target};
 use crate::cpu::Cpu;
 use crate::report;
 use crate::restic::Restic;
@@ -152,7 +152,7 @@ fn summarize(stage: &Stage<'_>, times: &Times) {
     for (step, one, other, bound) in TARGETS {
         if let (Some(ours), Some(theirs)) = (times.get(&(step, one)), times.get(&(step, other))) {
             let what = format!("rate, {} / {}", name(step, one), name(step, other));
-            report::target(&what, report::time_ratio(theirs, ours), Wanted::AtLeast(bound));
+            report::target(&what, report::time_ratio(theirs, ours), Target::AtLeast(bound));
         }
     }
     stage.peaks.print();

@@ -1,6 +1,6 @@
 //! Prints measurements, and whether they meet their performance targets.
 
-use crate::common::{Wanted, mebibytes, median, memory_limit};
+use crate::common::{Target, mebibytes, median, memory_limit};
 use coffer_ctl::cluster::state::State;
 use coffer_ctl::screen;
 use std::collections::BTreeMap;
@@ -25,11 +25,11 @@ pub(crate) fn times(what: &str, times: &[Duration]) {
     figure(what, &format!("{:.3} s{rounds}", median(times).as_secs_f64()));
 }
 
-pub(crate) fn target(what: &str, value: f64, wanted: Wanted) {
+pub(crate) fn target(what: &str, value: f64, wanted: Target) {
     figure(what, &judged(value, wanted));
 }
 
-fn judged(value: f64, wanted: Wanted) -> String {
+fn judged(value: f64, wanted: Target) -> String {
     let digits: usize = if value.fract() == 0.0 { 0 } else { 3 };
     format!("{value:.digits$}, target {}: {}", wanted.shown(), verdict(value.is_finite() && wanted.holds(value)))
 }
@@ -90,9 +90,9 @@ mod tests {
 
     #[test]
     fn a_target_is_met_only_by_a_measured_figure_within_its_bound() {
-        assert_eq!(judged(ratio(11, 10), Wanted::AtMost(1.15)), "1.100, target at most 1.15: met");
-        assert_eq!(judged(1.0, Wanted::AtMost(0.0)), "1, target at most 0: MISSED");
-        assert!(judged(ratio(0, 0), Wanted::AtMost(1.0)).ends_with("MISSED"));
-        assert!(judged(ratio(1, 0), Wanted::AtLeast(2.0)).ends_with("MISSED"));
+        assert_eq!(judged(ratio(11, 10), Target::AtMost(1.15)), "1.100, target at most 1.15: met");
+        assert_eq!(judged(1.0, Target::AtMost(0.0)), "1, target at most 0: MISSED");
+        assert!(judged(ratio(0, 0), Target::AtMost(1.0)).ends_with("MISSED"));
+        assert!(judged(ratio(1, 0), Target::AtLeast(2.0)).ends_with("MISSED"));
     }
 }

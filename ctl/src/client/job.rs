@@ -64,7 +64,7 @@ async fn until_end(
     tell: &mut (dyn FnMut(&Row, bool) + Send),
 ) -> Result<Ended> {
     let begun = Instant::now();
-    let bar = progress::of_unknown(what);
+    let bar = progress::spinner(what);
     let mut last_state = String::new();
     let mut pause = POLL_MIN;
     let mut id: Option<String> = None;
@@ -109,10 +109,10 @@ async fn until_end(
 fn advance(bar: &ProgressBar, row: &Row) {
     let number = |column: &str| row.get(column).parse::<u64>().ok();
     match (number("BytesDone"), number("BytesTotal")) {
-        (Some(done), Some(total)) if total > 0 => progress::at_bytes(bar, done, total),
+        (Some(done), Some(total)) if total > 0 => progress::set_bytes(bar, done, total),
         _ => match steps(row.get("Progress")) {
             (_, 0) => {}
-            (done, total) => progress::at_steps(bar, done, total),
+            (done, total) => progress::set_steps(bar, done, total),
         },
     }
 }

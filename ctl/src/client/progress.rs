@@ -14,15 +14,15 @@ pub fn of_bytes(what: &str, total: u64) -> ProgressBar {
 }
 
 /// A spinner for work whose size is not known yet.
-pub(crate) fn of_unknown(what: &str) -> ProgressBar {
+pub(crate) fn spinner(what: &str) -> ProgressBar {
     bar(what, 0, UNKNOWN)
 }
 
-pub(crate) fn at_bytes(bar: &ProgressBar, done: u64, total: u64) {
+pub(crate) fn set_bytes(bar: &ProgressBar, done: u64, total: u64) {
     at(bar, done, total, BYTES);
 }
 
-pub(crate) fn at_steps(bar: &ProgressBar, done: u64, total: u64) {
+pub(crate) fn set_steps(bar: &ProgressBar, done: u64, total: u64) {
     at(bar, done, total, COUNT);
 }
 

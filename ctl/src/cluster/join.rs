@@ -19,18 +19,18 @@ pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<
     let client = http::probe()?;
     for node in &state.processes {
         while !http::is_healthy(&client, &node.addresses.http, &home.config(&node.name)).await {
-            wait_on(home, state, deadline, || format!("{} does not answer", node.name)).await?;
+            sleep_or_fail(home, state, deadline, || format!("{} does not answer", node.name)).await?;
         }
     }
     let mut session = Session::new(login(home, state.mysql()?));
     loop {
-        let missing = match step(&mut session, state).await {
+        let missing = match register_and_check(&mut session, state).await {
             Ok(None) => return Ok(()),
             Ok(Some(missing)) => missing,
             Err(error) if error.kind() == ErrorKind::Denied => format!("{error} (set {PASSWORD} to root's password)"),
             Err(error) => error.to_string(),
         };
-        wait_on(home, state, deadline, || missing).await?;
+        sleep_or_fail(home, state, deadline, || missing).await?;
     }
 }
 
@@ -59,12 +59,12 @@ pub(crate) async fn add_frontend(home: &Home, state: &State, node: &Node) -> Res
             }
             Err(error) => error.to_string(),
         };
-        wait_on(home, state, deadline, || failed).await?;
+        sleep_or_fail(home, state, deadline, || failed).await?;
     }
 }
 
 /// Check the cluster once and register unknown nodes. Returns what is not ready yet, or `None` if all is ready.
-async fn step(session: &mut Session, state: &State) -> Result<Option<String>> {
+async fn register_and_check(session: &mut Session, state: &State) -> Result<Option<String>> {
     let frontends = session.query("SHOW FRONTENDS").await?;
     if !frontends.iter().any(|row| is_true(row.get("IsMaster")) && is_true(row.get("Alive"))) {
         return Ok(Some("no frontend leads".to_owned()));
@@ -114,7 +114,7 @@ fn is_true(text: &str) -> bool {
 }
 
 /// Sleep for one poll interval. Fails if a process has exited or the deadline has passed.
-async fn wait_on(home: &Home, state: &State, deadline: Instant, missing: impl FnOnce() -> String) -> Result<()> {
+async fn sleep_or_fail(home: &Home, state: &State, deadline: Instant, missing: impl FnOnce() -> String) -> Result<()> {
     if let Some(dead) = state.processes.iter().find(|node| node.process.is_some() && !node.is_running()) {
         let log = home.log(&dead.name);
         let tail = tail(&std::fs::read_to_string(&log).unwrap_or_default());

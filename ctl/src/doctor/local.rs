@@ -2,7 +2,7 @@
 //! and the open-file limits of running processes.
 
 use super::finding::Finding;
-use super::permissions::Writer;
+use super::permissions::ProcessAccess;
 use super::reach;
 use coffer_proto::authority::Authority;
 use coffer_proto::tls::{self, TlsConfig};
@@ -29,7 +29,7 @@ pub(crate) fn check_machine(config_dir: &Path) -> Vec<Finding> {
         let path = config_dir.join(format!("{role}.toml"));
         let Ok(text) = std::fs::read_to_string(&path) else { continue };
         let about = path.display().to_string();
-        let writer = Writer::of(role, &path, &running);
+        let writer = ProcessAccess::of(role, &path, &running);
         match directories(&text, options) {
             Ok(found) => {
                 findings.push(Finding::ok("config", &about, "is readable"));
@@ -85,7 +85,7 @@ fn secret_file(text: &str, option: &str) -> Option<String> {
     (!hidden).then(|| file.to_owned())
 }
 
-fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
+fn secret(text: &str, reader: Option<&ProcessAccess>) -> Option<Finding> {
     let file = &secret_file(text, "cluster_secret_file")?;
     Some(match coffer_proto::secret::metrics_token_of(Path::new(file)) {
         Ok(_) => match reader.and_then(|reader| reader.read_blocker(Path::new(file))) {
@@ -101,7 +101,7 @@ fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
 }
 
 /// Checks the metadata key file, which decrypts repository secrets. A frontend needs it only once a repository is used.
-fn metadata_key(text: &str, reader: Option<&Writer>) -> Option<Finding> {
+fn metadata_key(text: &str, reader: Option<&ProcessAccess>) -> Option<Finding> {
     let file = &secret_file(text, "metadata_key_file")?;
     let advice = "copy it from another frontend, with mode 600 and owner coffer; see section 2 of the guide";
     Some(match std::fs::metadata(file) {
@@ -164,7 +164,7 @@ pub(crate) fn certificate(config_dir: &Path) -> Option<(PathBuf, PathBuf)> {
     })
 }
 
-fn directory(dir: &Path, writer: Option<&Writer>) -> Finding {
+fn directory(dir: &Path, writer: Option<&ProcessAccess>) -> Finding {
     let about = dir.display().to_string();
     match rustix::fs::statvfs(dir) {
         Err(error) => Finding::problem("disks", &about, error.to_string(), "create the directory with owner coffer"),

@@ -11,7 +11,7 @@ const WRITE_AND_EXECUTE: u32 = 0o3;
 
 /// The user, groups and writable paths of a frontend, backend or broker process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Writer {
+pub(super) struct ProcessAccess {
     /// Display name, such as `coffer-be`.
     name: String,
     uid: u32,
@@ -28,9 +28,9 @@ enum FileSystemView {
     All,
 }
 
-impl Writer {
+impl ProcessAccess {
     /// Inspect the process that runs with this configuration, or else its systemd unit. `None` if neither exists.
-    pub(super) fn of(role: &str, config: &Path, running: &[(u32, String)]) -> Option<Writer> {
+    pub(super) fn of(role: &str, config: &Path, running: &[(u32, String)]) -> Option<ProcessAccess> {
         let name = format!("coffer-{role}");
         let own = running.iter().filter(|(_, running)| *running == name);
         own.filter_map(|(pid, _)| process(*pid, &name, config)).next().or_else(|| unit(&name))
@@ -75,13 +75,13 @@ impl Writer {
     }
 }
 
-fn process(pid: u32, name: &str, config: &Path) -> Option<Writer> {
+fn process(pid: u32, name: &str, config: &Path) -> Option<ProcessAccess> {
     let read = |file: &str| std::fs::read(format!("/proc/{pid}/{file}")).ok();
     let text = |file: &str| Some(String::from_utf8_lossy(&read(file)?).into_owned());
     let config = config.display().to_string();
     text("cmdline")?.split('\0').find(|argument| argument.ends_with(&config))?;
     let (uid, groups) = identity(&text("status")?)?;
-    Some(Writer { name: name.to_owned(), uid, groups, view: FileSystemView::Mounts(text("mountinfo")?) })
+    Some(ProcessAccess { name: name.to_owned(), uid, groups, view: FileSystemView::Mounts(text("mountinfo")?) })
 }
 
 /// Parse the effective user id and the groups from `/proc/PID/status`.
@@ -112,7 +112,7 @@ fn is_read_only(mounts: &str, dir: &Path) -> bool {
     found.1
 }
 
-fn unit(name: &str) -> Option<Writer> {
+fn unit(name: &str) -> Option<ProcessAccess> {
     let properties = "--property=LoadState,User,ProtectSystem,ReadWritePaths";
     let shown = Command::new("systemctl").args(["show", properties, name]).output().ok()?;
     let users = std::fs::read_to_string("/etc/passwd").ok()?;
@@ -120,7 +120,7 @@ fn unit(name: &str) -> Option<Writer> {
 }
 
 /// Builds a [`ProcessAccess`] from the output of `systemctl show` and the text of `/etc/passwd`.
-fn of_unit(name: &str, shown: &str, users: &str) -> Option<Writer> {
+fn of_unit(name: &str, shown: &str, users: &str) -> Option<ProcessAccess> {
     let value = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     value("LoadState").filter(|state| *state == "loaded")?;
     let user = value("User").filter(|user| !user.is_empty()).unwrap_or("root");
@@ -131,7 +131,7 @@ fn of_unit(name: &str, shown: &str, users: &str) -> Option<Writer> {
         Some("strict") => FileSystemView::Only(paths.filter(|path| !path.is_empty()).map(PathBuf::from).collect()),
         _ => FileSystemView::All,
     };
-    Some(Writer { name: name.to_owned(), uid, groups: vec![gid], view: sees })
+    Some(ProcessAccess { name: name.to_owned(), uid, groups: vec![gid], view: sees })
 }
 
 #[cfg(test)]
@@ -142,7 +142,7 @@ mod tests {
                           2 1 8:1 /var/lib/coffer/be /var/lib/coffer/be rw,relatime - ext4 /dev/sda1 rw\n\
                           3 1 8:2 / /my\\040disk rw - xfs /dev/sdb1 ro,attr2\n";
 
-    fn said(writer: &Writer, dir: &str, owner: (u32, u32), mode: u32) -> String {
+    fn said(writer: &ProcessAccess, dir: &str, owner: (u32, u32), mode: u32) -> String {
         writer
             .judge(Path::new(dir), owner, mode)
             .map(|(found, advice)| format!("{found} -> {advice}"))
@@ -187,12 +187,12 @@ mod tests {
         assert_eq!(identity(status), Some((998, vec![5, 6, 997])));
         assert_eq!(identity("Name:\tx\n"), None);
         let (uid, groups) = identity(&std::fs::read_to_string("/proc/self/status").unwrap()).unwrap();
-        let own = Writer { name: "x".to_owned(), uid, groups, view: FileSystemView::Mounts(MOUNTS.to_owned()) };
+        let own = ProcessAccess { name: "x".to_owned(), uid, groups, view: FileSystemView::Mounts(MOUNTS.to_owned()) };
         let dir = tempfile::tempdir().unwrap();
         assert!(own.write_blocker(dir.path()).unwrap().0.contains("read-only for its systemd unit"));
         assert_eq!(own.read_blocker(dir.path()), None);
-        let other = Writer { uid: uid + 1, ..own.clone() };
+        let other = ProcessAccess { uid: uid + 1, ..own.clone() };
         assert!(other.read_blocker(dir.path()).unwrap().1.starts_with("chown coffer: "));
-        assert_eq!(Writer { view: FileSystemView::All, ..own }.write_blocker(dir.path()), None);
+        assert_eq!(ProcessAccess { view: FileSystemView::All, ..own }.write_blocker(dir.path()), None);
     }
 }

@@ -30,7 +30,7 @@ use futures::StreamExt;
 use journal::{Journal, Request};
 use plan::{Planned, Planner};
 use report::{Meter, Report};
-use server::{Listed, Server};
+use server::{ListedTable, Server};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -130,7 +130,7 @@ async fn connect(args: &ImportArgs) -> Result<(Server, Server)> {
     Ok((source, target))
 }
 
-fn select(listed: Option<Vec<Listed>>, args: &ImportArgs) -> Result<Vec<Listed>> {
+fn select(listed: Option<Vec<ListedTable>>, args: &ImportArgs) -> Result<Vec<ListedTable>> {
     let missing = |what: String| Error::invalid(format!("the source has no {what}, or the account may not see it"));
     let mut listed = listed.ok_or_else(|| missing(format!("database {}", args.database)))?;
     if let Some(name) = args.tables.iter().find(|name| listed.iter().all(|table| table.name != **name)) {
@@ -143,11 +143,12 @@ fn select(listed: Option<Vec<Listed>>, args: &ImportArgs) -> Result<Vec<Listed>>
 /// Prints the plan of every table, and returns the plans of the tables that can be imported.
 async fn plan_all(
     planner: &Planner<'_>,
-    tables: &[Listed],
+    tables: &[ListedTable],
     parallel: usize,
     report: &mut Report,
 ) -> Result<Vec<Planned>> {
-    let (derived, stored): (Vec<&Listed>, Vec<&Listed>) = tables.iter().partition(|table| table.is_derived());
+    let (derived, stored): (Vec<&ListedTable>, Vec<&ListedTable>) =
+        tables.iter().partition(|table| table.is_view_or_sequence());
     let plans = stored.into_iter().map(|table| async move { (table, planner.plan(table).await) });
     let (mut plans, mut accepted) = (futures::stream::iter(plans).buffered(parallel), Vec::new());
     while let Some((table, plan)) = plans.next().await {

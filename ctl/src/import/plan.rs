@@ -1,7 +1,7 @@
 //! Decides for each table whether the target can hold it, and whether to start or resume its copy. Changes nothing.
 
 use super::journal::{Progress, Saved};
-use super::server::{self, Listed, Server};
+use super::server::{self, ListedTable, Server};
 use super::table::{Dialect, Table};
 use super::{mysql, olap, target};
 use coffer_stdx::error::Context;
@@ -26,17 +26,19 @@ pub(super) struct Planner<'a> {
     pub(super) target: &'a Server,
     pub(super) backends: Option<u32>,
     /// The tables and views of the target database.
-    pub(super) existing: &'a [Listed],
+    pub(super) existing: &'a [ListedTable],
     pub(super) saved: &'a Saved,
 }
 
 impl Planner<'_> {
     /// Plan one table. A non-transient error means that the table cannot be imported.
-    pub(super) async fn plan(&self, listed: &Listed) -> Result<Planned> {
+    pub(super) async fn plan(&self, listed: &ListedTable) -> Result<Planned> {
         let mut table = Table { bytes: listed.bytes, ..self.describe(listed).await.context(|| "source")? };
         let start = match self.existing.iter().find(|existing| existing.name == table.name) {
             None => self.validate(&mut table).await.map(|()| Start::Create),
-            Some(existing) if existing.is_derived() => Err(Error::conflict("a view has this name; drop or rename it")),
+            Some(existing) if existing.is_view_or_sequence() => {
+                Err(Error::conflict("a view has this name; drop or rename it"))
+            }
             Some(_) => self.examine(&table).await,
         };
         let start = start.context(|| "target")?;
@@ -46,7 +48,7 @@ impl Planner<'_> {
         Ok(Planned { table, start })
     }
 
-    async fn describe(&self, listed: &Listed) -> Result<Table> {
+    async fn describe(&self, listed: &ListedTable) -> Result<Table> {
         if self.source.dialect != Dialect::Olap {
             return mysql::describe(self.source, listed, self.backends).await;
         }

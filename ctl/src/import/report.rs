@@ -158,7 +158,7 @@ struct Counts {
 impl Meter {
     pub(super) fn new(total: u64) -> Meter {
         let counts = Mutex::new(Counts { copied: 0, compared: 0, printed: Instant::now() });
-        Meter { bar: progress::of_unknown("rows copied and compared"), total, counts }
+        Meter { bar: progress::spinner("rows copied and compared"), total, counts }
     }
 
     pub(super) fn copied(&self, rows: u64) {
@@ -173,7 +173,7 @@ impl Meter {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         counts.copied += copied;
         counts.compared += compared;
-        progress::at_steps(&self.bar, (counts.copied + counts.compared) / 2, self.total);
+        progress::set_steps(&self.bar, (counts.copied + counts.compared) / 2, self.total);
         if self.bar.is_hidden() && counts.printed.elapsed() >= PROGRESS_INTERVAL {
             counts.printed = Instant::now();
             screen::line(&format!(

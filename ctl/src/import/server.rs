@@ -19,7 +19,7 @@ pub(super) struct Server {
 
 /// A table, view or sequence.
 #[derive(Debug, Clone)]
-pub(super) struct Listed {
+pub(super) struct ListedTable {
     pub(super) name: String,
     /// Such as `BASE TABLE` or `VIEW`.
     pub(super) table_type: String,
@@ -27,9 +27,9 @@ pub(super) struct Listed {
     pub(super) comment: String,
 }
 
-impl Listed {
+impl ListedTable {
     /// Whether this is a view or a sequence, which has no rows to copy.
-    pub(super) fn is_derived(&self) -> bool {
+    pub(super) fn is_view_or_sequence(&self) -> bool {
         self.table_type.contains("VIEW") || self.table_type == "SEQUENCE"
     }
 }
@@ -76,7 +76,7 @@ impl Server {
     }
 
     /// The database's tables and views, sorted by name; `None` if the database does not exist.
-    pub(super) async fn list(&self) -> Result<Option<Vec<Listed>>> {
+    pub(super) async fn list(&self) -> Result<Option<Vec<ListedTable>>> {
         let (mut session, database) = (self.session(), quote_identifier(&self.database));
         if !session.query("SHOW DATABASES").await?.iter().any(|row| cell(row, 0) == self.database) {
             return Ok(None);
@@ -85,14 +85,14 @@ impl Server {
         let status: HashMap<&str, &Row> = status.iter().map(|row| (row.get("Name"), row)).collect();
         let listed = |row: &Row| {
             let of = |column: &str| status.get(cell(row, 0)).map_or("", |status| status.get(column));
-            Listed {
+            ListedTable {
                 name: cell(row, 0).to_owned(),
                 table_type: cell(row, 1).to_uppercase(),
                 bytes: of("Data_length").parse().unwrap_or(0),
                 comment: of("Comment").to_owned(),
             }
         };
-        let mut all: Vec<Listed> =
+        let mut all: Vec<ListedTable> =
             session.query(&format!("SHOW FULL TABLES FROM {database}")).await?.iter().map(listed).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Some(all))

@@ -4,13 +4,13 @@ use super::compare::{self, Columns, Compared, Outcome, by_versions, differences}
 use super::plan::Partitions;
 use super::progress::State;
 use super::side::{Cluster, default_if_dropped};
-use super::snapshot::Marks;
+use super::snapshot::PartitionVersions;
 use crate::screen;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
 /// Attempts to compare a whole table, which a concurrent load invalidates, before comparing by partition.
-const WHOLE_TABLE_TRIES: usize = 2;
+const WHOLE_TABLE_ATTEMPTS: usize = 2;
 
 pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &State) -> Result<Vec<Compared>> {
     let mut compared = Vec::new();
@@ -46,17 +46,17 @@ struct TableComparison<'a> {
     target: &'a mut Cluster,
     database: &'a str,
     table: &'a str,
-    snapshot: &'a Marks,
+    snapshot: &'a PartitionVersions,
 }
 
 impl TableComparison<'_> {
     async fn compare(&mut self, before: Option<&Columns>) -> Result<Vec<Compared>> {
         let target = default_if_dropped(self.target.columns(self.database, self.table).await)?;
         if target.is_empty() {
-            return Ok(by_versions(self.table, self.snapshot, &self.of_source().await?, &Partitions::new()));
+            return Ok(by_versions(self.table, self.snapshot, &self.source_partitions().await?, &Partitions::new()));
         }
         // Ignore an error only if the source table was dropped; an empty column list would skip all checksums.
-        let source = match self.of_source().await?.is_empty() {
+        let source = match self.source_partitions().await?.is_empty() {
             true => default_if_dropped(self.source.columns(self.database, self.table).await)?,
             false => self.source.columns(self.database, self.table).await?,
         };
@@ -67,7 +67,7 @@ impl TableComparison<'_> {
     }
 
     async fn partitions(&mut self, columns: &[String]) -> Result<Vec<Compared>> {
-        for _ in 0..WHOLE_TABLE_TRIES {
+        for _ in 0..WHOLE_TABLE_ATTEMPTS {
             let mut found = self.versions().await?;
             if found.is_empty() || found.iter().any(|one| one.outcome != Outcome::Equal) {
                 break;
@@ -106,12 +106,12 @@ impl TableComparison<'_> {
         Ok(found)
     }
 
-    async fn of_source(&mut self) -> Result<Partitions> {
+    async fn source_partitions(&mut self) -> Result<Partitions> {
         default_if_dropped(self.source.partitions(self.database, self.table).await)
     }
 
     async fn versions(&mut self) -> Result<Vec<Compared>> {
-        let source = self.of_source().await?;
+        let source = self.source_partitions().await?;
         let target = self.target.partitions(self.database, self.table).await?;
         Ok(by_versions(self.table, self.snapshot, &source, &target))
     }

@@ -5,7 +5,7 @@
 //! against the snapshot's. No I/O.
 
 use super::plan::{Partition, Partitions};
-use super::snapshot::{Mark, Marks};
+use super::snapshot::{PartitionVersion, PartitionVersions};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -128,7 +128,12 @@ impl Compared {
 }
 
 /// Classify a table's partitions by ids and versions only. `Equal` here means that the rows still need comparing.
-pub(super) fn by_versions(table: &str, snapshot: &Marks, source: &Partitions, target: &Partitions) -> Vec<Compared> {
+pub(super) fn by_versions(
+    table: &str,
+    snapshot: &PartitionVersions,
+    source: &Partitions,
+    target: &Partitions,
+) -> Vec<Compared> {
     // Ignore empty partitions that exist only at the target; dynamic partitioning may have created them.
     let loaded = |name: &String| target.get(name).is_some_and(|there| there.version > FIRST_VERSION);
     let names: BTreeSet<&String> =
@@ -154,7 +159,7 @@ pub(super) fn by_versions(table: &str, snapshot: &Marks, source: &Partitions, ta
 }
 
 /// How a source partition changed after the snapshot, if it did.
-fn source_change(mark: &Mark, now: Option<&Partition>) -> Option<Outcome> {
+fn source_change(mark: &PartitionVersion, now: Option<&Partition>) -> Option<Outcome> {
     let Some(now) = now else { return Some(Outcome::Dropped) };
     if now.version < mark.version || mark.source_id.is_some_and(|id| id != now.id) {
         return Some(Outcome::ReplacedAfter);
@@ -230,11 +235,12 @@ mod tests {
     use super::*;
     use crate::migrate::plan::tests::partitions;
 
-    const MARK: Mark = Mark { version: 3, source_id: Some(1), target_id: Some(1), rows: Some(10) };
+    const MARK: PartitionVersion =
+        PartitionVersion { version: 3, source_id: Some(1), target_id: Some(1), rows: Some(10) };
 
     #[test]
     fn versions_decide_which_partitions_are_compared() {
-        let snapshot: Marks = ["a", "b", "c", "d", "e", "f"].map(|name| (name.to_owned(), MARK)).into();
+        let snapshot: PartitionVersions = ["a", "b", "c", "d", "e", "f"].map(|name| (name.to_owned(), MARK)).into();
         let source = partitions(&[("a", 3), ("b", 5), ("c", 1), ("e", 3), ("f", 3), ("g", 2)]);
         let target = partitions(&[("a", 3), ("b", 3), ("c", 3), ("d", 3), ("e", 4), ("h", 2), ("i", 1)]);
         let found = by_versions("t", &snapshot, &source, &target);

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 const MAX_NAMES: usize = 50;
 
 /// What this migration copies besides tables, views and database properties.
-pub(super) struct Carried {
+pub(super) struct CopiedExtras {
     /// With `--accounts`: the accounts that could not be copied.
     pub(super) accounts: Option<Vec<String>>,
     pub(super) labels: bool,
@@ -22,7 +22,7 @@ pub(super) async fn list(
     source: &mut Cluster,
     target: &mut Cluster,
     request: &Request,
-    carried: Carried,
+    carried: CopiedExtras,
 ) -> Vec<String> {
     let accounts = match carried.accounts {
         Some(not_copied) => Ok(not_copied),

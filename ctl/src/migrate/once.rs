@@ -3,11 +3,11 @@
 //! Each step is recorded in DIR/state.json before its statement is sent, so rerunning the command resumes after any
 //! crash.
 
-use super::left_behind::{self, Carried};
+use super::left_behind::{self, CopiedExtras};
 use super::plan::{self, Request};
 use super::progress::{self, JobStats, JobStatus, Next, State, Step, TableBeforeBackup};
 use super::report::{self, Report, Verdict};
-use super::side::{Cluster, default_if_dropped, refusal};
+use super::side::{Cluster, default_if_dropped, denied_to_invalid};
 use super::{accounts, check, database, properties, snapshot};
 use crate::cli::{MigrateArgs, Output};
 use crate::client::{self, job, seconds_now};
@@ -21,7 +21,7 @@ use std::process::ExitCode;
 /// Exit code of a migration that finished although its source changed after the snapshot.
 const EXIT_SOURCE_CHANGED: u8 = 3;
 /// Maximum length of the snapshot label prefix. Leaves room for `_accounts` within the label limit of 195 bytes.
-const MAX_LABEL_START_BYTES: usize = 185;
+const MAX_LABEL_PREFIX_BYTES: usize = 185;
 
 pub(super) async fn run(
     args: &MigrateArgs,
@@ -41,7 +41,7 @@ pub(super) async fn run(
         Some(state) => state,
         None => {
             let label = args.label.clone().unwrap_or_else(|| default_label(&args.database));
-            let plan = run.plan(&request, &label).await.map_err(refusal)?;
+            let plan = run.plan(&request, &label).await.map_err(denied_to_invalid)?;
             let refused = !plan.objections.is_empty();
             if refused || args.dry_run {
                 if matches!(args.output, Output::Json) {
@@ -95,7 +95,7 @@ impl Run {
         let first = plan::plan(request, &from, &to);
         let read = first.tables.iter().filter(|name| !first.views.contains_key(*name)).cloned();
         from.unreadable = self.source.unreadable(database, &read.collect::<Vec<_>>()).await;
-        if from.place.as_ref().is_some_and(|place| matches!(place.error.as_str(), "" | "NULL")) {
+        if from.repository.as_ref().is_some_and(|place| matches!(place.error.as_str(), "" | "NULL")) {
             from.label_taken = self.source.snapshot(&request.repository, label).await?.is_some();
         }
         let plan = plan::plan(request, &from, &to);
@@ -111,7 +111,7 @@ impl Run {
         }
         let seen = match state.step {
             Step::Restoring => self.target.job_status(&show_restore(state)).await?,
-            _ => JobStatus::Nothing,
+            _ => JobStatus::NotFound,
         };
         state.set_restore_properties(given, seen)?;
         state.save(&self.path)
@@ -151,7 +151,7 @@ impl Run {
         let show = client::show_backup(&database, &label);
         let seen = self.source.job_status(&show).await?;
         let snapshot = self.source.snapshot(&repository, &label).await?;
-        let next = progress::next_of_backup(seen, snapshot.is_some());
+        let next = progress::next_for_backup(seen, snapshot.is_some());
         if next == Next::Send {
             for table in state.base_tables() {
                 let columns = self.source.columns(&database, &table).await?;
@@ -197,7 +197,7 @@ impl Run {
         let label = &state.label;
         let there = self.tables_at_target(state).await?;
         let show = show_restore(state);
-        match progress::next_of_restore(self.target.job_status(&show).await?, !there.is_empty()) {
+        match progress::next_for_restore(self.target.job_status(&show).await?, !there.is_empty()) {
             Next::Send => self.send_restore(state).await?,
             Next::Follow | Next::Continue => {}
             Next::Refuse => {
@@ -225,9 +225,9 @@ impl Run {
     /// Copies the accounts if `with_accounts`, and returns a list of what the migration did not copy.
     async fn finish(&mut self, state: &State, with_accounts: bool) -> Result<Vec<String>> {
         let (source, target, request) = (&mut self.source, &mut self.target, &state.request);
-        let mut carried = Carried { accounts: None, labels: false };
+        let mut carried = CopiedExtras { accounts: None, labels: false };
         if with_accounts {
-            let label = format!("{}_accounts", &state.label[..state.label.floor_char_boundary(MAX_LABEL_START_BYTES)]);
+            let label = format!("{}_accounts", &state.label[..state.label.floor_char_boundary(MAX_LABEL_PREFIX_BYTES)]);
             carried.accounts = Some(accounts::copy(source, target, request, &label).await?);
         }
         Ok(left_behind::list(source, target, request, carried).await)
@@ -238,7 +238,7 @@ impl Run {
     async fn record_snapshot_contents(&mut self, state: &mut State) -> Result<()> {
         let (database, timestamp) = (&state.request.database, state.timestamp.as_deref().unwrap_or_default());
         let details = self.target.details(&state.request.to_repository, &state.label, timestamp).await?;
-        let mut listed = snapshot::listed(&details).unwrap_or_default();
+        let mut listed = snapshot::from_details(&details).unwrap_or_default();
         for table in state.base_tables() {
             let target = default_if_dropped(self.target.partitions(database, &table).await)?;
             let mut marks = match listed.remove(&table) {

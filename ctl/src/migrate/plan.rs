@@ -52,17 +52,17 @@ pub(super) struct RepositoryStatus {
 
 /// The state of one cluster, as needed for planning.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Side {
+pub(super) struct ClusterState {
     /// The frontends' software version.
     pub(super) version: String,
     pub(super) cluster_id: String,
     /// The repository, if it is registered in the cluster.
-    pub(super) place: Option<RepositoryStatus>,
+    pub(super) repository: Option<RepositoryStatus>,
     /// Tables and views of the database; `None` when there is no such database.
     pub(super) tables: Option<BTreeMap<String, Partitions>>,
     pub(super) views: BTreeMap<String, String>,
     /// The backup or restore that is running in the database, if any.
-    pub(super) busy: Option<String>,
+    pub(super) running_job: Option<String>,
     /// Number of live backends.
     pub(super) backends: u64,
     /// Free bytes on the live backends.
@@ -92,7 +92,7 @@ pub(super) struct Plan {
 }
 
 /// Plan a one-time copy of the database.
-pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
+pub(super) fn plan(request: &Request, from: &ClusterState, to: &ClusterState) -> Plan {
     let mut plan = assess(request, from, to);
     if from.tables.as_ref().is_some_and(BTreeMap::is_empty) {
         plan.objections.push(format!("database {} has no tables at the source", request.database));
@@ -102,8 +102,9 @@ pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
 
 /// Plan a migration to a standby. Unlike in `plan`, running jobs and an empty source are allowed. If the standby
 /// already `exists`, its tables will be replaced and their files reused, so their space counts as free.
-pub(super) fn for_standby(request: &Request, from: &Side, to: &Side, exists: bool) -> Plan {
-    let (from, mut to) = (Side { busy: None, ..from.clone() }, Side { busy: None, ..to.clone() });
+pub(super) fn for_standby(request: &Request, from: &ClusterState, to: &ClusterState, exists: bool) -> Plan {
+    let (from, mut to) =
+        (ClusterState { running_job: None, ..from.clone() }, ClusterState { running_job: None, ..to.clone() });
     let tables = to.tables.as_mut().map(std::mem::take).unwrap_or_default();
     let partitions = tables.values().flat_map(BTreeMap::values);
     to.free_bytes += partitions.map(|partition| partition.bytes * partition.replicas).sum::<u64>();
@@ -118,12 +119,12 @@ pub(super) fn for_standby(request: &Request, from: &Side, to: &Side, exists: boo
     plan
 }
 
-fn assess(request: &Request, from: &Side, to: &Side) -> Plan {
+fn assess(request: &Request, from: &ClusterState, to: &ClusterState) -> Plan {
     let mut plan = Plan::default();
     let database = &request.database;
     match &from.tables {
         None => plan.objections.push(format!("the source has no database {database}")),
-        Some(there) => choose(&mut plan, request, there),
+        Some(there) => select_tables(&mut plan, request, there),
     }
     plan.views = from.views.clone().into_iter().filter(|(name, _)| plan.tables.contains(name)).collect();
     let wanted = |had: u64| properties::replicas(&request.restore_properties, had);
@@ -151,7 +152,7 @@ fn assess(request: &Request, from: &Side, to: &Side) -> Plan {
     plan
 }
 
-fn choose(plan: &mut Plan, request: &Request, there: &BTreeMap<String, Partitions>) {
+fn select_tables(plan: &mut Plan, request: &Request, there: &BTreeMap<String, Partitions>) {
     for table in &request.tables {
         if !there.contains_key(table) {
             plan.objections.push(format!("the source has no table {}.{table}", request.database));
@@ -161,13 +162,13 @@ fn choose(plan: &mut Plan, request: &Request, there: &BTreeMap<String, Partition
     plan.tables = there.keys().filter(wanted).cloned().collect();
 }
 
-fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
+fn objections(plan: &mut Plan, request: &Request, from: &ClusterState, to: &ClusterState) {
     let mut object = |text: String| plan.objections.push(text);
     if !from.cluster_id.is_empty() && from.cluster_id == to.cluster_id {
         object("source and target are the same cluster".to_owned());
     }
     for (side, name, place) in
-        [("source", &request.repository, &from.place), ("target", &request.to_repository, &to.place)]
+        [("source", &request.repository, &from.repository), ("target", &request.to_repository, &to.repository)]
     {
         match place {
             None => object(format!(
@@ -180,7 +181,7 @@ fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
             Some(_) => {}
         }
     }
-    if let (Some(source), Some(target)) = (&from.place, &to.place) {
+    if let (Some(source), Some(target)) = (&from.repository, &to.repository) {
         if source.read_only {
             object(format!("repository {} is read only at the source", request.repository));
         }
@@ -196,7 +197,7 @@ fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
     if from.label_taken {
         object("the repository holds a snapshot with this label already: choose another with --label".to_owned());
     }
-    for (side, busy) in [("source", &from.busy), ("target", &to.busy)] {
+    for (side, busy) in [("source", &from.running_job), ("target", &to.running_job)] {
         if let Some(job) = busy {
             object(format!("a job runs in database {} at the {side}: {job}", request.database));
         }
@@ -221,7 +222,7 @@ fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
     }
 }
 
-fn notes(plan: &mut Plan, from: &Side, to: &Side) {
+fn notes(plan: &mut Plan, from: &ClusterState, to: &ClusterState) {
     if from.version != to.version {
         plan.notes.push(format!("source and target have different versions: {} and {}", from.version, to.version));
     }
@@ -264,24 +265,29 @@ pub(super) mod tests {
         versions.iter().map(|(name, version)| ((*name).to_owned(), one(*version))).collect()
     }
 
-    fn sides() -> (Side, Side) {
+    fn sides() -> (ClusterState, ClusterState) {
         let place = RepositoryStatus {
             location: "s3://x/".to_owned(),
             remote_name: "r".to_owned(),
             ..RepositoryStatus::default()
         };
         let tables = [("t", partitions(&[("p", 2), ("q", 3)])), ("u", partitions(&[("u", 1)]))];
-        let from = Side {
+        let from = ClusterState {
             version: "1".to_owned(),
             cluster_id: "a".to_owned(),
-            place: Some(place.clone()),
+            repository: Some(place.clone()),
             tables: Some(tables.into_iter().map(|(name, parts)| (name.to_owned(), parts)).collect()),
             backends: 3,
             free_bytes: 1 << 30,
-            ..Side::default()
+            ..ClusterState::default()
         };
         let place = RepositoryStatus { location: "s3://x".to_owned(), read_only: true, ..place };
-        let to = Side { cluster_id: "b".to_owned(), place: Some(place), tables: Some(BTreeMap::new()), ..from.clone() };
+        let to = ClusterState {
+            cluster_id: "b".to_owned(),
+            repository: Some(place),
+            tables: Some(BTreeMap::new()),
+            ..from.clone()
+        };
         (from, to)
     }
 
@@ -299,7 +305,7 @@ pub(super) mod tests {
         assert_eq!((all.tables.len(), &all.views, all.partitions), (3, &with_view.views, 3));
         assert!(all.objections.is_empty(), "{all:?}");
         let some = Request { tables: vec!["u".to_owned()], ..request() };
-        let to = Side { tables: None, backends: 1, version: "2".to_owned(), ..to };
+        let to = ClusterState { tables: None, backends: 1, version: "2".to_owned(), ..to };
         let found = plan(&some, &from, &to);
         assert_eq!((found.tables, found.target_bytes), (vec!["u".to_owned()], 1_000));
         assert_eq!((found.objections, found.views), (Vec::<String>::new(), BTreeMap::new()));
@@ -310,7 +316,7 @@ pub(super) mod tests {
 
     #[test]
     fn all_objections_are_reported_together() {
-        type Spoil = fn(&mut Request, &mut Side, &mut Side);
+        type Spoil = fn(&mut Request, &mut ClusterState, &mut ClusterState);
         let cases: [(&str, Spoil); 17] = [
             ("no such property", |request, _, _| request.restore_properties = given("replicaton_num=1")),
             ("4 replicas are wanted", |request, _, _| request.restore_properties = given("replication_num=4")),
@@ -321,17 +327,20 @@ pub(super) mod tests {
             ("no table d.x", |request, _, _| request.tables = vec!["x".to_owned()]),
             ("has no tables", |_, from, _| from.tables = Some(BTreeMap::new())),
             ("the same cluster", |_, _, to| to.cluster_id = "a".to_owned()),
-            ("the source knows no repository r: CREATE REPOSITORY", |_, from, _| from.place = None),
-            ("target knows no repository r: CREATE READ ONLY REPOSITORY", |_, _, to| to.place = None),
+            ("the source knows no repository r: CREATE REPOSITORY", |_, from, _| from.repository = None),
+            ("target knows no repository r: CREATE READ ONLY REPOSITORY", |_, _, to| to.repository = None),
             ("does not answer: gone", |_, _, to| {
-                to.place = Some(RepositoryStatus { error: "gone".to_owned(), ..to.place.clone().unwrap() });
+                to.repository = Some(RepositoryStatus { error: "gone".to_owned(), ..to.repository.clone().unwrap() });
             }),
             ("not the same: s3://x/ (r) at the source, s3://y (r)", |_, _, to| {
-                to.place = Some(RepositoryStatus { location: "s3://y".to_owned(), ..to.place.clone().unwrap() });
+                to.repository =
+                    Some(RepositoryStatus { location: "s3://y".to_owned(), ..to.repository.clone().unwrap() });
             }),
-            ("read only at the source", |_, from, _| from.place.as_mut().unwrap().read_only = true),
+            ("read only at the source", |_, from, _| from.repository.as_mut().unwrap().read_only = true),
             ("with this label already", |_, from, _| from.label_taken = true),
-            ("a job runs in database d at the target: BACKUP x", |_, _, to| to.busy = Some("BACKUP x".to_owned())),
+            ("a job runs in database d at the target: BACKUP x", |_, _, to| {
+                to.running_job = Some("BACKUP x".to_owned())
+            }),
             ("cannot read", |_, from, _| from.unreadable = vec!["1142".to_owned()]),
             ("no backend of the target", |_, _, to| to.backends = 0),
             ("in the way at the target: t;", |_, from, to| {
@@ -355,7 +364,7 @@ pub(super) mod tests {
     #[test]
     fn only_a_standby_has_its_tables_replaced() {
         let (from, mut to) = sides();
-        (to.tables, to.busy, to.free_bytes) = (from.tables.clone(), Some("RESTORE x".to_owned()), 1_000);
+        (to.tables, to.running_job, to.free_bytes) = (from.tables.clone(), Some("RESTORE x".to_owned()), 1_000);
         assert_eq!(for_standby(&request(), &from, &to, true).objections, Vec::<String>::new());
         let objections = for_standby(&request(), &from, &to, false).objections;
         assert!(objections.len() == 1 && objections[0].contains("is not a standby"), "{objections:?}");

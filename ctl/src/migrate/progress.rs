@@ -6,7 +6,7 @@
 
 use super::compare::Columns;
 use super::plan::{Partitions, Plan, Request};
-use super::snapshot::Marks;
+use super::snapshot::PartitionVersions;
 use crate::sql::Row;
 use coffer_stdx::{Error, Result, fsx};
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,7 @@ pub(super) struct State {
     pub(super) before: BTreeMap<String, TableBeforeBackup>,
     /// The snapshot's partitions by table; recorded after the restore.
     #[serde(default)]
-    pub(super) snapshot: BTreeMap<String, Marks>,
+    pub(super) snapshot: BTreeMap<String, PartitionVersions>,
 }
 
 impl State {
@@ -159,7 +159,7 @@ impl State {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobStatus {
     /// The cluster has no job with this label.
-    Nothing,
+    NotFound,
     Running,
     Finished,
     /// The job was cancelled or failed.
@@ -178,22 +178,22 @@ pub(super) enum Next {
 }
 
 /// The next action for BACKUP. An existing `snapshot` counts as success even if the job's record is gone.
-pub(super) fn next_of_backup(seen: JobStatus, snapshot: bool) -> Next {
+pub(super) fn next_for_backup(seen: JobStatus, snapshot: bool) -> Next {
     match seen {
         JobStatus::Running => Next::Follow,
         JobStatus::Finished => Next::Continue,
-        JobStatus::Nothing | JobStatus::Cancelled if snapshot => Next::Continue,
-        JobStatus::Nothing | JobStatus::Cancelled => Next::Send,
+        JobStatus::NotFound | JobStatus::Cancelled if snapshot => Next::Continue,
+        JobStatus::NotFound | JobStatus::Cancelled => Next::Send,
     }
 }
 
 /// The next action for RESTORE, which must not replace tables that it did not create.
-pub(super) fn next_of_restore(seen: JobStatus, tables_there: bool) -> Next {
+pub(super) fn next_for_restore(seen: JobStatus, tables_there: bool) -> Next {
     match seen {
         JobStatus::Running => Next::Follow,
         JobStatus::Finished => Next::Continue,
-        JobStatus::Nothing | JobStatus::Cancelled if tables_there => Next::Refuse,
-        JobStatus::Nothing | JobStatus::Cancelled => Next::Send,
+        JobStatus::NotFound | JobStatus::Cancelled if tables_there => Next::Refuse,
+        JobStatus::NotFound | JobStatus::Cancelled => Next::Send,
     }
 }
 
@@ -202,21 +202,21 @@ mod tests {
     use super::*;
     use crate::migrate::plan::tests::request;
     use crate::migrate::properties::tests::given;
-    use crate::migrate::snapshot::Mark;
+    use crate::migrate::snapshot::PartitionVersion;
 
     #[test]
     fn job_status_decides_the_next_action() {
-        assert_eq!(next_of_backup(JobStatus::Nothing, false), Next::Send);
-        assert_eq!(next_of_backup(JobStatus::Cancelled, false), Next::Send);
-        assert_eq!(next_of_backup(JobStatus::Nothing, true), Next::Continue);
-        assert_eq!(next_of_backup(JobStatus::Running, false), Next::Follow);
-        assert_eq!(next_of_backup(JobStatus::Finished, true), Next::Continue);
-        assert_eq!(next_of_restore(JobStatus::Nothing, false), Next::Send);
-        assert_eq!(next_of_restore(JobStatus::Cancelled, false), Next::Send);
-        assert_eq!(next_of_restore(JobStatus::Nothing, true), Next::Refuse);
-        assert_eq!(next_of_restore(JobStatus::Cancelled, true), Next::Refuse);
-        assert_eq!(next_of_restore(JobStatus::Running, false), Next::Follow);
-        assert_eq!(next_of_restore(JobStatus::Finished, true), Next::Continue);
+        assert_eq!(next_for_backup(JobStatus::NotFound, false), Next::Send);
+        assert_eq!(next_for_backup(JobStatus::Cancelled, false), Next::Send);
+        assert_eq!(next_for_backup(JobStatus::NotFound, true), Next::Continue);
+        assert_eq!(next_for_backup(JobStatus::Running, false), Next::Follow);
+        assert_eq!(next_for_backup(JobStatus::Finished, true), Next::Continue);
+        assert_eq!(next_for_restore(JobStatus::NotFound, false), Next::Send);
+        assert_eq!(next_for_restore(JobStatus::Cancelled, false), Next::Send);
+        assert_eq!(next_for_restore(JobStatus::NotFound, true), Next::Refuse);
+        assert_eq!(next_for_restore(JobStatus::Cancelled, true), Next::Refuse);
+        assert_eq!(next_for_restore(JobStatus::Running, false), Next::Follow);
+        assert_eq!(next_for_restore(JobStatus::Finished, true), Next::Continue);
     }
 
     #[test]
@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(State::load(&path).unwrap(), None);
         let plan = Plan { tables: vec!["t".to_owned()], ..Plan::default() };
         let mut state = State::new(request(), "l".to_owned(), &plan);
-        state.snapshot.insert("t".to_owned(), BTreeMap::from([("p".to_owned(), Mark::default())]));
+        state.snapshot.insert("t".to_owned(), BTreeMap::from([("p".to_owned(), PartitionVersion::default())]));
         state.save(&path).unwrap();
         let read = State::load(&path).unwrap().unwrap();
         assert_eq!(read, state);
@@ -246,12 +246,12 @@ mod tests {
     fn properties_may_change_until_a_restore_is_accepted() {
         let other = Request { restore_properties: given("replication_num=1"), ..request() };
         for (step, seen, taken) in [
-            (Step::BackingUp, JobStatus::Nothing, true),
-            (Step::Restoring, JobStatus::Nothing, true),
+            (Step::BackingUp, JobStatus::NotFound, true),
+            (Step::Restoring, JobStatus::NotFound, true),
             (Step::Restoring, JobStatus::Cancelled, true),
             (Step::Restoring, JobStatus::Running, false),
             (Step::Restoring, JobStatus::Finished, false),
-            (Step::Restored, JobStatus::Nothing, false),
+            (Step::Restored, JobStatus::NotFound, false),
         ] {
             let mut state = State { step, ..State::new(request(), "l".to_owned(), &Plan::default()) };
             state.check_same_migration(&other, None, Path::new("state.json")).unwrap();

@@ -46,7 +46,8 @@ pub(super) fn replicas(properties: &Properties, backed_up: u64) -> Option<u64> {
 
 /// Errors in the properties that do not depend on the target.
 pub(super) fn objections(properties: &Properties) -> Vec<String> {
-    let said = |(key, value): &(String, String)| Some(format!("--restore-property {key}: {}", fault(key, value)?));
+    let said =
+        |(key, value): &(String, String)| Some(format!("--restore-property {key}: {}", property_error(key, value)?));
     let mut found: Vec<String> = properties.iter().filter_map(said).collect();
     if get(properties, NUMBER).is_some() && get(properties, ALLOCATION).is_some() {
         found.push(format!("only one of {NUMBER} and {ALLOCATION} may be given"));
@@ -57,7 +58,7 @@ pub(super) fn objections(properties: &Properties) -> Vec<String> {
     found
 }
 
-fn fault(key: &str, value: &str) -> Option<String> {
+fn property_error(key: &str, value: &str) -> Option<String> {
     let must = |good: bool, be: &str| (!good).then(|| format!("the value has to be {be}, not {value:?}"));
     let among = |known: &[&str]| must(known.iter().any(|one| one.eq_ignore_ascii_case(value)), &known.join(" or "));
     match key.to_ascii_lowercase().as_str() {

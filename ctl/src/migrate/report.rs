@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::path::Path;
 
 /// Advice to print when the source changed after the snapshot.
-const CATCH_UP: &str = "\
+const CATCH_UP_ADVICE: &str = "\
 Do the same at the target. Or move those tables anew: stop their loads, drop or rename them at the target, and migrate
 with --tables, a new --dir and, if you gave one, a new --label. The same command again only compares.
 To move a database that is taking writes, use --cutover.";
@@ -97,8 +97,8 @@ impl<'a> Report<'a> {
         let mut lines = vec![
             format!("Migration of {} from {} to {}", self.request.database, self.request.from, self.request.to),
             format!("snapshot {} of {} in repository {}", self.label, self.timestamp, self.request.repository),
-            moved("backup", self.backup),
-            moved("restore", self.restore),
+            transfer_summary("backup", self.backup),
+            transfer_summary("restore", self.restore),
             String::new(),
         ];
         let version = |version: Option<u64>| version.map_or_else(|| "-".to_owned(), |version| version.to_string());
@@ -129,7 +129,7 @@ impl<'a> Report<'a> {
                 };
                 format!("  {}.{}: {}{versions}", one.table, one.partition, one.outcome.describe())
             }));
-            lines.extend([CATCH_UP.to_owned(), String::new()]);
+            lines.extend([CATCH_UP_ADVICE.to_owned(), String::new()]);
         }
         for (what, moved) in [("BACKUP", self.backup), ("RESTORE", self.restore)] {
             if !moved.warnings.is_empty() {
@@ -165,7 +165,7 @@ impl<'a> Report<'a> {
     }
 }
 
-fn moved(what: &str, moved: &JobStats) -> String {
+fn transfer_summary(what: &str, moved: &JobStats) -> String {
     if moved.seconds < 1.0 {
         return format!("{what}: {} in under a second", size(moved.bytes));
     }
@@ -294,12 +294,12 @@ mod tests {
     fn nothing_is_called_equal_that_was_not_compared() {
         let (result, text, _) =
             report_of(&[compared(Outcome::Equal), compared(Outcome::TargetChanged { source: None })]);
-        assert!(result == "target_changed" && !text.contains("EQUAL") && !text.contains(CATCH_UP), "{text}");
+        assert!(result == "target_changed" && !text.contains("EQUAL") && !text.contains(CATCH_UP_ADVICE), "{text}");
 
         let empty = Compared { rows: Some(0), ..compared(Outcome::Equal) };
         let fewer = Compared { rows: Some(6), ..compared(Outcome::LoadedAfter) };
         let (result, text, _) = report_of(&[empty, fewer, compared(Outcome::LoadedAfter)]);
-        assert!(result == "not_compared" && !text.contains("EQUAL") && text.contains(CATCH_UP), "{text}");
+        assert!(result == "not_compared" && !text.contains("EQUAL") && text.contains(CATCH_UP_ADVICE), "{text}");
         assert!(text.contains("1 with as many rows as the snapshot; 1 with fewer"), "{text}");
         assert_eq!(report_of(&[]).0, "not_compared");
     }

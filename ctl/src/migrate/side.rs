@@ -2,7 +2,7 @@
 
 use super::compare::{Columns, Fingerprint};
 use super::database::{self, Properties};
-use super::plan::{Partition, Partitions, RepositoryStatus, Side, parse_size};
+use super::plan::{ClusterState, Partition, Partitions, RepositoryStatus, parse_size};
 use super::progress::JobStatus;
 use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -56,7 +56,7 @@ impl Cluster {
         self.query(&format!("DROP SNAPSHOT `{label}` ON `{repository}`")).await.map(drop)
     }
 
-    pub(super) async fn inspect(&mut self, database: &str, repository: &str) -> Result<Side> {
+    pub(super) async fn inspect(&mut self, database: &str, repository: &str) -> Result<ClusterState> {
         let frontends = self.query("SHOW FRONTENDS").await?;
         let first = |column: &str| frontends.first().map(|row| row.get(column).to_owned()).unwrap_or_default();
         let backends = self.query("SHOW BACKENDS").await?;
@@ -72,18 +72,18 @@ impl Cluster {
         let (mut tables, mut views, mut busy) = (None, BTreeMap::new(), None);
         if databases.iter().any(|row| row.get("Database") == database) {
             tables = Some(self.tables(database, &mut views).await?);
-            busy = self.busy(database).await?;
+            busy = self.running_job(database).await?;
         }
-        Ok(Side {
+        Ok(ClusterState {
             version: first("Version"),
             cluster_id: first("ClusterId"),
-            place,
+            repository: place,
             tables,
             views,
-            busy,
+            running_job: busy,
             backends: alive().count() as u64,
             free_bytes: alive().map(|row| parse_size(row.get("AvailCapacity"))).sum(),
-            ..Side::default()
+            ..ClusterState::default()
         })
     }
 
@@ -129,7 +129,7 @@ impl Cluster {
     }
 
     /// Describe the backup or restore that is running in the database, if any.
-    pub(super) async fn busy(&mut self, database: &str) -> Result<Option<String>> {
+    pub(super) async fn running_job(&mut self, database: &str) -> Result<Option<String>> {
         for (kind, name) in [("BACKUP", "SnapshotName"), ("RESTORE", "Label")] {
             let rows = self.query(&format!("SHOW {kind} FROM `{database}`")).await?;
             let running = rows.iter().find(|row| !matches!(row.get("State"), "FINISHED" | "CANCELLED"));
@@ -169,7 +169,7 @@ impl Cluster {
     pub(super) async fn job_status(&mut self, show: &str) -> Result<JobStatus> {
         let state = self.query(show).await?.last().map(|row| row.get("State").to_owned());
         Ok(match state.as_deref() {
-            None => JobStatus::Nothing,
+            None => JobStatus::NotFound,
             Some("FINISHED") => JobStatus::Finished,
             Some("CANCELLED") => JobStatus::Cancelled,
             Some(_) => JobStatus::Running,
@@ -201,7 +201,7 @@ pub(super) fn default_if_dropped<T: Default>(answer: Result<T>) -> Result<T> {
 }
 
 /// Turns a `Denied` error into `Invalid`, so that missing privileges are reported like other failed plan checks.
-pub(super) fn refusal(error: Error) -> Error {
+pub(super) fn denied_to_invalid(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Denied => Error::invalid(error.message()),
         _ => error,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// A partition in the snapshot. TRUNCATE assigns a new id and restarts versions, so compare versions only if ids match.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Mark {
+pub(super) struct PartitionVersion {
     pub(super) version: u64,
     pub(super) source_id: Option<u64>,
     /// The partition id at the target, as first seen after the restore.
@@ -16,17 +16,17 @@ pub(super) struct Mark {
     pub(super) rows: Option<u64>,
 }
 
-pub(super) type Marks = BTreeMap<String, Mark>;
+pub(super) type PartitionVersions = BTreeMap<String, PartitionVersion>;
 
 /// Parses each table's partition versions from the `Details` column of SHOW SNAPSHOT. `None` if the column has no table
 /// list, as for large snapshots on older frontends.
-pub(super) fn listed(details: &str) -> Option<BTreeMap<String, Marks>> {
+pub(super) fn from_details(details: &str) -> Option<BTreeMap<String, PartitionVersions>> {
     let name = |of: &Value| of["name"].as_str().map(str::to_owned);
     let partition = |of: &Value| {
         let rows = of["tablets"].as_array().and_then(|all| all.iter().map(|tablet| tablet["rows"].as_u64()).sum());
         Some((
             name(of)?,
-            Mark { version: of["version"].as_u64()?, source_id: of["id"].as_u64(), target_id: None, rows },
+            PartitionVersion { version: of["version"].as_u64()?, source_id: of["id"].as_u64(), target_id: None, rows },
         ))
     };
     let table =
@@ -36,11 +36,18 @@ pub(super) fn listed(details: &str) -> Option<BTreeMap<String, Marks>> {
 }
 
 /// Fallback for `from_details`: takes each version from `target`, clamped to the range from `before` to `source`.
-pub(super) fn inferred(before: &Partitions, source: &Partitions, target: &Partitions) -> Marks {
+pub(super) fn inferred(before: &Partitions, source: &Partitions, target: &Partitions) -> PartitionVersions {
     let kept = |name: &String| before.get(name).zip(source.get(name)).filter(|(then, now)| then.id == now.id);
     let mark = |(name, seen): (&String, &Partition)| {
         let version = kept(name).map_or(seen.version, |(then, now)| seen.version.max(then.version).min(now.version));
-        (name.clone(), Mark { version, source_id: before.get(name).map(|then| then.id), ..Mark::default() })
+        (
+            name.clone(),
+            PartitionVersion {
+                version,
+                source_id: before.get(name).map(|then| then.id),
+                ..PartitionVersion::default()
+            },
+        )
     };
     let lost = before.iter().filter(|(name, _)| kept(name).is_some() && !target.contains_key(*name));
     target.iter().chain(lost).map(mark).collect()
@@ -56,11 +63,14 @@ mod tests {
         let details = r#"{"directory": {"tables": [{"name": "t", "id": 5, "partitions": [
             {"name": "p", "id": 6, "version": 3, "tablets": [{"id": 7, "rows": 2}, {"id": 8, "rows": 5}]},
             {"name": "q", "id": 9, "version": 1, "tablets": []}, {"name": "large", "id": 10, "version": 4}]}]}}"#;
-        let found = listed(details).unwrap();
-        assert_eq!(found["t"]["p"], Mark { version: 3, source_id: Some(6), target_id: None, rows: Some(7) });
+        let found = from_details(details).unwrap();
+        assert_eq!(
+            found["t"]["p"],
+            PartitionVersion { version: 3, source_id: Some(6), target_id: None, rows: Some(7) }
+        );
         assert_eq!(found["t"]["q"].rows, Some(0));
         assert_eq!((found["t"]["large"].version, found["t"]["large"].rows), (4, None));
-        assert_eq!((listed(r#"{"directory": {"left_out": "much"}}"#), listed("")), (None, None));
+        assert_eq!((from_details(r#"{"directory": {"left_out": "much"}}"#), from_details("")), (None, None));
     }
 
     #[test]

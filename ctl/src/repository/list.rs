@@ -98,7 +98,7 @@ pub(super) fn text(rows: &[Row]) -> String {
 }
 
 pub(super) async fn run(repository: &Repository) -> Result<Outcome> {
-    let _bar = progress::of_unknown("reading snapshots").with_finish(ProgressFinish::AndClear);
+    let _bar = progress::spinner("reading snapshots").with_finish(ProgressFinish::AndClear);
     let (listed, strays) = repository.overview(None).await?;
     let mut rows: Vec<Row> = listed.iter().map(Row::new).chain(strays.iter().map(Row::of_stray)).collect();
     // Timestamps have whole seconds, so break ties by the backup time.

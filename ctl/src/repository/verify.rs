@@ -16,7 +16,7 @@ struct Progress(ProgressBar);
 impl Observer for Progress {
     fn planned(&self, total_bytes: u64) {
         self.0.set_message("checking packs");
-        progress::at_bytes(&self.0, 0, total_bytes);
+        progress::set_bytes(&self.0, 0, total_bytes);
     }
 
     fn read(&self, bytes: u64) {
@@ -41,7 +41,7 @@ pub(super) async fn run(repository: &Repository, args: &VerifyArgs) -> Result<Ou
         }
         None => Scope::Repository,
     };
-    let bar = Progress(progress::of_unknown("checking metadata").with_finish(ProgressFinish::AndClear));
+    let bar = Progress(progress::spinner("checking metadata").with_finish(ProgressFinish::AndClear));
     let report = repository.verify(&Request { scope, depth, selection }, &bar).await?;
     let mut json = json!(report);
     json["repository"] = json!(repository.info().name);

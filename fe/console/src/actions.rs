@@ -20,7 +20,7 @@ pub(crate) async fn submit(visit: &Visit, statement: Result<String>, to: &str) -
     Ok(Redirect::to(to).into_response())
 }
 
-async fn press(visit: &Visit, statement: Result<String>, to: &str) -> Response {
+async fn submit_or_notify(visit: &Visit, statement: Result<String>, to: &str) -> Response {
     submit(visit, statement, to).await.unwrap_or_else(|error| {
         visit.leave_notice(Notice { failed: true, text: error.message().to_owned(), warnings: Vec::new() });
         Redirect::to(to).into_response()
@@ -28,13 +28,13 @@ async fn press(visit: &Visit, statement: Result<String>, to: &str) -> Response {
 }
 
 pub(crate) async fn verify(visit: Visit) -> Response {
-    press(&visit, sql::verify(&visit.fields), "/jobs").await
+    submit_or_notify(&visit, sql::verify(&visit.fields), "/jobs").await
 }
 
 pub(crate) async fn cancel(visit: Visit) -> Response {
-    press(&visit, sql::cancel(&visit.fields), "/jobs").await
+    submit_or_notify(&visit, sql::cancel(&visit.fields), "/jobs").await
 }
 
 pub(crate) async fn schedule(visit: Visit) -> Response {
-    press(&visit, sql::schedule(&visit.fields), "/schedules").await
+    submit_or_notify(&visit, sql::schedule(&visit.fields), "/schedules").await
 }

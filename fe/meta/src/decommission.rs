@@ -79,8 +79,8 @@ impl State {
             *(if placed.db.is_some() { &mut left.replicas } else { &mut left.in_bin }) += here;
         }
         let uses_backend = |job: &JobRef<'_>| match job {
-            JobRef::Backup(job) => backup_on(job, backend),
-            JobRef::Restore(job) => restore_on(job, backend),
+            JobRef::Backup(job) => backup_uses_backend(job, backend),
+            JobRef::Restore(job) => restore_uses_backend(job, backend),
             JobRef::Verify(_) => false,
         };
         left.job = self.active_jobs().find(uses_backend).map(RunningJob::from);
@@ -103,7 +103,7 @@ fn of_dropped(what: &Dropped) -> Vec<PartitionRef<'_>> {
     }
 }
 
-fn backup_on(job: &BackupJob, backend: BackendId) -> bool {
+fn backup_uses_backend(job: &BackupJob, backend: BackendId) -> bool {
     let holds = match &job.state {
         BackupState::UploadSnapshot { holders } => holders.iter().any(|(holder, _)| *holder == backend),
         BackupState::Uploading { parts } => parts.values().any(|part| part.backend == backend),
@@ -113,7 +113,7 @@ fn backup_on(job: &BackupJob, backend: BackendId) -> bool {
     holds || job.tables.iter().any(|table| table.tablets().any(pinned))
 }
 
-fn restore_on(job: &RestoreJob, backend: BackendId) -> bool {
+fn restore_uses_backend(job: &RestoreJob, backend: BackendId) -> bool {
     let mut tablets = job.targets.iter().flat_map(|target| target.table.tablets());
     tablets.any(|(_, tablet)| job.replicas(tablet).contains(&backend))
 }

@@ -51,9 +51,12 @@ fn required_version(state: &State, command: &Command) -> u32 {
         Command::Settle(_) => RECOVERY,
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
         Command::SetProperties { properties, .. } if partition_retention::limit(properties).is_some() => ADOPTION,
-        Command::CreateTable(new) if is_adopted(&new.schema, &new.properties) => ADOPTION,
+        Command::CreateTable(new) if needs_adoption_version(&new.schema, &new.properties) => ADOPTION,
         Command::CreateRestore(new)
-            if new.targets.iter().any(|target| is_adopted(&target.table.schema, &target.table.properties)) =>
+            if new
+                .targets
+                .iter()
+                .any(|target| needs_adoption_version(&target.table.schema, &target.table.properties)) =>
         {
             ADOPTION
         }
@@ -65,13 +68,13 @@ fn required_version(state: &State, command: &Command) -> u32 {
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
         Command::Verify { .. } | Command::RestoreGlobal { .. } => PROTECTION,
-        Command::Schedule { change, .. } => schedule_since(change),
+        Command::Schedule { change, .. } => schedule_version(change),
         Command::CreateRepository(new) if new.properties.keys().any(|name| is_protection_property(name)) => PROTECTION,
         Command::AlterRepository(change) if change.properties.keys().any(|name| is_protection_property(name)) => {
             PROTECTION
         }
         Command::Once { command, .. } => required_version(state, command),
-        Command::Define(definition) => definition_since(definition),
+        Command::Define(definition) => definition_version(definition),
         // No wildcard arm, so that each new command must be assigned a version.
         Command::Bootstrap { .. }
         | Command::UseRules { .. }
@@ -118,7 +121,7 @@ fn required_version(state: &State, command: &Command) -> u32 {
     }
 }
 
-fn schedule_since(change: &ScheduleChange) -> u32 {
+fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
         ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
         ScheduleChange::Alter { properties, .. } if properties.contains_key(VERIFY_EVERY) => PROTECTION,
@@ -137,7 +140,7 @@ fn schedule_since(change: &ScheduleChange) -> u32 {
     }
 }
 
-fn definition_since(definition: &Definition) -> u32 {
+fn definition_version(definition: &Definition) -> u32 {
     match definition {
         Definition::ChangeTable(change) if change.schema.is_extended() => ADOPTION,
         Definition::CreateView(new) if new.view.columns.iter().any(Column::is_extended) => ADOPTION,
@@ -167,7 +170,7 @@ fn definition_since(definition: &Definition) -> u32 {
     }
 }
 
-fn is_adopted(schema: &Schema, properties: &BTreeMap<String, String>) -> bool {
+fn needs_adoption_version(schema: &Schema, properties: &BTreeMap<String, String>) -> bool {
     schema.is_extended() || INTERNAL.iter().chain(&partition_retention::KEYS).any(|key| properties.contains_key(*key))
 }
 

@@ -49,7 +49,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 }
 
 /// Whether the target has placeholder ids (0, 1, ... in order), as the compact encoding requires.
-fn is_plan(target: &RestoreTarget) -> bool {
+fn has_placeholder_ids(target: &RestoreTarget) -> bool {
     let tablets = target.table.tablets().map(|(_, tablet)| tablet.id.0);
     tablets.eq(0..target.sources.len() as u64)
         && target.sources.iter().map(|(at, _)| at.0).eq(0..target.sources.len() as u64)
@@ -57,7 +57,7 @@ fn is_plan(target: &RestoreTarget) -> bool {
 
 fn write(target: &RestoreTarget) -> EncodedTarget {
     let RestoreTarget { table, into, sources, replaces } = target;
-    if !is_plan(target) {
+    if !has_placeholder_ids(target) {
         let (table, sources) = (table.clone(), sources.clone());
         return EncodedTarget { table, into: *into, sources, replaces: *replaces, packed: None };
     }

@@ -47,7 +47,7 @@ struct Database {
     tables: BTreeMap<String, PinnedTable>,
     views: ViewSlots,
     source: Arc<dyn Source>,
-    known: Arc<StatisticsCache>,
+    statistics: Arc<StatisticsCache>,
 }
 
 impl Catalog {
@@ -60,7 +60,7 @@ impl Catalog {
         let database = |name: &String, tables: &BTreeMap<_, _>| {
             let (tables, views) = (tables.clone(), views.clone());
             let (source, known) = (Arc::clone(source), Arc::clone(known));
-            Arc::new(Database { name: name.clone(), tables, views, source, known })
+            Arc::new(Database { name: name.clone(), tables, views, source, statistics: known })
         };
         let databases = pinned.databases.iter().map(|(name, tables)| (name.clone(), database(name, tables))).collect();
         Catalog { databases, system: Arc::new(System::new(Arc::new(pinned))) }
@@ -91,8 +91,9 @@ impl SchemaProvider for Database {
             return Ok(Some(view));
         }
         let pinned = self.tables.get(name).filter(|pinned| pinned.readable).cloned();
-        Ok(pinned
-            .map(|pinned| Arc::new(CofferTable::new(pinned, Arc::clone(&self.source), Arc::clone(&self.known))) as _))
+        Ok(pinned.map(|pinned| {
+            Arc::new(CofferTable::new(pinned, Arc::clone(&self.source), Arc::clone(&self.statistics))) as _
+        }))
     }
 
     fn table_exist(&self, name: &str) -> bool {

@@ -546,10 +546,10 @@ async fn an_endless_query_does_not_block_others_and_stops_when_dropped() {
         running.push(engine.query(&caller, &endless).await.unwrap());
     }
     assert_eq!(one(&engine, "SELECT 1").await, "1");
-    assert!(executor(&engine).lane.tasks() >= 8);
+    assert!(executor(&engine).runtime.tasks() >= 8);
     drop(running);
     let ended = async {
-        while executor(&engine).lane.tasks() > 0 {
+        while executor(&engine).runtime.tasks() > 0 {
             tokio::task::yield_now().await;
         }
     };

@@ -133,11 +133,11 @@ impl Request {
 struct Executor {
     source: Arc<dyn Source>,
     /// Cache of table statistics from backends.
-    known: Arc<StatisticsCache>,
+    statistics: Arc<StatisticsCache>,
     /// The state that every session starts from. Its type is erased to keep builds fast: otherwise the compiler proves
     /// `Send` and `Sync` for DataFusion's recursive plan types again in every async trait method that can reach an engine.
     base: Arc<dyn Borrow<SessionState> + Send + Sync>,
-    lane: Arc<QueryRuntime>,
+    runtime: Arc<QueryRuntime>,
 }
 
 impl Executor {
@@ -152,7 +152,12 @@ impl Executor {
             .and_then(base_state)
             .map_err(|error| from_engine(&error))?;
         sizing::fit(&mut base.config_mut().options_mut().execution, memory::spill_threshold(pool_bytes));
-        Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(QueryRuntime::new()?) })
+        Ok(Executor {
+            source,
+            statistics: Arc::default(),
+            base: Arc::new(base),
+            runtime: Arc::new(QueryRuntime::new()?),
+        })
     }
 
     fn base(&self) -> &SessionState {
@@ -161,13 +166,13 @@ impl Executor {
 
     async fn query(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
         let executor = self.clone();
-        on_deep_stack(self.lane.handle().clone(), async move {
+        on_deep_stack(self.runtime.handle().clone(), async move {
             let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
             let (context, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
             let run = async { context.execute_logical_plan(plan).await?.execute_stream().await };
             let batches = run.await.map_err(|error| from_engine(&error))?;
-            let running = executor.lane.run(batches);
+            let running = executor.runtime.run(batches);
             Ok(QueryStream::new(running.schema(), headings, running.map_err(|error| from_engine(&error)).boxed()))
         })
         .await
@@ -176,7 +181,7 @@ impl Executor {
     /// Plans a statement without running it. The returned stream has the result columns but no rows.
     async fn prepare(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
         let executor = self.clone();
-        on_deep_stack(self.lane.handle().clone(), async move {
+        on_deep_stack(self.runtime.handle().clone(), async move {
             let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
             let (_, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
@@ -230,7 +235,7 @@ impl Executor {
             config.set_extension(Arc::new(Strict));
         }
         let context = SessionContext::new_with_state(builder.build());
-        context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, &self.source, &self.known, &views)));
+        context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, &self.source, &self.statistics, &views)));
         let now_us = i64::try_from(request.now_ms).unwrap_or(0) * 1_000;
         for function in functions::session::of_session(caller, now_us) {
             context.register_udf(function);

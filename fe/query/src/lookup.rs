@@ -3,7 +3,7 @@
 
 use crate::rewrite::dialect::Part;
 use crate::scan::pin::Pinned;
-use crate::statement::Wanted;
+use crate::statement::References;
 use async_trait::async_trait;
 use coffer_fe_meta::account::Who;
 use coffer_fe_meta::state::State;
@@ -42,7 +42,7 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    pub(super) fn new(target: Target, wanted: &Wanted, current: Option<&str>) -> Lookup {
+    pub(super) fn new(target: Target, wanted: &References, current: Option<&str>) -> Lookup {
         let names = wanted.names.iter().map(|name| (name.database.clone(), name.name.clone()));
         let parts = wanted.parts.clone();
         Lookup { target, current: current.map(str::to_owned), names: names.collect(), parts }

@@ -26,8 +26,8 @@ pub(super) fn probes(parsed: &mut Parsed) -> Result<Vec<Parsed>> {
 }
 
 /// Replaces the n-th `*` with `columns[n]`, unless that list is empty or includes an unaliased expression.
-pub(super) fn spell_out(parsed: &mut Parsed, columns: Vec<Vec<Column>>) {
-    parsed.visit(&mut SpellOut(columns.into_iter()));
+pub(super) fn expand(parsed: &mut Parsed, columns: Vec<Vec<Column>>) {
+    parsed.visit(&mut Expander(columns.into_iter()));
 }
 
 fn is_star(item: &SelectItem) -> bool {
@@ -78,9 +78,9 @@ impl VisitorMut for Probes {
     }
 }
 
-struct SpellOut(std::vec::IntoIter<Vec<Column>>);
+struct Expander(std::vec::IntoIter<Vec<Column>>);
 
-impl VisitorMut for SpellOut {
+impl VisitorMut for Expander {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
@@ -91,7 +91,7 @@ impl VisitorMut for SpellOut {
             if columns.is_empty() || columns.iter().any(is_computed) {
                 select.projection.push(item);
             } else {
-                select.projection.extend(columns.iter().map(|column| written(column, one_table)));
+                select.projection.extend(columns.iter().map(|column| select_item(column, one_table)));
             }
         }
         ControlFlow::Continue(())
@@ -104,7 +104,7 @@ fn is_computed(column: &Column) -> bool {
     column.name.contains(['(', '.'])
 }
 
-fn written(column: &Column, one_table: bool) -> SelectItem {
+fn select_item(column: &Column, one_table: bool) -> SelectItem {
     let quoted = |name: &String| Ident::with_quote('`', name);
     SelectItem::UnnamedExpr(match column.relation.as_ref().filter(|_| !one_table) {
         Some(table) => Expr::CompoundIdentifier(table.to_vec().iter().chain([&column.name]).map(quoted).collect()),

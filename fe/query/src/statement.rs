@@ -1,6 +1,6 @@
 //! A parsed statement before planning: the tables that it reads and its column headings.
 
-use crate::rewrite::dialect::{BadLiterals, Dual, Functions, Part, Partitions};
+use crate::rewrite::dialect::{Dual, Functions, Part, Partitions, RejectUnsupported};
 use crate::rewrite::having::Having;
 use crate::rewrite::names::Names;
 use crate::rewrite::operands::Operands;
@@ -28,7 +28,7 @@ pub(super) struct Parsed {
 
 /// The objects that a statement reads.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct References {
     pub(super) names: Vec<ObjectName>,
     /// The PARTITION clauses, keyed by the synthetic table name that replaces each in the statement.
     pub(super) parts: BTreeMap<String, Part>,
@@ -87,7 +87,7 @@ impl Parsed {
     }
 
     /// The tables that the statement names, excluding common table expressions.
-    pub(super) fn tables(&mut self, state: &SessionState, current: Option<&str>) -> Result<Wanted> {
+    pub(super) fn tables(&mut self, state: &SessionState, current: Option<&str>) -> Result<References> {
         let mut parts = BTreeMap::new();
         if let Some(inner) = query_of(&mut self.statement) {
             let mut partitions = Partitions::default();
@@ -95,14 +95,14 @@ impl Parsed {
                 return Err(error);
             }
             parts = partitions.parts;
-            if let ControlFlow::Break(error) = inner.visit(&mut BadLiterals) {
+            if let ControlFlow::Break(error) = inner.visit(&mut RejectUnsupported) {
                 return Err(error);
             }
             let _ = inner.visit(&mut Dual);
             let _ = inner.visit(&mut FoldCatalog);
         }
         let references = state.resolve_table_references(&self.statement).map_err(|error| from_engine(&error))?;
-        let mut wanted = Wanted { names: Vec::new(), parts, catalog: false };
+        let mut wanted = References { names: Vec::new(), parts, catalog: false };
         for reference in references {
             match reference.schema().or(current.filter(|current| *current == INFORMATION_SCHEMA)) {
                 Some(INFORMATION_SCHEMA) => wanted.catalog = true,

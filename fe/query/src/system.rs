@@ -107,7 +107,7 @@ fn schemata(pinned: &Pinned) -> Vec<Row> {
 }
 
 /// The key columns, with their 1-based positions, of a table whose key is unique.
-fn key_of_rows<'a>(table: &'a PinnedTable) -> impl Iterator<Item = (String, &'a Column)> + use<'a> {
+fn key_columns<'a>(table: &'a PinnedTable) -> impl Iterator<Item = (String, &'a Column)> + use<'a> {
     let columns = table.table.schema.columns.iter().take_while(|column| column.key);
     columns.enumerate().map(|(at, column)| ((at + 1).to_string(), column))
 }
@@ -120,7 +120,7 @@ fn key_rows(database: &str, table: &PinnedTable) -> Vec<Row> {
     let name = table.table.name.as_str();
     let row =
         |(at, column): (String, &Column)| texts(&["def", database, KEY, "def", database, name, &column.name, &at]);
-    key_of_rows(table).map(row).collect()
+    key_columns(table).map(row).collect()
 }
 
 fn index_rows(database: &str, table: &PinnedTable) -> Vec<Row> {
@@ -131,7 +131,7 @@ fn index_rows(database: &str, table: &PinnedTable) -> Vec<Row> {
         row.extend(texts(&["SORTED", "", "", "YES"]));
         row
     };
-    key_of_rows(table).map(row).collect()
+    key_columns(table).map(row).collect()
 }
 
 /// Rows of `user_privileges`, `schema_privileges` or `table_privileges`, as selected by `table`.

@@ -9,7 +9,7 @@ use crate::encode::declared_fraction;
 use crate::errors::from_engine;
 use crate::lookup::{Lookup, Metadata, Target};
 use crate::scan::pin::Pinned;
-use crate::statement::{self, Parsed, Wanted};
+use crate::statement::{self, Parsed, References};
 use crate::{Executor, Request, SAME_NAMES, on_deep_stack, plan_statement, stars};
 use coffer_fe_meta::catalog::view::View;
 use coffer_fe_meta::error::{Error, Result, no_database};
@@ -28,14 +28,14 @@ use std::sync::Arc;
 
 /// Maximum views that one statement may read, directly or indirectly.
 const MAX_VIEWS: usize = 64;
-const MAX_KEPT_BYTES: usize = 1 << 20;
+const MAX_VIEW_TEXT_BYTES: usize = 1 << 20;
 
 /// A view that a statement reads, directly or indirectly, with its parsed query.
 pub(super) struct ResolvedView {
     database: String,
     view: View,
     parsed: Parsed,
-    wanted: Wanted,
+    wanted: References,
 }
 
 /// The analyzed query that CREATE VIEW stores.
@@ -54,7 +54,7 @@ pub struct Described {
 pub(super) async fn resolve_views(
     metadata: &dyn Metadata,
     session: &SessionState,
-    wanted: &Wanted,
+    wanted: &References,
     current: Option<&str>,
 ) -> Result<Vec<ResolvedView>> {
     let mut found = Vec::new();
@@ -65,7 +65,7 @@ pub(super) async fn resolve_views(
 async fn visit(
     metadata: &dyn Metadata,
     session: &SessionState,
-    wanted: &Wanted,
+    wanted: &References,
     current: Option<&str>,
     path: &mut Vec<(String, String)>,
     found: &mut Vec<ResolvedView>,
@@ -116,7 +116,7 @@ pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &
 pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: Vec<ResolvedView>) -> Result<()> {
     for one in beneath {
         let ResolvedView { database, view, parsed, .. } = one;
-        let plan = plan_either_way(context, parsed).await;
+        let plan = plan_with_unique_names(context, parsed).await;
         let plan = plan.and_then(|plan| renamed(plan, &view)).map_err(|error| {
             let text = format!("View '{database}.{}': {}", view.name, error.message());
             Error::new(error.kind(), text).numbered(error.number())
@@ -126,7 +126,7 @@ pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: V
     Ok(())
 }
 
-async fn plan_either_way(context: &SessionContext, mut parsed: Parsed) -> Result<LogicalPlan> {
+async fn plan_with_unique_names(context: &SessionContext, mut parsed: Parsed) -> Result<LogicalPlan> {
     let mut plan = plan_statement(context, parsed.clone()).await;
     if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {
         parsed.name_expressions();
@@ -154,7 +154,7 @@ impl Executor {
     /// Analyzes a query for storage by CREATE VIEW. Fails if the caller may not read one of its tables.
     pub(super) async fn describe(&self, mut request: Request, metadata: Arc<dyn Metadata>) -> Result<Described> {
         let executor = self.clone();
-        on_deep_stack(self.lane.handle().clone(), async move {
+        on_deep_stack(self.runtime.handle().clone(), async move {
             let mut parsed = statement::parse(&request.sql)?;
             let current = request.caller.database.as_deref();
             let mut named = parsed.clone();
@@ -192,11 +192,11 @@ impl Executor {
             let planned = self.plan(request, metadata, probe).await;
             columns.push(planned.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
         }
-        stars::spell_out(&mut parsed, columns);
+        stars::expand(&mut parsed, columns);
         let text = parsed.text()?;
-        if text.len() > MAX_KEPT_BYTES {
+        if text.len() > MAX_VIEW_TEXT_BYTES {
             return Err(Error::limit(format!(
-                "with its columns for each *, a view has at most {MAX_KEPT_BYTES} bytes"
+                "with its columns for each *, a view has at most {MAX_VIEW_TEXT_BYTES} bytes"
             )));
         }
         Ok(text)
@@ -204,7 +204,7 @@ impl Executor {
 }
 
 /// The query text with unqualified table names qualified by the current database.
-fn qualified(parsed: &mut Parsed, wanted: &Wanted, current: Option<&str>) -> Result<String> {
+fn qualified(parsed: &mut Parsed, wanted: &References, current: Option<&str>) -> Result<String> {
     let bare = wanted.names.iter().filter(|name| name.database.is_none());
     let real = |name: &ObjectName| wanted.parts.get(&name.name).map_or(name.name.clone(), |part| part.table.clone());
     let names: BTreeSet<String> = bare.map(real).collect();
@@ -271,7 +271,7 @@ mod tests {
     fn a_cte_shadows_the_table_of_the_same_name() {
         let mut parsed = statement::parse("WITH t AS (SELECT x FROM t WHERE x > 1) SELECT x FROM t").unwrap();
         let names = vec![ObjectName { database: None, name: "t".to_owned() }];
-        let wanted = Wanted { names, parts: Default::default(), catalog: false };
+        let wanted = References { names, parts: Default::default(), catalog: false };
         let kept = qualified(&mut parsed, &wanted, Some("d")).unwrap();
         assert_eq!(kept, "WITH t AS (SELECT x FROM `d`.`t` WHERE x > 1) SELECT x FROM t");
         let mut parsed = statement::parse("WITH t AS (SELECT 1) SELECT x FROM t PARTITION (p)").unwrap();

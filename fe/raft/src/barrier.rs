@@ -19,7 +19,7 @@ type Waiter = oneshot::Sender<Result<()>>;
 /// The queue of waiting reads, shared by all clones.
 #[derive(Clone)]
 pub(super) struct Barrier {
-    asks: mpsc::Sender<Waiter>,
+    waiters: mpsc::Sender<Waiter>,
     /// Why the last read index request failed.
     last_error: watch::Receiver<Option<Error>>,
 }
@@ -29,7 +29,7 @@ impl Barrier {
         let (asks, waiting) = mpsc::channel(MAX_WAITING);
         let (trouble, seen) = watch::channel(None);
         tokio::spawn(run(core, waiting, trouble));
-        Barrier { asks, last_error: seen }
+        Barrier { waiters: asks, last_error: seen }
     }
 
     /// Waits until the local state includes every write acknowledged before this call.
@@ -37,7 +37,7 @@ impl Barrier {
         let passing = async {
             let gone = || Error::unavailable("the metadata log has stopped");
             let (ask, answer) = oneshot::channel();
-            self.asks.send(ask).await.map_err(|_| gone())?;
+            self.waiters.send(ask).await.map_err(|_| gone())?;
             answer.await.map_err(|_| gone())?
         };
         tokio::time::timeout_at(deadline, passing).await.unwrap_or_else(|_| {
@@ -50,7 +50,7 @@ impl Barrier {
 async fn run(core: Core, mut waiting: mpsc::Receiver<Waiter>, trouble: watch::Sender<Option<Error>>) {
     let mut asks = Vec::new();
     while waiting.recv_many(&mut asks, MAX_WAITING).await > 0 {
-        let answer = round(&core, &trouble).await;
+        let answer = sync_with_leader(&core, &trouble).await;
         for ask in asks.drain(..) {
             // Ignore the send error: the reader may have timed out.
             let _ = ask.send(answer.clone());
@@ -58,13 +58,13 @@ async fn run(core: Core, mut waiting: mpsc::Receiver<Waiter>, trouble: watch::Se
     }
 }
 
-async fn round(core: &Core, trouble: &watch::Sender<Option<Error>>) -> Result<()> {
+async fn sync_with_leader(core: &Core, trouble: &watch::Sender<Option<Error>>) -> Result<()> {
     let deadline = Instant::now() + limits::LEADER_WAIT;
     loop {
         let error = match core.read_index().await {
             Ok(index) => {
                 trouble.send_replace(None);
-                return core.applied(index, deadline).await;
+                return core.wait_applied(index, deadline).await;
             }
             Err(error) => error,
         };

@@ -75,14 +75,14 @@ async fn open(opening: Opening) -> Result<Meta> {
     let timer = ElectionTimer::new();
     let ask = GrpcPreVoteClient { peers: peers.clone(), address: opening.address.clone() };
     tokio::spawn(Candidate { raft: raft.clone(), timer: timer.clone(), ask }.run());
-    let core = Core { raft, shared, leadership, peers, node_id, home, timer };
+    let core = Core { raft, shared, leadership, peers, node_id, meta_dir: home, timer };
     let alone = start(&core, &opening.address).await.map_err(|error| core.shared.stop_cause(error))?;
     tokio::spawn(leadership::follow(core.raft.clone(), sender));
-    let meta = Meta::over(core.clone(), opening.clone());
+    let meta = Meta::from_core(core.clone(), opening.clone());
     if alone {
         let mut leading = meta.leadership();
         leading.wait_for(|now| now.leading).await.map_err(|_| Error::bug("nobody follows the leadership"))?;
-        meta.bootstrap(&dir, core.home.identity.cluster_id.clone(), &opening.address).await?;
+        meta.bootstrap(&dir, core.meta_dir.identity.cluster_id.clone(), &opening.address).await?;
     }
     Ok(meta)
 }
@@ -170,14 +170,14 @@ fn settings() -> Result<openraft::Config> {
     config.validate().map_err(|error| Error::bug(format!("raft settings: {error}")))
 }
 
-fn stopped(error: &dyn std::fmt::Display) -> Error {
+fn unreadable_log_error(error: &dyn std::fmt::Display) -> Error {
     Error::corrupt(format!("the metadata log cannot be read: {error}"))
 }
 
 /// Explains a failed wait for Raft: the fatal error that stopped it, if any, else `late`.
 fn fatal_error_or(raft: &Raft<TypeConfig>, late: Error) -> Error {
     match &raft.metrics().borrow().running_state {
-        Err(fatal) => stopped(fatal),
+        Err(fatal) => unreadable_log_error(fatal),
         Ok(()) => late,
     }
 }
@@ -185,23 +185,23 @@ fn fatal_error_or(raft: &Raft<TypeConfig>, late: Error) -> Error {
 /// Starts Raft and returns whether this is the only voter. A sole voter first becomes leader and replays its log.
 async fn start(core: &Core, address: &str) -> Result<bool> {
     let (raft, id) = (&core.raft, core.node_id);
-    if !raft.is_initialized().await.map_err(|error| stopped(&error))? {
-        if !core.home.is_first() {
+    if !raft.is_initialized().await.map_err(|error| unreadable_log_error(&error))? {
+        if !core.meta_dir.is_first() {
             return Ok(false);
         }
         let members = BTreeMap::from([(id, BasicNode::new(address))]);
-        raft.initialize(members).await.map_err(|error| stopped(&error))?;
+        raft.initialize(members).await.map_err(|error| unreadable_log_error(&error))?;
     }
     // Read the Raft state directly, because the metrics lag slightly.
     let alone = move |state: &openraft::RaftState<_, _, _>| state.membership_state.effective().voter_ids().eq([id]);
-    if !raft.with_raft_state(alone).await.map_err(|error| stopped(&error))? {
+    if !raft.with_raft_state(alone).await.map_err(|error| unreadable_log_error(&error))? {
         check_address(raft, id, address).await?;
         return Ok(false);
     }
     let leader = raft.wait(Some(limits::ELECTION_TIMEOUT)).current_leader(id, "lead").await;
     let late = |error| Error::unavailable(format!("this frontend could not become the leader: {error}"));
     leader.map_err(|error| fatal_error_or(raft, late(error)))?;
-    raft.ensure_linearizable().await.map_err(|error| stopped(&error))?;
+    raft.ensure_linearizable().await.map_err(|error| unreadable_log_error(&error))?;
     // A leader that resumes its old term reports linearizability before it has replayed its whole log.
     let last = raft.metrics().borrow().last_log_index;
     let applied = raft.wait(Some(limits::REPLAY_TIMEOUT)).applied_index_at_least(last, "replay the log").await;
@@ -216,7 +216,7 @@ async fn check_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Re
     let known = move |state: &openraft::RaftState<_, _, _>| {
         state.membership_state.effective().membership().get_node(&id).map(|node: &BasicNode| node.addr.clone())
     };
-    match raft.with_raft_state(known).await.map_err(|error| stopped(&error))? {
+    match raft.with_raft_state(known).await.map_err(|error| unreadable_log_error(&error))? {
         Some(known) if known != address => Err(Error::invalid(format!(
             "this frontend is configured with the address {address} (options host, grpc_advertise, grpc_listen), but \
              its cluster knows it as {known}: use that address again, or DROP it there, ADD it as {address} and \
@@ -233,7 +233,7 @@ async fn update_own_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) 
         return Ok(());
     }
     let nodes = ChangeMembers::SetNodes(BTreeMap::from([(id, BasicNode::new(address))]));
-    raft.change_membership(nodes, true).await.map(drop).map_err(|error| stopped(&error))
+    raft.change_membership(nodes, true).await.map(drop).map_err(|error| unreadable_log_error(&error))
 }
 
 /// Like [`open`], for a new or existing single-node cluster. `address` is this node's gRPC address.

@@ -22,7 +22,7 @@ pub(super) struct Core {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
     pub(super) node_id: NodeId,
-    pub(super) home: Arc<MetaDir>,
+    pub(super) meta_dir: Arc<MetaDir>,
     pub(super) timer: ElectionTimer,
 }
 
@@ -72,7 +72,7 @@ impl Core {
     }
 
     /// Waits until the local state machine has applied the log up to `index`.
-    pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<()> {
+    pub(super) async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<()> {
         let mut applied = self.shared.applied();
         let reached = tokio::time::timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await;
         match reached {

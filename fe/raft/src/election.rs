@@ -32,14 +32,14 @@ const CALLBACK_TIMEOUT: Duration = Duration::from_millis(800);
 const RETRY_DELAY_MS: (u64, u64) = (50, 150);
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) async fn answer(core: &Core, request: &v1::PreVoteRequest) -> Result<v1::PreVoteReply> {
+pub(super) async fn answer_pre_vote(core: &Core, request: &v1::PreVoteRequest) -> Result<v1::PreVoteReply> {
     let asker = request.peer.as_ref().map_or(0, |peer| peer.from);
     let theirs: Option<LogId> = serde_json::from_slice(&request.last)
         .map_err(|error| Error::invalid(format!("cannot decode a pre-vote request: {error}")))?;
     let judged = match core.timer.check_pre_vote(&core.raft, (asker, theirs)) {
         Ok(()) => {
             let reached = core.peers.reaches(asker, &request.address, CALLBACK_TIMEOUT).await;
-            reached.map_err(|error| PreVoteRefusal::Unreached(error.message().to_owned()))
+            reached.map_err(|error| PreVoteRefusal::Unreachable(error.message().to_owned()))
         }
         Err(no) => Err(no),
     };
@@ -89,11 +89,11 @@ fn random_between((from, to): (Duration, Duration)) -> Duration {
     rand::rng().random_range(from..to)
 }
 
-fn standing(metrics: &RaftMetrics<NodeId, BasicNode>) -> NodeRole {
+fn node_role(metrics: &RaftMetrics<NodeId, BasicNode>) -> NodeRole {
     NodeRole {
         id: metrics.id,
         leads: metrics.state == ServerState::Leader,
-        stands: metrics.state == ServerState::Candidate,
+        is_candidate: metrics.state == ServerState::Candidate,
         voters: metrics.membership_config.membership().get_joint_config().clone(),
     }
 }
@@ -122,9 +122,9 @@ impl<A: PreVoteClient> Candidate<A> {
                 }
             }
             let silent = self.timer.leader_silence();
-            let now = standing(&metrics.borrow());
+            let now = node_role(&metrics.borrow());
             let stand = match now.next(silent, wait) {
-                ElectionAction::Stand => true,
+                ElectionAction::StartElection => true,
                 ElectionAction::PreVote if Instant::now() >= not_before => {
                     wait = random_between(limits::ELECTION_WAIT);
                     self.pre_vote(&now, &mut complained).await
@@ -147,7 +147,7 @@ impl<A: PreVoteClient> Candidate<A> {
     async fn pre_vote(&self, standing: &NodeRole, complained: &mut Option<Instant>) -> bool {
         let refusals = Refusals::default();
         let mut asking: FuturesUnordered<_> =
-            standing.others().into_iter().map(|voter| self.until_yes(voter, &refusals)).collect();
+            standing.others().into_iter().map(|voter| self.ask_until_granted(voter, &refusals)).collect();
         let mut yes = BTreeSet::from([standing.id]);
         let deadline = Instant::now() + PRE_VOTE_ROUND_TIMEOUT;
         while !standing.is_quorum(&yes) {
@@ -170,7 +170,7 @@ impl<A: PreVoteClient> Candidate<A> {
     }
 
     /// Asks one voter until it agrees, then returns its id.
-    async fn until_yes(&self, voter: NodeId, refusals: &Refusals) -> NodeId {
+    async fn ask_until_granted(&self, voter: NodeId, refusals: &Refusals) -> NodeId {
         let node = |metrics: &RaftMetrics<NodeId, BasicNode>| {
             metrics.membership_config.membership().get_node(&voter).map(|node| node.addr.clone())
         };

@@ -83,7 +83,7 @@ impl Meta {
         Meta { shared: Arc::new(Shared::new(state, 1)), leadership, node_id: 1, log }
     }
 
-    pub(super) fn over(core: Core, opening: Opening) -> Meta {
+    pub(super) fn from_core(core: Core, opening: Opening) -> Meta {
         let (shared, leadership, node_id) = (core.shared.clone(), core.leadership.clone(), core.node_id);
         let (barrier, proposer) = (Barrier::start(core.clone()), Proposer::start(core.raft.clone()));
         Meta { shared, leadership, node_id, log: Log::Raft { core, proposer, barrier, opening: Arc::new(opening) } }
@@ -121,12 +121,12 @@ impl Meta {
     /// or `Timeout` the change may still take effect.
     pub async fn propose(&self, command: Command) -> Result<Outcome> {
         self.view(|state| feature_version::check(state, &command))?;
-        let command = request::stamped(command);
+        let command = request::with_request_id(command);
         match &self.log {
             Log::Memory { .. } => {
                 let outcome = self.shared.change(|state| apply(state, &command));
                 let index = *self.shared.applied().borrow() + 1;
-                self.shared.announce(index);
+                self.shared.publish_applied(index);
                 outcome.into_result()
             }
             Log::Raft { proposer, .. } => {
@@ -146,7 +146,7 @@ impl Meta {
                 let written = written.map_err(|_| {
                     Error::timeout("timed out appending the change to the metadata log; it may still take effect")
                 })?;
-                written.map_err(|error| refused(&error))?.into_result()
+                written.map_err(|error| write_error(&error))?.into_result()
             }
         }
     }
@@ -303,7 +303,7 @@ impl Meta {
     }
 }
 
-fn refused(error: &RaftError<NodeId, ClientWriteError<NodeId, BasicNode>>) -> Error {
+fn write_error(error: &RaftError<NodeId, ClientWriteError<NodeId, BasicNode>>) -> Error {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => match &forward.leader_node {
             Some(node) => Error::not_leader(format!("the leader is {}", node.addr)),

@@ -143,7 +143,7 @@ pub(super) fn read(input: impl Read, path: &Path) -> Result<(SnapshotMeta, State
             reader.check_end(&body, &hashed)?;
             return Ok((meta, state));
         }
-        add(&mut state, kind, &body, &reader)?;
+        decode_section(&mut state, kind, &body, &reader)?;
     }
 }
 
@@ -152,7 +152,7 @@ pub(super) fn read_meta(input: impl Read, path: &Path) -> Result<SnapshotMeta> {
     Reader::open(input, path)?.head()
 }
 
-fn add<R: Read>(state: &mut State, kind: u8, body: &[u8], reader: &Reader<'_, R>) -> Result<()> {
+fn decode_section<R: Read>(state: &mut State, kind: u8, body: &[u8], reader: &Reader<'_, R>) -> Result<()> {
     if kind == Kind::Database as u8 {
         let database: Database = reader.json(body)?;
         state.databases.insert(database.id, database);

@@ -31,11 +31,11 @@ pub(super) fn fencing_term(vote: &Vote<NodeId>) -> u64 {
 
 /// The Raft metrics that determine leadership, including when a majority last responded.
 pub(super) struct RaftStatus {
-    number: u64,
+    term: u64,
     /// Whether Raft considers this frontend the leader, regardless of contact with a majority.
     pub(super) leads: bool,
-    heard: Option<Instant>,
-    alone: bool,
+    last_quorum_ack: Option<Instant>,
+    sole_voter: bool,
     pub(super) stopped: bool,
 }
 
@@ -46,17 +46,18 @@ impl RaftStatus {
             && metrics.current_leader == Some(metrics.id);
         let silent = metrics.millis_since_quorum_ack.map(Duration::from_millis);
         RaftStatus {
-            number: fencing_term(&metrics.vote),
+            term: fencing_term(&metrics.vote),
             leads,
-            heard: silent.and_then(|silent| Instant::now().checked_sub(silent)),
-            alone: metrics.membership_config.membership().voter_ids().eq([metrics.id]),
+            last_quorum_ack: silent.and_then(|silent| Instant::now().checked_sub(silent)),
+            sole_voter: metrics.membership_config.membership().voter_ids().eq([metrics.id]),
             stopped: metrics.running_state.is_err(),
         }
     }
 
     /// Whether this frontend is the leader and a majority has responded recently.
     pub(super) fn leads(&self) -> bool {
-        self.leads && (self.alone || self.heard.is_some_and(|heard| heard.elapsed() < limits::STEP_DOWN_AFTER))
+        self.leads
+            && (self.sole_voter || self.last_quorum_ack.is_some_and(|heard| heard.elapsed() < limits::STEP_DOWN_AFTER))
     }
 }
 
@@ -66,7 +67,7 @@ pub(super) async fn follow(raft: Raft<TypeConfig>, leadership: watch::Sender<Lea
     let mut seen = RaftStatus::of(&metrics.borrow_and_update());
     loop {
         let known = *leadership.borrow();
-        let wanted = Leadership { term: seen.number, leading: seen.leads() };
+        let wanted = Leadership { term: seen.term, leading: seen.leads() };
         let now = if wanted.leading && known != wanted {
             Leadership { leading: caught_up(&raft).await && seen.leads(), ..wanted }
         } else {
@@ -133,13 +134,19 @@ mod tests {
 
     #[test]
     fn a_silent_majority_ends_leadership_except_in_a_single_node_cluster() {
-        let mut seen = RaftStatus { number: 1, leads: true, heard: Some(Instant::now()), alone: false, stopped: false };
+        let mut seen = RaftStatus {
+            term: 1,
+            leads: true,
+            last_quorum_ack: Some(Instant::now()),
+            sole_voter: false,
+            stopped: false,
+        };
         assert!(seen.leads());
-        seen.heard = Instant::now().checked_sub(limits::STEP_DOWN_AFTER);
+        seen.last_quorum_ack = Instant::now().checked_sub(limits::STEP_DOWN_AFTER);
         assert!(!seen.leads());
-        seen.heard = None;
+        seen.last_quorum_ack = None;
         assert!(!seen.leads());
-        seen.alone = true;
+        seen.sole_voter = true;
         assert!(seen.leads());
         seen.leads = false;
         assert!(!seen.leads());

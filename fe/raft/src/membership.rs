@@ -115,12 +115,12 @@ async fn run(meta: &Meta, core: &Core) {
     loop {
         applied.borrow_and_update();
         let mut timeout = Duration::MAX;
-        match next(meta, core) {
+        match next_step(meta, core) {
             Step::UpToDate => {}
             Step::Wait => timeout = POLL_INTERVAL,
             step => {
                 tracing::info!(?step, "the members of the cluster change");
-                match tokio::time::timeout(CHANGE_TIMEOUT, take(core, step)).await {
+                match tokio::time::timeout(CHANGE_TIMEOUT, apply_step(core, step)).await {
                     Ok(Ok(())) => continue,
                     Ok(Err(error)) => tracing::warn!(%error, "a change of the members failed and is tried again"),
                     Err(_) => tracing::warn!("a change of the members takes long and is tried again"),
@@ -135,7 +135,7 @@ async fn run(meta: &Meta, core: &Core) {
     }
 }
 
-fn next(meta: &Meta, core: &Core) -> Step {
+fn next_step(meta: &Meta, core: &Core) -> Step {
     let wanted = meta.view(wanted);
     let metrics = core.raft.metrics().borrow().clone();
     let membership = metrics.membership_config.membership();
@@ -151,7 +151,7 @@ fn next(meta: &Meta, core: &Core) -> Step {
     plan(core.node_id, &wanted, &members, joint, metrics.last_log_index.unwrap_or(0))
 }
 
-async fn take(core: &Core, step: Step) -> Result<()> {
+async fn apply_step(core: &Core, step: Step) -> Result<()> {
     let changes = match step {
         Step::FinishJoint(voters) => ChangeMembers::ReplaceAllVoters(voters),
         Step::RemoveVoters(ids) => ChangeMembers::RemoveVoters(ids),

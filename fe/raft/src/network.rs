@@ -43,7 +43,7 @@ pub(super) struct AppendMeta {
 
 /// The fields of a snapshot chunk other than its data.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct PieceMeta {
+pub(super) struct SnapshotChunkMeta {
     pub(super) vote: Vote<NodeId>,
     pub(super) meta: crate::types::SnapshotMeta,
     pub(super) offset: u64,
@@ -65,18 +65,18 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 pub(super) struct Connection {
     endpoint: Endpoint,
-    large: Option<Large>,
+    large: Option<LargeAppend>,
 }
 
 /// A large message in flight.
-struct Large {
+struct LargeAppend {
     vote: Vote<NodeId>,
     prev: Option<LogId>,
     last: LogId,
     answer: JoinHandle<Result<AppendResult>>,
 }
 
-impl Drop for Large {
+impl Drop for LargeAppend {
     fn drop(&mut self) {
         self.answer.abort();
     }
@@ -144,7 +144,7 @@ enum Body {
     TooMany { fit: u64 },
 }
 
-fn body(entries: &[Entry]) -> Result<Body> {
+fn encode_entries(entries: &[Entry]) -> Result<Body> {
     let mut bytes = Vec::new();
     for (number, entry) in entries.iter().enumerate() {
         serde_json::to_writer(&mut bytes, entry).map_err(|error| Error::bug(format!("encode an entry: {error}")))?;
@@ -197,7 +197,7 @@ impl RaftNetwork<TypeConfig> for Connection {
             let answer = answer.map_err(|error| self.endpoint.failed(&error))?;
             return answer.map_err(|error| self.endpoint.remote(error));
         }
-        let body = match body(&rpc.entries).map_err(|error| self.endpoint.failed(&error))? {
+        let body = match encode_entries(&rpc.entries).map_err(|error| self.endpoint.failed(&error))? {
             Body::All(body) => body,
             Body::TooMany { fit } => return Err(PayloadTooLarge::new_entries_hint(fit).into()),
         };
@@ -205,7 +205,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         let large = rpc.entries.last().filter(|_| body.len() > LARGE_BYTES).map(|entry| entry.log_id);
         let answer = if let Some(last) = large {
             let answer = tokio::spawn(self.endpoint.clone().append_large(meta, body));
-            self.large = Some(Large { vote: rpc.vote, prev: rpc.prev_log_id, last, answer });
+            self.large = Some(LargeAppend { vote: rpc.vote, prev: rpc.prev_log_id, last, answer });
             self.await_large_message(&rpc).await.unwrap_or_else(|| Err(Error::bug("a large message was lost")))
         } else {
             self.endpoint.append(meta, body, option.hard_ttl()).await
@@ -218,7 +218,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         rpc: InstallSnapshotRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<NodeId>, Failed<InstallSnapshotError>> {
-        let meta = PieceMeta { vote: rpc.vote, meta: rpc.meta, offset: rpc.offset, done: rpc.done };
+        let meta = SnapshotChunkMeta { vote: rpc.vote, meta: rpc.meta, offset: rpc.offset, done: rpc.done };
         type Reply = std::result::Result<Vote<NodeId>, RaftError<NodeId, InstallSnapshotError>>;
         let reply: Result<Reply> =
             self.endpoint.call(RaftCall::Snapshot, &meta, rpc.data.into(), option.hard_ttl()).await;
@@ -254,12 +254,12 @@ mod tests {
     #[test]
     fn entries_round_trip_and_oversized_batches_are_split() {
         let few = [entry(1, 10), entry(2, 20)];
-        let Ok(Body::All(bytes)) = body(&few) else { panic!("it fits") };
+        let Ok(Body::All(bytes)) = encode_entries(&few) else { panic!("it fits") };
         assert_eq!(entries(&bytes).unwrap(), few);
         assert!(entries(b"{").is_err() && entries(b"").unwrap().is_empty());
         let large = [entry(1, BATCH_BYTES * 2)];
-        assert!(matches!(body(&large), Ok(Body::All(_))), "a single entry always goes");
+        assert!(matches!(encode_entries(&large), Ok(Body::All(_))), "a single entry always goes");
         let many = [entry(1, 10), entry(2, BATCH_BYTES / 2), entry(3, BATCH_BYTES / 2), entry(4, 1)];
-        assert!(matches!(body(&many), Ok(Body::TooMany { fit: 2 })));
+        assert!(matches!(encode_entries(&many), Ok(Body::TooMany { fit: 2 })));
     }
 }

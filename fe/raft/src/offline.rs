@@ -36,7 +36,7 @@ pub struct Offline {
     pub(super) state: State,
     /// The last log id and the membership as of `state`.
     meta: SnapshotMeta,
-    snapshot_reaches: Option<LogId>,
+    snapshot_log_id: Option<LogId>,
     committed: Option<LogId>,
     vote: Option<Vote>,
     _lock: File,
@@ -74,7 +74,16 @@ impl Offline {
             }
         }
         let (committed, vote) = (book.committed, book.vote);
-        Ok(Offline { dir: dir.to_owned(), identity, state, meta, snapshot_reaches, committed, vote, _lock: lock })
+        Ok(Offline {
+            dir: dir.to_owned(),
+            identity,
+            state,
+            meta,
+            snapshot_log_id: snapshot_reaches,
+            committed,
+            vote,
+            _lock: lock,
+        })
     }
 
     pub fn state(&self) -> &State {
@@ -92,7 +101,7 @@ impl Offline {
             "node_id": self.identity.node_id,
             "last_entry": index(self.meta.last_log_id),
             "known_committed": index(self.committed),
-            "snapshot_reaches": index(self.snapshot_reaches),
+            "snapshot_reaches": index(self.snapshot_log_id),
             // Use the last entry's term: a frontend with a recent vote may still lack committed entries.
             "term": self.meta.last_log_id.map(|last| last.leader_id.term),
             "recovery_epoch": self.state.recovery.epoch(),

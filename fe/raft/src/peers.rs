@@ -46,7 +46,7 @@ struct Inner {
     silent: Mutex<HashMap<String, Silence>>,
     reached: Mutex<HashMap<(NodeId, String), Instant>>,
     expelled: watch::Sender<Option<Error>>,
-    complained: Mutex<Option<Instant>>,
+    last_refusal_log: Mutex<Option<Instant>>,
 }
 
 /// A run of unanswered calls to one address.
@@ -56,7 +56,7 @@ struct Silence {
     /// Time of the last unanswered call.
     last: Instant,
     /// Time of the last reconnect.
-    renewed: Instant,
+    reconnected: Instant,
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -95,7 +95,7 @@ impl Peers {
             silent: Mutex::default(),
             reached: Mutex::default(),
             expelled: watch::Sender::new(None),
-            complained: Mutex::default(),
+            last_refusal_log: Mutex::default(),
         };
         Peers { inner: Arc::new(inner) }
     }
@@ -119,14 +119,14 @@ impl Peers {
         if silent.len() >= MAX_CHANNELS {
             silent.clear();
         }
-        let fresh = Silence { since: now, last: now, renewed: now };
+        let fresh = Silence { since: now, last: now, reconnected: now };
         let known = silent.entry(address.to_owned()).or_insert(fresh);
         if now.saturating_duration_since(known.last) >= SILENCE_EXPIRY {
             *known = fresh;
         }
         known.last = now;
-        if now.saturating_duration_since(known.renewed) >= RECONNECT_INTERVAL {
-            known.renewed = now;
+        if now.saturating_duration_since(known.reconnected) >= RECONNECT_INTERVAL {
+            known.reconnected = now;
             self.inner.channels.renew(address);
         }
     }
@@ -237,7 +237,7 @@ impl Peers {
 
     /// Logs a peer's refusal, with rate limiting because it recurs with every heartbeat.
     fn log_refusal(&self, address: &str, error: &Error) {
-        let mut last = locked(&self.inner.complained);
+        let mut last = locked(&self.inner.last_refusal_log);
         if last.is_none_or(|last| last.elapsed() >= REFUSAL_LOG_INTERVAL) {
             *last = Some(Instant::now());
             tracing::warn!(address, %error, "another frontend refuses to talk to this one");
@@ -305,12 +305,12 @@ mod tests {
         let pending = || std::future::pending::<Result<Response<()>, Status>>();
         peers.await_reply("h:1", Duration::ZERO, pending()).await.unwrap_err();
         let first = locked(&peers.inner.silent)["h:1"];
-        assert_eq!(first.renewed, first.since);
+        assert_eq!(first.reconnected, first.since);
         peers.unanswered("h:1", first.since + RECONNECT_INTERVAL / 2);
-        assert_eq!(locked(&peers.inner.silent)["h:1"].renewed, first.since);
+        assert_eq!(locked(&peers.inner.silent)["h:1"].reconnected, first.since);
         peers.unanswered("h:1", first.since + RECONNECT_INTERVAL);
         let renewed = locked(&peers.inner.silent)["h:1"];
-        assert_eq!((renewed.since, renewed.renewed), (first.since, first.since + RECONNECT_INTERVAL));
+        assert_eq!((renewed.since, renewed.reconnected), (first.since, first.since + RECONNECT_INTERVAL));
         // An error sent by the peer counts as a reply. A transport error or an abandoned call does not.
         let broken = Status::from_error(Box::new(std::io::Error::other("broken pipe")));
         peers.await_reply("h:1", REACHABILITY_TTL, async { Err::<Response<()>, _>(broken) }).await.unwrap_err();

@@ -25,7 +25,7 @@ const MAX_SILENCE_PER_POLL: Duration = Duration::from_millis(400);
 #[derive(Debug, Clone)]
 pub(super) struct ElectionState {
     silent: Duration,
-    looked: Instant,
+    last_poll: Instant,
     voted: Option<(NodeId, Instant)>,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum PreVoteRefusal {
     Voted(NodeId),
     /// The voter has entries that the candidate lacks.
     LongerLog,
-    Unreached(String),
+    Unreachable(String),
 }
 
 impl fmt::Display for PreVoteRefusal {
@@ -47,14 +47,14 @@ impl fmt::Display for PreVoteRefusal {
             PreVoteRefusal::HearsLeader => f.write_str("it hears a leader"),
             PreVoteRefusal::Voted(id) => write!(f, "it has just voted for frontend {id}"),
             PreVoteRefusal::LongerLog => f.write_str("its log is longer"),
-            PreVoteRefusal::Unreached(why) => write!(f, "it does not reach this frontend ({why})"),
+            PreVoteRefusal::Unreachable(why) => write!(f, "it does not reach this frontend ({why})"),
         }
     }
 }
 
 impl ElectionState {
     pub(super) fn new(now: Instant) -> ElectionState {
-        ElectionState { silent: Duration::ZERO, looked: now, voted: None }
+        ElectionState { silent: Duration::ZERO, last_poll: now, voted: None }
     }
 
     /// Records a message from a leader or, on the leader, a response from a majority.
@@ -69,8 +69,8 @@ impl ElectionState {
 
     /// Updates and returns the time since the last leader contact.
     pub(super) fn poll_silence(&mut self, now: Instant) -> Duration {
-        self.silent += now.saturating_duration_since(self.looked).min(MAX_SILENCE_PER_POLL);
-        self.looked = self.looked.max(now);
+        self.silent += now.saturating_duration_since(self.last_poll).min(MAX_SILENCE_PER_POLL);
+        self.last_poll = self.last_poll.max(now);
         self.silent
     }
 
@@ -100,7 +100,7 @@ pub(super) struct NodeRole {
     pub(super) id: NodeId,
     pub(super) leads: bool,
     /// Whether the frontend is already a candidate.
-    pub(super) stands: bool,
+    pub(super) is_candidate: bool,
     /// The voter sets: one normally, the old and the new during a membership change.
     pub(super) voters: Vec<BTreeSet<NodeId>>,
 }
@@ -111,7 +111,7 @@ pub(super) enum ElectionAction {
     /// Do nothing: no election is due, or this frontend is not a voter.
     Wait,
     /// Start an election immediately, because there is no other voter.
-    Stand,
+    StartElection,
     PreVote,
 }
 
@@ -122,7 +122,7 @@ impl NodeRole {
             return ElectionAction::Wait;
         }
         if self.others().is_empty() {
-            return if self.stands { ElectionAction::Wait } else { ElectionAction::Stand };
+            return if self.is_candidate { ElectionAction::Wait } else { ElectionAction::StartElection };
         }
         if silent < limits::LEADER_LEASE + wait { ElectionAction::Wait } else { ElectionAction::PreVote }
     }

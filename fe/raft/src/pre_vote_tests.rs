@@ -48,7 +48,7 @@ fn a_pre_vote_needs_no_leader_no_recent_vote_and_an_up_to_date_log() {
         PreVoteRefusal::HearsLeader,
         PreVoteRefusal::Voted(3),
         PreVoteRefusal::LongerLog,
-        PreVoteRefusal::Unreached("refused".to_owned()),
+        PreVoteRefusal::Unreachable("refused".to_owned()),
     ] {
         assert!(no.to_string().starts_with("it"), "{no}");
     }
@@ -77,12 +77,12 @@ fn a_sole_voter_stands_at_once_and_others_pre_vote_after_the_timeout() {
         ..NodeRole::default()
     };
     let (wait, silent) = (limits::ELECTION_WAIT.0, limits::LEADER_LEASE + limits::ELECTION_WAIT.0);
-    assert_eq!(of(&[&[1]]).next(Duration::ZERO, wait), ElectionAction::Stand);
-    assert_eq!(NodeRole { stands: true, ..of(&[&[1]]) }.next(silent, wait), ElectionAction::Wait);
+    assert_eq!(of(&[&[1]]).next(Duration::ZERO, wait), ElectionAction::StartElection);
+    assert_eq!(NodeRole { is_candidate: true, ..of(&[&[1]]) }.next(silent, wait), ElectionAction::Wait);
     assert_eq!(NodeRole { leads: true, ..of(&[&[1]]) }.next(silent, wait), ElectionAction::Wait);
     assert_eq!(of(&[&[1, 2, 3]]).next(silent, wait), ElectionAction::PreVote);
     assert_eq!(of(&[&[1, 2, 3]]).next(silent - TICK, wait), ElectionAction::Wait);
-    assert_eq!(NodeRole { stands: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), ElectionAction::PreVote);
+    assert_eq!(NodeRole { is_candidate: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), ElectionAction::PreVote);
     assert_eq!(NodeRole { leads: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), ElectionAction::Wait);
     // Non-voters never start an election: observers, dropped frontends, and those that know no members yet.
     for voters in [&[&[2, 3][..]][..], &[]] {

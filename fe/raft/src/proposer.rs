@@ -18,10 +18,10 @@ pub(super) type Refusal = RaftError<NodeId, ClientWriteError<NodeId, BasicNode>>
 /// A handle to the proposal queue, shared by all clones.
 #[derive(Clone)]
 pub(super) struct Proposer {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<Proposal>,
 }
 
-struct Waiting {
+struct Proposal {
     command: Command,
     answer: oneshot::Sender<Result<Outcome, Refusal>>,
 }
@@ -38,12 +38,12 @@ impl Proposer {
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Refusal> {
         let (answer, answered) = oneshot::channel();
         let stopped = || RaftError::Fatal(Fatal::Stopped);
-        self.queue.send(Waiting { command, answer }).await.map_err(|_| stopped())?;
+        self.queue.send(Proposal { command, answer }).await.map_err(|_| stopped())?;
         answered.await.map_err(|_| stopped())?
     }
 }
 
-async fn run(raft: Raft<TypeConfig>, mut waiting: mpsc::Receiver<Waiting>) {
+async fn run(raft: Raft<TypeConfig>, mut waiting: mpsc::Receiver<Proposal>) {
     let slots = Arc::new(Semaphore::new(limits::GROUPS_IN_FLIGHT));
     let mut left_over = None;
     loop {
@@ -76,7 +76,7 @@ async fn run(raft: Raft<TypeConfig>, mut waiting: mpsc::Receiver<Waiting>) {
 }
 
 /// Collects the proposals for one entry. Also returns the first proposal that did not fit.
-fn collect(first: Waiting, mut next: impl FnMut() -> Option<Waiting>) -> (Vec<Waiting>, Option<Waiting>) {
+fn collect(first: Proposal, mut next: impl FnMut() -> Option<Proposal>) -> (Vec<Proposal>, Option<Proposal>) {
     let mut bytes = first.command.weight();
     let mut group = vec![first];
     while group.len() < limits::GROUP_COMMANDS {
@@ -124,9 +124,9 @@ fn refuse(answers: Vec<oneshot::Sender<Result<Outcome, Refusal>>>, refusal: &Ref
 mod tests {
     use super::*;
 
-    fn waiting(name: &str) -> (Waiting, oneshot::Receiver<Result<Outcome, Refusal>>) {
+    fn waiting(name: &str) -> (Proposal, oneshot::Receiver<Result<Outcome, Refusal>>) {
         let (answer, answered) = oneshot::channel();
-        (Waiting { command: Command::CreateDatabase { name: name.to_owned() }, answer }, answered)
+        (Proposal { command: Command::CreateDatabase { name: name.to_owned() }, answer }, answered)
     }
 
     #[test]

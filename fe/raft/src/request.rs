@@ -37,7 +37,7 @@ impl Request {
 
     /// The recorded outcome of the statement's first change, if an earlier attempt applied it.
     pub fn answer(&self, state: &State) -> Option<Outcome> {
-        state.requests.answer(&name(&self.id, 0)).cloned()
+        state.requests.answer(&step_id(&self.id, 0)).cloned()
     }
 }
 
@@ -53,13 +53,13 @@ pub async fn preparatory<R>(work: impl Future<Output = R>) -> R {
     }
 }
 
-fn name(id: &str, step: u32) -> String {
+fn step_id(id: &str, step: u32) -> String {
     format!("{id}/{step}")
 }
 
 /// Wraps a command in [`Command::Once`] if it runs on behalf of a retryable statement.
-pub(super) fn stamped(command: Command) -> Command {
-    let request = CURRENT.try_with(|request| name(&request.id, request.step.fetch_add(1, Ordering::Relaxed)));
+pub(super) fn with_request_id(command: Command) -> Command {
+    let request = CURRENT.try_with(|request| step_id(&request.id, request.step.fetch_add(1, Ordering::Relaxed)));
     match request {
         Ok(request) => Command::Once { request, now_ms: now_ms(), command: Box::new(command) },
         Err(_) => command,
@@ -76,8 +76,8 @@ mod tests {
 
     #[tokio::test]
     async fn changes_carry_the_statement_id_and_a_sequence_number() {
-        assert_eq!(stamped(create()), create());
-        let commands = Request::new("r").scope(async { [stamped(create()), stamped(create())] }).await;
+        assert_eq!(with_request_id(create()), create());
+        let commands = Request::new("r").scope(async { [with_request_id(create()), with_request_id(create())] }).await;
         let names = commands.map(|command| match command {
             Command::Once { request, .. } => request,
             other => panic!("{other:?}"),
@@ -92,11 +92,11 @@ mod tests {
             other => panic!("{other:?}"),
         };
         let names = Request::new("r").scope(async {
-            let first = preparatory(async { stamped(create()) }).await;
-            let second = preparatory(async { stamped(create()) }).await;
-            [first, second, stamped(create())].map(name)
+            let first = preparatory(async { with_request_id(create()) }).await;
+            let second = preparatory(async { with_request_id(create()) }).await;
+            [first, second, with_request_id(create())].map(name)
         });
         assert_eq!(names.await, ["r/ahead0/0", "r/ahead1/0", "r/0"]);
-        assert_eq!(preparatory(async { stamped(create()) }).await, create());
+        assert_eq!(preparatory(async { with_request_id(create()) }).await, create());
     }
 }

@@ -6,7 +6,7 @@
 use crate::core::Core;
 use crate::election;
 use crate::handle::{Leader, Meta, Opening};
-use crate::network::{AppendMeta, PieceMeta, entries};
+use crate::network::{AppendMeta, SnapshotChunkMeta, entries};
 use crate::peers::dropped;
 use crate::types::{LogId, NodeId};
 use coffer_fe_meta::command::Command;
@@ -67,7 +67,7 @@ impl Service {
         self.meta.core().ok_or_else(|| Error::bug("this frontend has no log"))
     }
 
-    async fn take(&self, mut chunks: Streaming<v1::RaftChunk>) -> Result<Vec<u8>> {
+    async fn receive(&self, mut chunks: Streaming<v1::RaftChunk>) -> Result<Vec<u8>> {
         let broken = |status: Status| from_status(&status, "another frontend");
         let first = chunks.message().await.map_err(broken)?.ok_or_else(|| Error::invalid("an empty message"))?;
         let head = first.head.ok_or_else(|| Error::invalid("a message without a head"))?;
@@ -110,7 +110,7 @@ impl Service {
                 write(&voted.map(|voted| (voted.vote, voted.vote_granted, voted.last_log_id)))
             }
             RaftCall::Snapshot => {
-                let PieceMeta { vote, meta, offset, done } = read(meta)?;
+                let SnapshotChunkMeta { vote, meta, offset, done } = read(meta)?;
                 core.timer.record_message(&core.raft, &vote);
                 let request = InstallSnapshotRequest { vote, meta, offset, data: body, done };
                 write(&core.raft.install_snapshot(request).await.map(|reply| reply.vote))
@@ -192,7 +192,7 @@ async fn read_entries(body: Vec<u8>) -> Result<Vec<crate::types::Entry>> {
 #[tonic::async_trait]
 impl Peer for Service {
     async fn raft(&self, request: Request<Streaming<v1::RaftChunk>>) -> Result<Response<v1::RaftReply>, Status> {
-        let body = self.take(request.into_inner()).await.map_err(|error| to_status(&error))?;
+        let body = self.receive(request.into_inner()).await.map_err(|error| to_status(&error))?;
         Ok(Response::new(v1::RaftReply { body: body.into() }))
     }
 
@@ -217,7 +217,7 @@ impl Peer for Service {
         let request = request.into_inner();
         let answer = async {
             check(&self.meta, request.peer.as_ref())?;
-            election::answer(self.parts()?.0, &request).await
+            election::answer_pre_vote(self.parts()?.0, &request).await
         };
         answer.await.map(Response::new).map_err(|error| to_status(&error))
     }

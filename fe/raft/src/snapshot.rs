@@ -30,7 +30,7 @@ pub(super) struct Store {
 impl Store {
     /// Removes temporary files left by a crash and loads the snapshot, if any.
     pub(super) fn open(path: &Path) -> Result<(Store, Option<(SnapshotMeta, State)>)> {
-        unfinished(path)?.iter().try_for_each(|file| fsx::remove(file))?;
+        temp_files(path)?.iter().try_for_each(|file| fsx::remove(file))?;
         let found = load(path)?;
         // A killed process may have renamed the file without syncing its directory.
         path.parent().map_or(Ok(()), fsx::sync_dir)?;
@@ -145,7 +145,7 @@ pub(super) fn write_image(path: &Path, meta: &SnapshotMeta, state: &State) -> Re
     let mut options = File::options();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
     let file = file.context(|| format!("create {}", path.display()))?;
-    let paced = Paced { file: &file, unsynced: 0 };
+    let paced = SyncingWriter { file: &file, unsynced: 0 };
     let bytes = image::write(BufWriter::with_capacity(BUFFER_BYTES, paced), meta, state)
         .context(|| format!("write metadata snapshot {}", path.display()))?;
     file.sync_all().context(|| format!("sync {}", path.display()))?;
@@ -159,7 +159,7 @@ pub(super) fn recover_received(path: &Path, purged: LogId) -> Result<()> {
     if current.and_then(|meta| meta.last_log_id) >= Some(purged) {
         return Ok(());
     }
-    for received in unfinished(path)? {
+    for received in temp_files(path)? {
         match load(&received) {
             Ok(Some((meta, _))) if meta.last_log_id == Some(purged) => {
                 File::open(&received)
@@ -176,7 +176,7 @@ pub(super) fn recover_received(path: &Path, purged: LogId) -> Result<()> {
 }
 
 /// The temporary files beside the snapshot at `path`.
-pub(super) fn unfinished(path: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn temp_files(path: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
         return Ok(files);
@@ -193,12 +193,12 @@ pub(super) fn unfinished(path: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// A writer that syncs every [`SYNC_EVERY_BYTES`].
-struct Paced<'a> {
+struct SyncingWriter<'a> {
     file: &'a File,
     unsynced: u64,
 }
 
-impl Write for Paced<'_> {
+impl Write for SyncingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.unsynced += written as u64;

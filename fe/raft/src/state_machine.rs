@@ -74,7 +74,7 @@ impl Shared {
         change(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn announce(&self, index: u64) {
+    pub(super) fn publish_applied(&self, index: u64) {
         self.applied.send_replace(index);
     }
 
@@ -93,7 +93,7 @@ impl Shared {
         Figures::new(self.log.get(), *self.snapshots())
     }
 
-    fn written(&self, bytes: u64, took: Duration, held_up: Duration) {
+    fn record_snapshot(&self, bytes: u64, took: Duration, held_up: Duration) {
         let mut figures = self.snapshots();
         *figures = SnapshotFigures { written: figures.written + 1, bytes, took, held_up, running: false };
     }
@@ -160,7 +160,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         self.shared.snapshots().running = false;
         let bytes = written.map_err(|error| stop(ErrorSubject::Snapshot(None), ErrorVerb::Write, &error))?;
         let took = begun.elapsed();
-        self.shared.written(bytes, took, self.held_up);
+        self.shared.record_snapshot(bytes, took, self.held_up);
         let index = self.last.map(|last| last.index);
         tracing::info!(index, bytes, ms = took.as_millis() as u64, "metadata snapshot written");
         match current(&self.store).await? {
@@ -204,7 +204,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 }
             });
         }
-        self.shared.announce(self.last.map_or(0, |last| last.index));
+        self.shared.publish_applied(self.last.map_or(0, |last| last.index));
         Ok(outcomes)
     }
 
@@ -239,7 +239,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.shared.change(|current| *current = state);
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.shared.announce(self.last.map_or(0, |last| last.index));
+        self.shared.publish_applied(self.last.map_or(0, |last| last.index));
         Ok(())
     }
 

@@ -21,7 +21,7 @@ use openraft::storage::RaftLogStorage;
 
 /// Opens the log and the state machine of a metadata directory, and checks that no entries are missing between them.
 pub(super) async fn open(home: &MetaDir) -> Result<(LogStore, Machine)> {
-    if !snapshot::unfinished(&home.snapshot())?.is_empty()
+    if !snapshot::temp_files(&home.snapshot())?.is_empty()
         && let Some(purged) = log::read(&home.log())?.purged
     {
         snapshot::recover_received(&home.snapshot(), purged)?;

@@ -42,7 +42,7 @@ async fn raise(meta: &Meta, core: &Core) -> Result<()> {
     });
     let asked = others.iter().map(|address| core.peers.status(address, limits::STATUS_TIMEOUT));
     let answers = join_all(asked).await.into_iter().collect::<Result<Vec<_>>>()?;
-    if let Some(rules) = raised(meta.view(|state| state.rules), answers.iter().map(|answer| answer.rules)) {
+    if let Some(rules) = next_version(meta.view(|state| state.rules), answers.iter().map(|answer| answer.rules)) {
         meta.propose(Command::UseRules { rules }).await?;
         tracing::info!(rules, "raised the metadata version, which all frontends now support");
     }
@@ -50,7 +50,7 @@ async fn raise(meta: &Meta, core: &Core) -> Result<()> {
 }
 
 /// The highest feature version that all frontends support, if it is above the active version `now`.
-fn raised(now: u32, others: impl Iterator<Item = u32>) -> Option<u32> {
+fn next_version(now: u32, others: impl Iterator<Item = u32>) -> Option<u32> {
     Some(others.fold(feature_version::KNOWN, u32::min)).filter(|all| *all > now)
 }
 
@@ -60,12 +60,12 @@ mod tests {
 
     #[test]
     fn the_oldest_frontend_decides() {
-        assert_eq!(raised(0, [].into_iter()), Some(feature_version::KNOWN));
+        assert_eq!(next_version(0, [].into_iter()), Some(feature_version::KNOWN));
         assert_eq!(
-            raised(0, [feature_version::KNOWN + 1, feature_version::KNOWN].into_iter()),
+            next_version(0, [feature_version::KNOWN + 1, feature_version::KNOWN].into_iter()),
             Some(feature_version::KNOWN)
         );
-        assert_eq!(raised(0, [feature_version::KNOWN, 0].into_iter()), None);
-        assert_eq!(raised(feature_version::KNOWN, [feature_version::KNOWN + 1].into_iter()), None);
+        assert_eq!(next_version(0, [feature_version::KNOWN, 0].into_iter()), None);
+        assert_eq!(next_version(feature_version::KNOWN, [feature_version::KNOWN + 1].into_iter()), None);
     }
 }

@@ -6,7 +6,7 @@
 use coffer_fe_meta::error::{Error, Result};
 
 /// The ignored keys and their valid values, sorted by key.
-const INERT: [(&str, Shape); 43] = [
+const CHECKED: [(&str, Shape); 43] = [
     ("_auto_bucket", Shape::Bool),
     ("binlog.enable", Shape::Bool),
     ("binlog.max_bytes", Shape::AtLeast(0)),
@@ -175,7 +175,7 @@ pub(crate) fn is_known(key: &str) -> bool {
 
 fn find(key: &str) -> Option<Shape> {
     let is_unchecked = UNCHECKED.contains(&key) || UNCHECKED_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
-    let checked = INERT.binary_search_by_key(&key, |(known, _)| *known).ok().map(|at| INERT[at].1);
+    let checked = CHECKED.binary_search_by_key(&key, |(known, _)| *known).ok().map(|at| CHECKED[at].1);
     checked.or(is_unchecked.then_some(Shape::Any))
 }
 
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn the_lists_are_sorted() {
-        assert!(INERT.is_sorted_by_key(|(key, _)| *key));
+        assert!(CHECKED.is_sorted_by_key(|(key, _)| *key));
         assert!(COMPRESSIONS.is_sorted());
     }
 }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 const NEARLY_FULL: u64 = 90;
 /// The load that one tablet adds on the backend with the most free space. Fuller backends get proportionally higher
 /// integer weights, so ratios of free space are rounded to quarters.
-const QUARTERS: u64 = 4;
+const BASE_WEIGHT: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
@@ -91,8 +91,8 @@ impl Places {
         let weight = |candidate: &Candidate<'_>| {
             let (most, free) = (u128::from(most), u128::from(candidate.available_bytes.max(1)));
             match candidate.total_bytes {
-                0 => QUARTERS,
-                _ => u64::try_from((most * u128::from(QUARTERS) + free / 2) / free).unwrap_or(u64::MAX).max(1),
+                0 => BASE_WEIGHT,
+                _ => u64::try_from((most * u128::from(BASE_WEIGHT) + free / 2) / free).unwrap_or(u64::MAX).max(1),
             }
         };
         let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -142,7 +142,7 @@ impl Places {
             placement.push(chosen.iter().map(|rank| rank.backend).collect());
             for rank in chosen {
                 self.turn += 1;
-                let weight = self.constants.get(&rank.backend).map_or(QUARTERS, |constant| constant.weight);
+                let weight = self.constants.get(&rank.backend).map_or(BASE_WEIGHT, |constant| constant.weight);
                 let (given, load) = (rank.given.saturating_add(weight), rank.load.saturating_add(weight));
                 self.heap.push(Reverse(Rank { given, load, turn: self.turn, ..rank }));
             }

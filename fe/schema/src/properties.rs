@@ -66,7 +66,7 @@ pub fn for_create(properties: &Properties) -> Result<TableProperties> {
     }
     // Treat these empty values as unset, because Doris prints unset properties as empty in SHOW CREATE TABLE.
     kept.retain(|key, value| !(value.is_empty() && (key == COLOCATE_WITH || INERT_DYNAMIC.contains(&key.as_str()))));
-    check_kept(&kept)?;
+    check_stored(&kept)?;
     sort_bloom_filter_columns(&mut kept);
     let has_other_tags =
         |tags: &String| tags.split(',').any(|tag| tag.split(':').next().map(str::trim) != Some(DEFAULT_TAG));
@@ -196,7 +196,7 @@ pub fn for_alter(properties: &Properties) -> Result<()> {
         return Err(Error::invalid(format!("the value of property {key} must not be empty")));
     }
     let set: Properties = properties.iter().filter(|(_, value)| !value.is_empty()).map(clone_pair).collect();
-    check_kept(&set)
+    check_stored(&set)
 }
 
 /// The stored form of ALTER properties. `default.replication_num` and `default.replication_allocation` set the replica
@@ -217,7 +217,7 @@ fn clone_pair((key, value): (&String, &String)) -> (String, String) {
     (key.clone(), value.clone())
 }
 
-fn check_kept(properties: &Properties) -> Result<()> {
+fn check_stored(properties: &Properties) -> Result<()> {
     if properties.len() > limits::MAX_PROPERTIES {
         return Err(Error::limit(format!("a table has at most {} properties", limits::MAX_PROPERTIES)));
     }

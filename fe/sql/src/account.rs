@@ -140,7 +140,7 @@ fn account_name(cursor: &mut Cursor<'_>) -> Result<AccountName> {
     if !cursor.eat_token(&Token::AtSign) {
         if let Some(host) = cursor.peek_word().and_then(|word| word.strip_prefix('@')).map(str::to_owned) {
             if host.starts_with('(') {
-                return Err(domain());
+                return Err(domain_error());
             }
             cursor.skip();
             return AccountName::new(&text, &rest_of_host(cursor, host));
@@ -148,13 +148,13 @@ fn account_name(cursor: &mut Cursor<'_>) -> Result<AccountName> {
         return AccountName::new(&text, ANY_HOST);
     }
     if *cursor.peek() == Token::LParen {
-        return Err(domain());
+        return Err(domain_error());
     }
     let host = cursor.name("a host")?;
     AccountName::new(&text, &host)
 }
 
-fn domain() -> Error {
+fn domain_error() -> Error {
     Error::not_supported("users of a domain ('user'@('domain')) are not supported: use host patterns")
 }
 

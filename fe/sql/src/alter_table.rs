@@ -191,7 +191,7 @@ pub(super) fn index_statement(cursor: &mut Cursor<'_>) -> Result<Option<Statemen
     let (table, change) = if cursor.eat_all(&["CREATE", "INDEX"]) {
         let if_not_exists = cursor.if_not_exists();
         let (name, table) = on(cursor)?;
-        let index: Index = create_table::index_of(cursor, name)?;
+        let index: Index = create_table::index_after_name(cursor, name)?;
         (table, TableChange::AddIndex { index, if_not_exists })
     } else if cursor.eat_all(&["DROP", "INDEX"]) {
         let if_exists = cursor.if_exists();

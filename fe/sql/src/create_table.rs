@@ -152,13 +152,13 @@ pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<Column> {
             let word = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
             return Err(not_supported(&format!("{word} of column '{}'", column.name)));
         } else {
-            return generated(column, automatic, on_update);
+            return apply_auto_values(column, automatic, on_update);
         }
     }
 }
 
 /// Validates a column's AUTO_INCREMENT and ON UPDATE options and encodes them in its `default`.
-fn generated(mut column: Column, automatic: Option<u64>, on_update: Option<String>) -> Result<Column> {
+fn apply_auto_values(mut column: Column, automatic: Option<u64>, on_update: Option<String>) -> Result<Column> {
     let name = &column.name;
     if let Some(start) = automatic {
         if column.kind != ColumnType::BigInt || column.default.is_some() {
@@ -180,11 +180,11 @@ pub(super) fn index(cursor: &mut Cursor<'_>) -> Result<Index> {
     cursor.need("INDEX")?;
     cursor.if_not_exists();
     let name = cursor.name("an index name")?;
-    index_of(cursor, name)
+    index_after_name(cursor, name)
 }
 
 /// Parses an index definition after its name.
-pub(super) fn index_of(cursor: &mut Cursor<'_>, name: String) -> Result<Index> {
+pub(super) fn index_after_name(cursor: &mut Cursor<'_>, name: String) -> Result<Index> {
     names::check_common("index", &name)?;
     let columns = cursor.names("a column name")?;
     let kind = if cursor.eat("USING") { Some(cursor.need_one_of(&INDEX_KINDS)?) } else { None };

@@ -81,7 +81,7 @@ impl<'a> Cursor<'a> {
             let mut tokens = Vec::new();
             // Ignore errors: the prefix may end inside a string, and the tokens before that are still valid.
             let _ = Tokenizer::new(&DIALECT, head).tokenize_with_location_into_buf(&mut tokens);
-            let cursor = Cursor::over(sql, tokens, true);
+            let cursor = Cursor::from_tokens(sql, tokens, true);
             if cursor.is("INSERT") {
                 return Ok(cursor);
             }
@@ -98,11 +98,11 @@ impl<'a> Cursor<'a> {
             let offset = offset_of(sql, error.location);
             syntax_at(sql, offset, &lower_first(&error.message))
         })?;
-        Ok(Cursor::over(sql, tokens, false))
+        Ok(Cursor::from_tokens(sql, tokens, false))
     }
 
     /// Builds a cursor from tokens. Computes all byte offsets in one pass, since a search per token is quadratic.
-    fn over(sql: &'a str, tokens: Vec<TokenWithSpan>, cut: bool) -> Cursor<'a> {
+    fn from_tokens(sql: &'a str, tokens: Vec<TokenWithSpan>, cut: bool) -> Cursor<'a> {
         let tokens = without_blanks(tokens);
         let mut locate = locator(sql);
         let offsets = tokens.iter().map(|token| locate(token.span.start)).collect();

@@ -40,7 +40,7 @@ const JOINING: [&str; 5] = ["UNION", "EXCEPT", "INTERSECT", "MINUS", "JOIN"];
 const CLAUSES: [&str; 9] = ["SELECT", "FROM", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "ON", "WHEN"];
 const TYPES_WITH_PARTS: [&str; 4] = ["ARRAY", "MAP", "STRUCT", "NESTED"];
 /// Keywords after which a parenthesis is parsed without backtracking.
-const READ_ONCE: [&str; 30] = [
+const NO_BACKTRACKING: [&str; 30] = [
     "ALL", "AND", "ANY", "AS", "AVG", "BY", "COALESCE", "COUNT", "ELSE", "EXISTS", "HAVING", "IF", "IN", "LEFT",
     "LIKE", "MAX", "MIN", "NULLIF", "ON", "OR", "OVER", "REPLACE", "RIGHT", "SELECT", "SETS", "SUM", "THEN", "VALUES",
     "WHEN", "WHERE",
@@ -57,7 +57,7 @@ pub(super) fn check(tokens: &[TokenWithSpan]) -> Result<()> {
     while scan.frames.len() > 1 {
         scan.close()?;
     }
-    let work = u32::try_from(scan.most_twice).ok().and_then(|levels| 1_usize.checked_shl(levels.min(40)));
+    let work = u32::try_from(scan.max_backtrack_levels).ok().and_then(|levels| 1_usize.checked_shl(levels.min(40)));
     if work.and_then(|work| work.checked_mul(tokens.len())).is_none_or(|work| work > MAX_WORK) {
         return Err(Error::limit(
             "CASE, CAST or the like are nested too deeply for a statement of this length (parser work limit); nest them less",
@@ -72,7 +72,7 @@ struct Frame {
     case: bool,
     table: bool,
     /// How many nested constructs that sqlparser may parse twice (backtracking levels) end with this frame.
-    twice: usize,
+    backtrack_levels: usize,
     /// Operators since the last comma or clause.
     chain: usize,
     /// The token position of the last comma or clause.
@@ -94,14 +94,14 @@ struct Scan {
     frames: Vec<Frame>,
     joined: usize,
     types: usize,
-    twice: usize,
-    most_twice: usize,
+    backtrack_levels: usize,
+    max_backtrack_levels: usize,
 }
 
 impl Scan {
     fn step(&mut self, before: &Token, token: &Token) -> Result<()> {
         if matches!(token, Token::StringConcat | Token::Overlap) || is_one_of(token, &["DIV", "MOD"]) {
-            self.copied += (self.position - self.top().start) << self.twice.min(24);
+            self.copied += (self.position - self.top().start) << self.backtrack_levels.min(24);
             limit("tokens in left operands of DIV, MOD, || and &&", self.copied, MAX_COPIED)?;
         }
         match token {
@@ -144,13 +144,13 @@ impl Scan {
             self.joined += 1;
             limit("UNION or JOIN", self.joined, MAX_JOINED)?;
         } else if is(&["CASE"]) && *before != Token::Period {
-            self.push(Frame { case: true, twice: 1, ..Frame::default() });
+            self.push(Frame { case: true, backtrack_levels: 1, ..Frame::default() });
             limit("CASE within each other", self.frames.iter().filter(|frame| frame.case).count(), MAX_NESTING)?;
         } else if is(&["END"]) && !expects_operand(before) && self.top().case {
             self.close()?;
         } else if is(&["INTERVAL"]) {
             self.top().intervals += 1;
-            self.grow_twice(1);
+            self.add_backtrack_levels(1);
         }
         Ok(())
     }
@@ -172,10 +172,10 @@ impl Scan {
             () if table => 1,
             // Two backtracking levels: the parser tries `position(a IN b)`, then a function call, then a name.
             () if is_one_of(before, &["POSITION"]) => 2,
-            () if keyword && !is_one_of(before, &READ_ONCE) => 1,
+            () if keyword && !is_one_of(before, &NO_BACKTRACKING) => 1,
             () => 0,
         };
-        self.push(Frame { table, twice, ..Frame::default() });
+        self.push(Frame { table, backtrack_levels: twice, ..Frame::default() });
         limit(
             "parentheses within each other",
             self.frames.iter().filter(|frame| !frame.case).count() - 1,
@@ -186,13 +186,13 @@ impl Scan {
     }
 
     fn push(&mut self, frame: Frame) {
-        self.grow_twice(frame.twice);
+        self.add_backtrack_levels(frame.backtrack_levels);
         self.frames.push(Frame { start: self.position, ..frame });
     }
 
-    fn grow_twice(&mut self, by: usize) {
-        self.twice += by;
-        self.most_twice = self.most_twice.max(self.twice);
+    fn add_backtrack_levels(&mut self, by: usize) {
+        self.backtrack_levels += by;
+        self.max_backtrack_levels = self.max_backtrack_levels.max(self.backtrack_levels);
     }
 
     /// The innermost frame. The outermost one is never popped.
@@ -204,7 +204,7 @@ impl Scan {
     fn close(&mut self) -> Result<()> {
         self.end_intervals();
         if self.frames.len() > 1 {
-            self.twice -= self.top().twice;
+            self.backtrack_levels -= self.top().backtrack_levels;
             let depth = self.top().depth + 1;
             self.frames.pop();
             self.top().inner = self.top().inner.max(depth);
@@ -222,7 +222,7 @@ impl Scan {
 
     fn end_intervals(&mut self) {
         let ended = std::mem::take(&mut self.top().intervals);
-        self.twice -= ended;
+        self.backtrack_levels -= ended;
     }
 
     fn operator(&mut self) -> Result<()> {

@@ -136,7 +136,7 @@ const SHOW_MORE: [&str; 9] =
     ["TRASH", "TYPECAST", "TYPES", "USER", "VIEW", "WHITELIST", "WARM", "WORKLOAD", "SYNC JOB"];
 
 /// For some unsupported statements, the alternative or the reason why none is needed.
-const INSTEAD: [(&str, &str); 3] = [
+const ALTERNATIVES: [(&str, &str); 3] = [
     (
         "ADMIN REPAIR",
         "replicas are repaired automatically, and SHOW PROC \"/cluster_health/tablet_health\" counts those that wait",
@@ -146,7 +146,7 @@ const INSTEAD: [(&str, &str); 3] = [
 ];
 
 fn not_supported(statement: &str) -> Error {
-    let instead = INSTEAD.iter().find(|(known, _)| *known == statement).map(|(_, instead)| format!(": {instead}"));
+    let instead = ALTERNATIVES.iter().find(|(known, _)| *known == statement).map(|(_, instead)| format!(": {instead}"));
     Error::not_supported(format!("{statement} is not supported{}", instead.unwrap_or_default()))
 }
 

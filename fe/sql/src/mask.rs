@@ -63,12 +63,12 @@ pub fn secrets(sql: &str) -> Vec<Range<usize>> {
     if !may_hold_secrets(sql) {
         return Vec::new();
     }
-    let (mut walk, mut closed) = (Walk { sql, ..Walk::default() }, true);
+    let (mut walk, mut closed) = (SecretScanner { sql, ..SecretScanner::default() }, true);
     for (kind, range) in lex::tokens(sql, Comments::EnterExecutable) {
         closed = kind != Kind::Unclosed;
         walk.step(kind, range);
     }
-    let Walk { mut found, first_hint, .. } = walk;
+    let SecretScanner { mut found, first_hint, .. } = walk;
     if let Some(hint) = first_hint.filter(|_| !closed) {
         found.retain(|secret| secret.end <= hint);
         found.push(hint..sql.len());
@@ -83,7 +83,7 @@ fn may_hold_secrets(sql: &str) -> bool {
 }
 
 #[derive(Debug, Default)]
-struct Walk<'a> {
+struct SecretScanner<'a> {
     sql: &'a str,
     found: Vec<Range<usize>>,
     /// The statement's first words.
@@ -100,7 +100,7 @@ struct Walk<'a> {
     first_hint: Option<usize>,
 }
 
-impl Walk<'_> {
+impl SecretScanner<'_> {
     fn step(&mut self, kind: Kind, range: Range<usize>) {
         // Quotes are not part of a secret.
         let token = &match kind {
@@ -134,7 +134,7 @@ impl Walk<'_> {
     fn word(&mut self, token: &Range<usize>, word: &str) {
         if self.head.len() < 2 {
             self.head.push(word.to_owned());
-            if self.about_user() {
+            if self.is_account_statement() {
                 self.hint(token.end);
             }
         }
@@ -143,9 +143,9 @@ impl Walk<'_> {
         let leads =
             !self.before_value || rest.starts_with(['(', '\'', '"']) || (!self.expects_secret && rest.starts_with('='));
         let names_secret = leads && (is_secret_key(word) || word == "IDENTIFIED");
-        let expected = self.expects_secret || self.about_user();
+        let expected = self.expects_secret || self.is_account_statement();
         if expected && self.before_value && !names_secret && word != "BY" {
-            return self.bare(token.start);
+            return self.mask_unquoted(token.start);
         }
         if names_secret {
             self.hint(token.end);
@@ -160,9 +160,9 @@ impl Walk<'_> {
         let is_name =
             self.before_name || self.sql[token.end..].trim_start_matches(['\'', '"', '`', ' ']).starts_with('@');
         let names_secret = is_secret_key(text);
-        if self.expects_secret || (self.about_user() && !is_name) {
+        if self.expects_secret || (self.is_account_statement() && !is_name) {
             self.push(token.start..token.end);
-        } else if let Some(secret) = part_of(text, names_secret) {
+        } else if let Some(secret) = secret_part(text, names_secret) {
             self.push(token.start + secret.start..token.start + secret.end);
         }
         if names_secret {
@@ -174,11 +174,11 @@ impl Walk<'_> {
 
     fn sign(&mut self, token: &Range<usize>, sign: u8) {
         // Mask an unquoted secret that begins with punctuation.
-        if (self.expects_secret || self.about_user())
+        if (self.expects_secret || self.is_account_statement())
             && self.before_value
             && !matches!(sign, b'(' | b'=' | b',' | b')' | b';')
         {
-            return self.bare(token.start);
+            return self.mask_unquoted(token.start);
         }
         self.before_name = sign == b'@';
         self.before_value = sign == b'=' || (sign == b'(' && self.before_value);
@@ -188,7 +188,7 @@ impl Walk<'_> {
     }
 
     /// Masks an unquoted value up to the next whitespace or delimiter.
-    fn bare(&mut self, start: usize) {
+    fn mask_unquoted(&mut self, start: usize) {
         let ends = |c: char| c.is_whitespace() || matches!(c, ',' | ')' | ';');
         let length = self.sql[start..].find(ends).unwrap_or(self.sql.len() - start);
         self.push(start..start + length);
@@ -205,7 +205,7 @@ impl Walk<'_> {
     }
 
     /// Whether this is an account statement, in which every string other than a name counts as a password.
-    fn about_user(&self) -> bool {
+    fn is_account_statement(&self) -> bool {
         match &self.head[..] {
             [first, second] => {
                 (["CREATE", "ALTER"].contains(&first.as_str()) && second == "USER")
@@ -217,7 +217,7 @@ impl Walk<'_> {
 }
 
 /// The part to mask in a string that is not wholly secret: a URL's credentials, or the value in `key=value`.
-fn part_of(text: &str, names_secret: bool) -> Option<Range<usize>> {
+fn secret_part(text: &str, names_secret: bool) -> Option<Range<usize>> {
     let (login, value) = (login_of_url(text), text.find('=').filter(|_| names_secret).map(|at| at + 1));
     match (login, value) {
         (Some(login), Some(value)) => Some(login.start.min(value)..text.len()),

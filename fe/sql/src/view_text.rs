@@ -87,27 +87,27 @@ pub fn qualifiers(select: &mut sql::Select) -> impl Iterator<Item = &mut sql::Ob
 /// Rewrites a view's query to refer to database `to` instead of `from`, for a view that is restored elsewhere. Only
 /// identifiers change, never string literals.
 pub fn in_database(query: &str, from: &str, to: &str) -> Result<String> {
-    if from == to { Ok(query.to_owned()) } else { moved(query, from, to) }
+    if from == to { Ok(query.to_owned()) } else { rename_database(query, from, to) }
 }
 
-fn moved(query: &str, from: &str, to: &str) -> Result<String> {
+fn rename_database(query: &str, from: &str, to: &str) -> Result<String> {
     let mut parsed = parse(query)?;
-    let _ = parsed.visit(&mut Move { from: from.to_owned(), to: to.to_owned() });
+    let _ = parsed.visit(&mut RenameDatabase { from: from.to_owned(), to: to.to_owned() });
     print(&mut parsed)
 }
 
 /// Whether two view queries of a database are equal, ignoring the quotes that a rename adds around the database name.
 pub fn is_same(one: &str, other: &str, database: &str) -> bool {
-    let quoted = |query| moved(query, database, database).ok();
+    let quoted = |query| rename_database(query, database, database).ok();
     one == other || quoted(one).is_some_and(|one| quoted(other) == Some(one))
 }
 
-struct Move {
+struct RenameDatabase {
     from: String,
     to: String,
 }
 
-impl VisitorMut for Move {
+impl VisitorMut for RenameDatabase {
     type Break = ();
 
     fn pre_visit_relation(&mut self, relation: &mut sql::ObjectName) -> ControlFlow<()> {

@@ -32,29 +32,29 @@ pub(crate) struct CheckStatus {
 
 #[derive(Debug, Clone, Default)]
 pub struct Dynamics {
-    seen: Arc<Mutex<BTreeMap<TableId, CheckStatus>>>,
+    statuses: Arc<Mutex<BTreeMap<TableId, CheckStatus>>>,
 }
 
 impl Dynamics {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, CheckStatus>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn of(&self, table: TableId) -> CheckStatus {
         self.lock().get(&table).cloned().unwrap_or_default()
     }
 
-    pub(super) fn note(&self, table: TableId, change: impl FnOnce(&mut CheckStatus)) {
+    pub(super) fn update(&self, table: TableId, change: impl FnOnce(&mut CheckStatus)) {
         change(self.lock().entry(table).or_default());
     }
 
-    pub(super) fn keep(&self, known: impl Fn(TableId) -> bool) {
+    pub(super) fn retain(&self, known: impl Fn(TableId) -> bool) {
         self.lock().retain(|table, _| known(*table));
     }
 }
 
 /// Refuses properties that would need more than `most` partitions at once. Disabled dynamic partitions need none.
-pub(super) fn check_number(properties: &BTreeMap<String, String>, most: u64) -> Result<()> {
+pub(super) fn check_partition_count(properties: &BTreeMap<String, String>, most: u64) -> Result<()> {
     match spec::read(properties) {
         Ok(Some(spec)) if spec.enable => plan::check_number(&spec, most),
         _ => Ok(()),

@@ -28,10 +28,10 @@ type LastChecks = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
 
 /// Maintains dynamic partitions while this frontend is the leader, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    context.meta.while_leading(&shutdown, || follow(context.clone())).await;
+    context.meta.while_leading(&shutdown, || check_loop(context.clone())).await;
 }
 
-async fn follow(context: Context) {
+async fn check_loop(context: Context) {
     let mut looked = LastChecks::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -64,7 +64,7 @@ async fn check_due_tables(context: &Context, looked: &mut LastChecks) {
         }
     }
     *looked = known;
-    context.dynamics.keep(|table| looked.contains_key(&table));
+    context.dynamics.retain(|table| looked.contains_key(&table));
     for (db, table) in due {
         maintain_table(context, db, table).await;
         expire(context, db, table).await;
@@ -94,21 +94,21 @@ async fn maintain_table(context: &Context, db: DbId, id: TableId) {
     let state = context.meta.view(State::clone);
     let Some((_, table)) = state.table_by_id(db, id) else { return };
     let Some(spec) = spec::read(&table.properties).ok().flatten().filter(|spec| spec.enable) else { return };
-    context.dynamics.note(id, |seen| seen.checked_ms = now_ms());
+    context.dynamics.update(id, |seen| seen.checked_ms = now_ms());
     if let Some(job) = state.restore_into(id) {
         let text = format!(
             "Table[{}]'s state is not NORMAL.Do not allow doing dynamic add partition. table state=RESTORE (job {})",
             table.name, job.id
         );
-        context.dynamics.note(id, |seen| seen.create_error = text);
+        context.dynamics.update(id, |seen| seen.create_error = text);
         return;
     }
     let most = context.config.max_dynamic_partition_num.get();
-    let Some(planned) = of(table, &spec, most) else { return };
+    let Some(planned) = plan_for_table(table, &spec, most) else { return };
     let mut changed = false;
     let mut create_error = planned.conflict.clone().unwrap_or_default();
     let mut drop_error = String::new();
-    match add(context, &state, db, id, &spec, &planned).await {
+    match add_partitions(context, &state, db, id, &spec, &planned).await {
         Ok(made) => changed |= made,
         Err(error) => error.message().clone_into(&mut create_error),
     }
@@ -120,7 +120,7 @@ async fn maintain_table(context: &Context, db: DbId, id: TableId) {
             Err(error) => error.message().clone_into(&mut drop_error),
         }
     }
-    context.dynamics.note(id, |seen| {
+    context.dynamics.update(id, |seen| {
         (seen.create_error, seen.drop_error) = (create_error, drop_error);
         if changed {
             seen.updated_ms = now_ms();
@@ -128,14 +128,21 @@ async fn maintain_table(context: &Context, db: DbId, id: TableId) {
     });
 }
 
-fn of(table: &Table, spec: &Spec, most: u64) -> Option<Plan> {
+fn plan_for_table(table: &Table, spec: &Spec, most: u64) -> Option<Plan> {
     let kind = *table.partition_kinds().first()?;
     let now = spec.local(now_ms()).ok()?;
     Some(plan::plan_changes(spec, kind, table.partitions.values(), now, most))
 }
 
 /// Creates the planned partitions, and returns whether there were any.
-async fn add(context: &Context, state: &State, db: DbId, id: TableId, spec: &Spec, planned: &Plan) -> Result<bool> {
+async fn add_partitions(
+    context: &Context,
+    state: &State,
+    db: DbId,
+    id: TableId,
+    spec: &Spec,
+    planned: &Plan,
+) -> Result<bool> {
     let Some((database, table)) = state.table_by_id(db, id) else { return Ok(false) };
     if planned.add.is_empty() {
         return Ok(false);

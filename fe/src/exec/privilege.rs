@@ -35,7 +35,7 @@ enum Need<'a> {
     /// Like `OnTable`, for a table name that the statement does not qualify with its database.
     OnName(Privilege, Option<&'a str>, &'a str),
     /// SELECT on both tables or on neither, because a swap would expose one table under the other's name; error 1142.
-    ReadAlike(&'a ObjectName, &'a str),
+    SelectBothOrNeither(&'a ObjectName, &'a str),
     All(Vec<Need<'a>>),
     /// The database must be visible to the user; error 1044.
     SeeDatabase(Option<&'a str>),
@@ -209,7 +209,7 @@ fn need_of_table(statement: &TableStatement) -> Need<'_> {
         }
         TableStatement::AlterTable { table, change: TableChange::Replace { with, .. } } => {
             let on_other = Need::OnName(Alter, table.database.as_deref(), with);
-            Need::All(vec![Need::OnTable(Alter, table), on_other, Need::ReadAlike(table, with)])
+            Need::All(vec![Need::OnTable(Alter, table), on_other, Need::SelectBothOrNeither(table, with)])
         }
         TableStatement::AlterTable { table, .. } => Need::OnTable(Alter, table),
         TableStatement::AlterTableSet { table, .. } => Need::OnTable(Alter, table),
@@ -289,7 +289,7 @@ fn meets(state: &State, rights: &Rights<'_>, who: &Who, current: Option<&str>, n
             on_table(rights, who, privilege, table.database.as_deref().or(current), &table.name)
         }
         Need::OnName(privilege, database, name) => on_table(rights, who, privilege, database.or(current), name),
-        Need::ReadAlike(one, other) => {
+        Need::SelectBothOrNeither(one, other) => {
             let Some(database) = one.database.as_deref().or(current) else { return Ok(()) };
             let lacking: Vec<&str> = [one.name.as_str(), other]
                 .into_iter()

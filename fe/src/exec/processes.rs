@@ -30,7 +30,7 @@ pub struct Process {
     /// When the statement started, or when the connection became idle.
     pub since: Instant,
     /// Sequence number of the statement within this connection.
-    number: u64,
+    statement_number: u64,
     /// Cancelled to close the connection.
     pub stop: CancellationToken,
     /// Notified to interrupt the running statement.
@@ -60,7 +60,7 @@ impl Processes {
             database: None,
             statement: None,
             since: Instant::now(),
-            number: 0,
+            statement_number: 0,
             stop: stop.clone(),
             interrupt: Arc::clone(&interrupt),
         };
@@ -123,13 +123,14 @@ impl Processes {
         process.database = database.map(str::to_owned);
         process.statement = statement.map(|text| masked_head(text, MAX_KEPT_BYTES));
         process.since = Instant::now();
-        process.number += 1;
-        process.number
+        process.statement_number += 1;
+        process.statement_number
     }
 
     /// Marks the connection idle after the last row of `statement`, unless a later one has started (as cursors allow).
     pub fn ended(&self, connection: u32, statement: u64) {
-        if let Some(process) = self.lock().get_mut(&connection).filter(|process| process.number == statement) {
+        if let Some(process) = self.lock().get_mut(&connection).filter(|process| process.statement_number == statement)
+        {
             process.statement = None;
             process.since = Instant::now();
         }

@@ -14,9 +14,9 @@ use coffer_stdx::options;
 
 /// Mutable options that apply to each frontend separately.
 const LOCAL_OPTIONS: [&str; 1] = ["log.level"];
-const MASTER_ONLY: usize = 4;
+const MASTER_ONLY_COLUMN: usize = 4;
 /// The option that is accepted and ignored: name, value, type and the reason.
-const INERT: (&str, &str, &str, &str) =
+const IGNORED_OPTION: (&str, &str, &str, &str) =
     ("ignore_backup_not_support_table_type", "false", "boolean", "there are no tables that cannot be backed up");
 /// Maximum lengths in characters: (table name, label).
 const NAME_CHARACTERS: (usize, usize) = (64, 128);
@@ -47,7 +47,7 @@ pub fn are_own(wanted: &Properties) -> bool {
 
 /// This frontend's rows, with the `MasterOnly` rows replaced by the leader's.
 pub fn with_those_of_the_leader(mut own: RowSet, leader: &RowSet) -> RowSet {
-    for row in own.rows.iter_mut().filter(|row| row[MASTER_ONLY].as_deref() == Some("true")) {
+    for row in own.rows.iter_mut().filter(|row| row[MASTER_ONLY_COLUMN].as_deref() == Some("true")) {
         if let Some(theirs) = leader.rows.iter().find(|theirs| theirs.first() == row.first()) {
             row.clone_from(theirs);
         }
@@ -65,7 +65,7 @@ pub(super) fn show(context: &Context, pattern: Option<&str>) -> Result<RowSet> {
             set.push([option.key, option.value, kind, mutable, of_leader.to_string(), option.comment]);
         }
     }
-    let (key, value, kind, comment) = INERT;
+    let (key, value, kind, comment) = IGNORED_OPTION;
     let known = fixed().into_iter().chain([(key, value.to_owned(), kind, comment)]);
     for (key, value, kind, comment) in known.filter(|(key, ..)| is_wanted(key)) {
         let no = || "false".to_owned();
@@ -86,7 +86,7 @@ pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> R
         }
     }
     let mut done = Done::default();
-    let (key, _, _, comment) = INERT;
+    let (key, _, _, comment) = IGNORED_OPTION;
     if wanted.remove(key).is_some() {
         done.warnings.push(format!("option '{key}' changes nothing: {comment}"));
     }

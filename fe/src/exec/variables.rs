@@ -259,14 +259,14 @@ fn set_one(session: &mut Session, name: String, value: &str) -> Result<()> {
             return Ok(());
         }
         let value = checked(&name, *kind, &value)?;
-        check_meaning(&name, &value)?;
-        return keep(session, name, value);
+        check_supported(&name, &value)?;
+        return store(session, name, value);
     }
-    keep(session, name, value)
+    store(session, name, value)
 }
 
 /// Rejects values that would change the meaning of statements but cannot be honoured.
-fn check_meaning(name: &str, value: &str) -> Result<()> {
+fn check_supported(name: &str, value: &str) -> Result<()> {
     match name {
         "time_zone" => zone(value).map(|_| ()),
         "sql_mode" => {
@@ -283,7 +283,7 @@ fn check_meaning(name: &str, value: &str) -> Result<()> {
     }
 }
 
-fn keep(session: &mut Session, name: String, value: String) -> Result<()> {
+fn store(session: &mut Session, name: String, value: String) -> Result<()> {
     if session.variables.len() >= limits::MAX_SESSION_VARIABLES && !session.variables.contains_key(&name) {
         return Err(Error::limit(format!("a session has at most {} variables", limits::MAX_SESSION_VARIABLES)));
     }

@@ -27,7 +27,7 @@ impl WaitBudget {
     }
 
     /// Deducts an attempt that ran for `time` on a leader that was then lost.
-    pub(super) fn lost(&mut self, time: Duration) {
+    pub(super) fn leader_lost(&mut self, time: Duration) {
         self.waited(time.min(LEADER_LOSS_DETECTION));
     }
 }
@@ -42,12 +42,12 @@ mod tests {
         let mut budget = WaitBudget::new();
         budget.waited(second);
         assert_eq!(budget.left(), limits::LEADER_WAIT - second);
-        budget.lost(second);
+        budget.leader_lost(second);
         assert_eq!(budget.left(), limits::LEADER_WAIT - 2 * second);
-        budget.lost(3_600 * second);
+        budget.leader_lost(3_600 * second);
         assert_eq!(budget.left(), limits::LEADER_WAIT - 2 * second - LEADER_LOSS_DETECTION);
         // The total stays bounded however often the leader changes.
-        (0..10).for_each(|_| budget.lost(3_600 * second));
+        (0..10).for_each(|_| budget.leader_lost(3_600 * second));
         assert_eq!(budget.left(), Duration::ZERO);
         budget.waited(second);
         assert_eq!(budget.left(), Duration::ZERO);

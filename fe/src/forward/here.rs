@@ -30,13 +30,13 @@ pub(super) async fn run(
     let backends: Vec<BackendId> = context.meta.view(|state| state.backends.keys().copied().collect());
     context.backends.acquainted(&backends, BACKEND_REPORT_TIMEOUT).await;
     if !super::route::is_repeatable(&statement) {
-        return end(exec::execute(context, session, statement).await);
+        return classify(exec::execute(context, session, statement).await);
     }
     let request = Request::new(request);
     if let Some(outcome) = context.meta.view(|state| request.answer(state)) {
         return Attempt::Answered(answer(outcome));
     }
-    end(request.scope(exec::execute(context, session, statement)).await)
+    classify(request.scope(exec::execute(context, session, statement)).await)
 }
 
 fn answer(outcome: Outcome) -> Result<Answer> {
@@ -44,7 +44,7 @@ fn answer(outcome: Outcome) -> Result<Answer> {
 }
 
 /// Wraps a result in an `Attempt`. A NotLeader error becomes `Lost`, because the outcome is then unknown.
-fn end(answer: Result<Answer>) -> Attempt {
+fn classify(answer: Result<Answer>) -> Attempt {
     match answer {
         Err(error) if error.kind() == ErrorKind::NotLeader => Attempt::Lost(error),
         answer => Attempt::Answered(answer),

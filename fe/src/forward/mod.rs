@@ -134,7 +134,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
     check_privileges(context, session, &statement, &mut budget).await?;
     let repeatable = route::is_repeatable(&statement);
     // Repeating a statement whose outcome is unknown reuses its request id, even after intervening reads.
-    let changes = route::changes(&statement);
+    let changes = route::may_write(&statement);
     let earlier = if changes { session.given_again(text) } else { None };
     let is_unclear = earlier.is_some();
     let request = earlier.unwrap_or_else(|| uuid::Uuid::new_v4().simple().to_string());
@@ -174,7 +174,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
                 error
             }
             Attempt::Lost(error) if repeatable => {
-                budget.lost(begun.elapsed());
+                budget.leader_lost(begun.elapsed());
                 lost = Some(error.clone());
                 error
             }

@@ -47,7 +47,7 @@ pub(super) async fn run(
     };
     tokio::select! {
         tried = answer => tried,
-        why = lost(context, peers, id, address) => Attempt::Lost(Error::not_leader(format!("{peer} {why}"))),
+        why = wait_for_leader_loss(context, peers, id, address) => Attempt::Lost(Error::not_leader(format!("{peer} {why}"))),
     }
 }
 
@@ -112,7 +112,7 @@ fn failed(error: Error) -> Attempt {
 }
 
 /// Returns a reason once `id` is no longer the leader or stops answering the regular polls of [`super::follow`].
-async fn lost(context: &Context, peers: &Peers, id: NodeId, address: &str) -> &'static str {
+async fn wait_for_leader_loss(context: &Context, peers: &Peers, id: NodeId, address: &str) -> &'static str {
     while matches!(context.meta.leader(), Leader::At(now, _) if now == id) {
         if peers.silent(address) >= limits::LEADER_SILENT {
             return "does not answer";
@@ -145,7 +145,7 @@ async fn read(mut replies: Streaming<v1::ForwardReply>, peer: &str, database: &m
             }
             Some(Kind::Columns(columns)) => set = Some(RowSet::new(columns.names)),
             Some(Kind::Rows(rows)) => {
-                if let Err(error) = take(set.as_mut(), rows, peer) {
+                if let Err(error) = append_rows(set.as_mut(), rows, peer) {
                     return Attempt::Answered(Err(error));
                 }
             }
@@ -155,7 +155,7 @@ async fn read(mut replies: Streaming<v1::ForwardReply>, peer: &str, database: &m
     }
 }
 
-fn take(set: Option<&mut RowSet>, rows: v1::ForwardRows, peer: &str) -> Result<()> {
+fn append_rows(set: Option<&mut RowSet>, rows: v1::ForwardRows, peer: &str) -> Result<()> {
     let set = set.ok_or_else(|| Error::bug(format!("{peer}: rows without columns")))?;
     set.rows.extend(rows.rows.into_iter().map(|row| row.cells.into_iter().map(|cell| cell.text).collect()));
     Ok(())

@@ -192,7 +192,7 @@ pub(super) fn is_repeatable(statement: &Statement) -> bool {
 }
 
 /// Whether a statement that runs on the leader may write.
-pub(super) fn changes(statement: &Statement) -> bool {
+pub(super) fn may_write(statement: &Statement) -> bool {
     !statement.is_show()
 }
 
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(of(&parse("ADMIN SHOW FRONTEND CONFIG").unwrap()), Place::HereAndLeader);
         assert!(is_repeatable(&parse("DROP TABLE t").unwrap()));
         assert!(!is_repeatable(&parse("INSERT INTO t VALUES (1)").unwrap()));
-        assert!(changes(&parse("DROP TABLE t").unwrap()) && !changes(&parse("SHOW BACKENDS").unwrap()));
+        assert!(may_write(&parse("DROP TABLE t").unwrap()) && !may_write(&parse("SHOW BACKENDS").unwrap()));
     }
 
     #[test]
@@ -263,7 +263,7 @@ mod tests {
             ("SHOW BACKUP SCHEDULES", false),
         ] {
             let statement = parse(text).unwrap();
-            assert_eq!((of(&statement), changes(&statement)), (Place::Leader, writes), "{text}");
+            assert_eq!((of(&statement), may_write(&statement)), (Place::Leader, writes), "{text}");
             assert!(is_repeatable(&statement), "{text}");
         }
     }

@@ -6,7 +6,7 @@
 //! when they follow a redirect to another host.
 
 use super::Loads;
-use super::ledger::{Begun, statement};
+use super::ledger::{LoadDetails, statement};
 use crate::login::{basic_credentials, host_of};
 use axum::Router;
 use axum::extract::{ConnectInfo, Path, State};
@@ -81,7 +81,7 @@ async fn redirect(
             let label =
                 headers.get("label").and_then(|label| std::str::from_utf8(label.as_bytes()).ok()).unwrap_or_default();
             let statement = statement(&database, &table, label);
-            loads.note_begin(Begun { user, host, database, statement, since }, Err(&error));
+            loads.audit_begin(LoadDetails { user, host, database, statement, since }, Err(&error));
             return failed(StatusCode::FORBIDDEN, &error);
         }
         Err(error) => return unauthorized(&error),

@@ -15,7 +15,7 @@ const MAX_LOADS: usize = 16_384;
 
 /// Details of a stream load, from its begin call.
 #[derive(Debug, Clone)]
-pub(super) struct Begun {
+pub(super) struct LoadDetails {
     pub(super) user: String,
     pub(super) host: String,
     pub(super) database: String,
@@ -33,11 +33,11 @@ pub(super) fn statement(database: &str, table: &str, label: &str) -> String {
 /// Loads by transaction id. An entry becomes `None` once its end is logged.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    loads: Mutex<BTreeMap<u64, Option<Begun>>>,
+    loads: Mutex<BTreeMap<u64, Option<LoadDetails>>>,
 }
 
 impl Ledger {
-    fn open(&self, transaction: u64, load: Begun) {
+    fn open(&self, transaction: u64, load: LoadDetails) {
         let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         if loads.len() >= MAX_LOADS {
             loads.pop_first();
@@ -47,7 +47,7 @@ impl Ledger {
 
     /// Marks a load as ended and returns its details. Returns `None` if it had already ended (a retry after a lost
     /// reply), and `Some(None)` if this frontend did not see it begin.
-    fn end(&self, transaction: u64) -> Option<Option<Begun>> {
+    fn end(&self, transaction: u64) -> Option<Option<LoadDetails>> {
         let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         match loads.get_mut(&transaction) {
             Some(load) => load.take().map(Some),
@@ -68,34 +68,34 @@ impl Ledger {
 
 impl Loads {
     /// Records the start of a stream load, or logs its rejection.
-    pub(super) fn note_begin(&self, load: Begun, begun: Result<u64, &Error>) {
+    pub(super) fn audit_begin(&self, load: LoadDetails, begun: Result<u64, &Error>) {
         match begun {
             Ok(transaction) => self.shared.ledger.open(transaction, load),
-            Err(error) => self.note(&load, 0, Some(error)),
+            Err(error) => self.write_audit(&load, 0, Some(error)),
         }
     }
 
     /// Logs the end of a stream load that loaded `rows` rows.
-    pub(super) fn note_end(&self, transaction: u64, rows: u64, error: Option<&Error>) {
+    pub(super) fn audit_end(&self, transaction: u64, rows: u64, error: Option<&Error>) {
         let Some(load) = self.shared.ledger.end(transaction) else { return };
-        let unknown = || Begun {
+        let unknown = || LoadDetails {
             user: String::new(),
             host: String::new(),
             database: String::new(),
             statement: format!("STREAM LOAD TRANSACTION {transaction}"),
             since: Instant::now(),
         };
-        self.note(&load.unwrap_or_else(unknown), rows, error);
+        self.write_audit(&load.unwrap_or_else(unknown), rows, error);
     }
 
     /// Logs a transaction that the leader aborted, if it is a tracked stream load.
-    pub(super) fn note_late(&self, transaction: u64, error: &Error) {
+    pub(super) fn audit_abort(&self, transaction: u64, error: &Error) {
         if self.shared.ledger.knows(transaction) {
-            self.note_end(transaction, 0, Some(error));
+            self.audit_end(transaction, 0, Some(error));
         }
     }
 
-    fn note(&self, load: &Begun, rows: u64, error: Option<&Error>) {
+    fn write_audit(&self, load: &LoadDetails, rows: u64, error: Option<&Error>) {
         self.shared.audit.write(&Record {
             kind: "load",
             user: &load.user,
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn every_load_ends_once_and_old_ones_are_forgotten() {
         let ledger = Ledger::default();
-        let load = Begun {
+        let load = LoadDetails {
             user: "eve".to_owned(),
             host: "h".to_owned(),
             database: "d".to_owned(),

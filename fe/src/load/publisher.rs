@@ -70,7 +70,7 @@ struct Lane {
     running: bool,
     tries: u32,
     /// Earliest time for the next attempt.
-    after: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
 struct TaskResult {
@@ -125,7 +125,7 @@ impl Publisher {
         loop {
             applied.borrow_and_update();
             self.sync_with_state();
-            self.follow_up();
+            self.run_due_catch_ups();
             self.start_tasks();
             self.make_visible();
             let next_try = self.next_try();
@@ -197,7 +197,7 @@ impl Publisher {
             let Some(lane) = self.lanes.get_mut(&key) else { continue };
             let Some(publication) = lane.queue.front().cloned() else { continue };
             let Some(task) = publication.tasks.get(&key.1).cloned() else { continue };
-            (lane.running, lane.after) = (true, None);
+            (lane.running, lane.retry_at) = (true, None);
             let backends = self.loads.shared.backends.clone();
             let id = format!("publish/{}/{}", publication.id, key.1);
             self.running.spawn(async move {
@@ -230,7 +230,7 @@ impl Publisher {
             }
         };
         if again {
-            lane.after = Some(Instant::now() + RETRY_AFTER);
+            lane.retry_at = Some(Instant::now() + RETRY_AFTER);
         } else {
             lane.tries = 0;
             lane.queue.retain(|queued| queued.id != id);
@@ -265,7 +265,7 @@ impl Publisher {
         match event {
             Ok(Event::Up { backend, staged }) => {
                 for (_, lane) in self.lanes.iter_mut().filter(|((_, at), _)| *at == backend) {
-                    lane.after = None;
+                    lane.retry_at = None;
                 }
                 self.registered.insert(backend, self.ticks + REPORT_TICKS);
                 self.resolve_staged(backend, &staged);
@@ -350,7 +350,7 @@ impl Publisher {
             let loads = self.loads.clone();
             self.proposals.spawn(async move {
                 match loads.abort(id, reason.message()).await {
-                    Ok(()) => loads.note_late(id.0, &reason),
+                    Ok(()) => loads.audit_abort(id.0, &reason),
                     Err(error) => tracing::info!(transaction = %id, %error, %reason, "cannot abort a load"),
                 }
                 id
@@ -418,7 +418,7 @@ impl Publisher {
     }
 
     /// Publishes missed loads on each backend whose time in `catch_up_due` has come.
-    fn follow_up(&mut self) {
+    fn run_due_catch_ups(&mut self) {
         let now = Instant::now();
         let due: Vec<BackendId> =
             self.catch_up_due.extract_if(|_, due| *due <= now).map(|(backend, _)| backend).collect();
@@ -432,7 +432,7 @@ impl Publisher {
     }
 
     fn next_try(&self) -> Option<Instant> {
-        let lanes = self.lanes.values().filter(|lane| !lane.running).filter_map(|lane| lane.after);
+        let lanes = self.lanes.values().filter(|lane| !lane.running).filter_map(|lane| lane.retry_at);
         lanes.chain(self.catch_up_due.values().copied()).min()
     }
 }
@@ -447,7 +447,7 @@ fn due(lanes: &HashMap<LaneKey, Lane>, now: Instant) -> Vec<LaneKey> {
     let mut due = Vec::new();
     for (key, lane) in lanes {
         let running = busy.entry(key.1).or_default();
-        let waits = lane.running || lane.queue.is_empty() || lane.after.is_some_and(|after| after > now);
+        let waits = lane.running || lane.queue.is_empty() || lane.retry_at.is_some_and(|after| after > now);
         if free > 0 && !waits && *running < MAX_RUNNING_PER_BACKEND {
             (free, *running) = (free - 1, *running + 1);
             due.push(*key);
@@ -550,7 +550,7 @@ mod tests {
             lanes.insert((TableId(table), well), lane());
         }
         assert_eq!(due(&lanes, now).len(), 20, "the others go on");
-        lanes.insert((TableId(0), well), Lane { after: Some(now + RETRY_AFTER), ..lane() });
+        lanes.insert((TableId(0), well), Lane { retry_at: Some(now + RETRY_AFTER), ..lane() });
         lanes.insert((TableId(1), well), Lane::default());
         assert_eq!(due(&lanes, now).len(), 18, "neither before its time nor with nothing to do");
         let many = (0..1_000).map(|table| ((TableId(table), BackendId(table)), lane())).collect();

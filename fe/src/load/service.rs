@@ -1,7 +1,7 @@
 //! The gRPC service through which backends begin and end the loads that they coordinate. Any frontend serves it.
 
 use super::leader_forwarding::{leader, marked};
-use super::ledger::{Begun, statement};
+use super::ledger::{LoadDetails, statement};
 use super::{Begin, Loads};
 use crate::audit::Record;
 use crate::login::host_of;
@@ -69,8 +69,8 @@ impl Frontend for Service {
             Err(error) => Err(error),
         };
         let statement = statement(&begin.database, &begin.table, &begin.label);
-        let load = Begun { user: request.user, host, database: begin.database.clone(), statement, since };
-        self.loads.note_begin(load, begun.as_ref().map(|plan| plan.transaction_id));
+        let load = LoadDetails { user: request.user, host, database: begin.database.clone(), statement, since };
+        self.loads.audit_begin(load, begun.as_ref().map(|plan| plan.transaction_id));
         let plan = begun.map_err(|error| to_status(&error))?;
         tracing::info!(
             transaction = plan.transaction_id,
@@ -93,10 +93,10 @@ impl Frontend for Service {
         let request = request.into_inner();
         let finished = self.loads.finish(&request).await;
         match &finished {
-            Ok(_) => self.loads.note_end(request.transaction_id, request.rows, None),
+            Ok(_) => self.loads.audit_end(request.transaction_id, request.rows, None),
             // The backend will retry, so the load has not ended yet.
             Err(error) if error.kind().is_transient() => {}
-            Err(error) => self.loads.note_end(request.transaction_id, 0, Some(error)),
+            Err(error) => self.loads.audit_end(request.transaction_id, 0, Some(error)),
         }
         let visible = finished.map_err(|error| to_status(&error))?;
         tracing::info!(transaction = request.transaction_id, rows = request.rows, visible, "load committed");
@@ -147,7 +147,7 @@ impl Frontend for Service {
         let request = request.into_inner();
         let id = TransactionId(request.transaction_id);
         self.loads.abort(id, &request.reason).await.map_err(|error| to_status(&error))?;
-        self.loads.note_end(id.0, 0, Some(&Error::cancelled(request.reason.as_str())));
+        self.loads.audit_end(id.0, 0, Some(&Error::cancelled(request.reason.as_str())));
         tracing::info!(transaction = request.transaction_id, reason = request.reason, "load aborted");
         Ok(Response::new(v1::AbortLoadReply {}))
     }

@@ -60,12 +60,12 @@ const GAP: &str = " ... ";
 
 pub fn to_server_error(error: &Error) -> ServerError {
     let number = number_of(error);
-    ServerError::new(number, state_of(number), shown(error.message()))
+    ServerError::new(number, state_of(number), shortened(error.message()))
 }
 
 /// Shortens a long message by removing its middle. The MySQL and MariaDB clients would cut off the end, which holds the
 /// cause and the remedy. The audit log has the full text.
-fn shown(message: &str) -> String {
+fn shortened(message: &str) -> String {
     if message.len() <= SHOWN_BYTES {
         return message.to_owned();
     }

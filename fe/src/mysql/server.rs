@@ -41,7 +41,7 @@ pub struct Server {
     options: Arc<ServerOptions>,
     shutdown: Shutdown,
     numbers: Arc<AtomicU32>,
-    arrivals: PendingLogins,
+    pending_logins: PendingLogins,
     fixed: Arc<BTreeMap<&'static str, String>>,
 }
 
@@ -62,7 +62,7 @@ impl Server {
             options: Arc::new(options),
             shutdown,
             numbers: Arc::default(),
-            arrivals: PendingLogins::default(),
+            pending_logins: PendingLogins::default(),
             fixed,
         }
     }
@@ -79,7 +79,7 @@ impl Server {
                 Ok((stream, address, place)) => {
                     let server = self.clone();
                     self.shutdown.spawn(async move {
-                        server.converse(stream, address).await;
+                        server.serve_connection(stream, address).await;
                         drop(place);
                     });
                 }
@@ -91,12 +91,12 @@ impl Server {
         }
     }
 
-    async fn converse(&self, stream: TcpStream, address: SocketAddr) {
+    async fn serve_connection(&self, stream: TcpStream, address: SocketAddr) {
         let accepted = self.numbers.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-        let connection = number(self.context.meta.node_id(), accepted);
+        let connection = connection_id(self.context.meta.node_id(), accepted);
         let host = address.ip().to_canonical().to_string();
         let (stop, _) = self.context.processes.open(connection, &address.to_string());
-        let sent_away = self.arrivals.register(connection, address.ip());
+        let sent_away = self.pending_logins.register(connection, address.ip());
         self.metrics.connections.inc();
         let ended = async {
             tune(&stream)?;
@@ -115,19 +115,19 @@ impl Server {
             tracing::debug!(connection, %error, "connection broke");
         }
         self.metrics.connections.dec();
-        self.arrivals.unregister(connection);
+        self.pending_logins.unregister(connection);
         self.context.processes.close(connection);
     }
 }
 
 /// The id of a frontend's n-th connection. Ids are unique across up to sixteen frontends, so a KILL that reaches a
 /// different frontend after an address change cannot close the wrong connection.
-fn number(node_id: u64, accepted: u32) -> u32 {
+fn connection_id(node_id: u64, accepted: u32) -> u32 {
     let frontend = u32::try_from(node_id.saturating_sub(1) % (1 << FRONTEND_BITS)).unwrap_or_default();
     (frontend << (u32::BITS - FRONTEND_BITS)) | (accepted & (u32::MAX >> FRONTEND_BITS))
 }
 
-fn late() -> Error {
+fn catalog_not_ready() -> Error {
     Error::unavailable(CATALOG_NOT_READY)
 }
 
@@ -147,7 +147,7 @@ impl Service for Server {
         // Wait for current metadata. Without a leader, use the local copy, so that operators can still log in.
         let newest = tokio::time::timeout(LOGIN_WAIT, self.context.meta.barrier()).await;
         if self.context.meta.view(|state| state.cluster_id.is_empty())
-            && let Err(error) = newest.unwrap_or_else(|_| Err(late()))
+            && let Err(error) = newest.unwrap_or_else(|_| Err(catalog_not_ready()))
         {
             return Err(to_server_error(&error));
         }
@@ -176,7 +176,7 @@ impl Service for Server {
         if !processes.admit(client.connection, who.account.as_deref(), self.context.config.max_connections) {
             return Err(TOO_MANY_CONNECTIONS.error("Too many connections"));
         }
-        self.arrivals.unregister(client.connection);
+        self.pending_logins.unregister(client.connection);
         let mut session = Session::new(client.connection, client.user, client.host);
         session.account = who.account;
         session.fixed = Arc::clone(&self.fixed);
@@ -187,13 +187,16 @@ impl Service for Server {
 
 #[cfg(test)]
 mod tests {
-    use super::number;
+    use super::connection_id;
 
     #[test]
     fn connection_ids_differ_between_frontends() {
         // The first frontend's connection ids start at 1.
-        assert_eq!((number(1, 1), number(1, 70_000), number(0, 1)), (1, 70_000, 1));
-        assert_eq!((number(2, 1), number(16, 1), number(17, 1)), ((1 << 28) + 1, (15 << 28) + 1, 1));
-        assert_eq!(number(2, u32::MAX), (2 << 28) - 1);
+        assert_eq!((connection_id(1, 1), connection_id(1, 70_000), connection_id(0, 1)), (1, 70_000, 1));
+        assert_eq!(
+            (connection_id(2, 1), connection_id(16, 1), connection_id(17, 1)),
+            ((1 << 28) + 1, (15 << 28) + 1, 1)
+        );
+        assert_eq!(connection_id(2, u32::MAX), (2 << 28) - 1);
     }
 }

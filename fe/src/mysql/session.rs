@@ -134,7 +134,7 @@ impl ClientSession {
     }
 
     /// Streams a query's rows. KILL can interrupt it, and SHOW PROCESSLIST lists it until the last row.
-    fn watched(&self, query: QueryStream, sql: &str, begun: Instant) -> Reply {
+    fn stream_rows(&self, query: QueryStream, sql: &str, begun: Instant) -> Reply {
         let columns = query.columns.clone();
         let busy = QueryGuard {
             context: self.context.clone(),
@@ -147,7 +147,7 @@ impl ClientSession {
             error: Some(interrupted_error()),
         };
         let interrupted = Box::pin(Arc::clone(&self.interrupt).notified_owned());
-        let watched = Watched { batches: query.into_rows(), interrupted, limit: self.limit, busy };
+        let watched = StreamingQuery { batches: query.into_rows(), interrupted, limit: self.limit, busy };
         Reply::stream(
             columns,
             Box::pin(futures::stream::unfold(Some(watched), |watched| async { next(watched?).await })),
@@ -164,7 +164,7 @@ impl Drop for ClientSession {
     }
 }
 
-struct Watched {
+struct StreamingQuery {
     batches: BoxStream<'static, Result<Vec<Row>>>,
     interrupted: Pin<Box<OwnedNotified>>,
     limit: Limit,
@@ -173,7 +173,7 @@ struct Watched {
 
 type Batch = std::result::Result<Vec<Row>, ServerError>;
 
-async fn next(mut watched: Watched) -> Option<(Batch, Option<Watched>)> {
+async fn next(mut watched: StreamingQuery) -> Option<(Batch, Option<StreamingQuery>)> {
     tokio::select! {
         batch = watched.batches.next() => match batch {
             Some(Ok(rows)) => {
@@ -251,7 +251,7 @@ impl coffer_mysql::Session for ClientSession {
         self.unanswered = None;
         self.metrics.statement(answer.as_ref().err(), begun.elapsed());
         match answer {
-            Ok(Answer::Stream(query)) => Ok(self.watched(query, sql, begun)),
+            Ok(Answer::Stream(query)) => Ok(self.stream_rows(query, sql, begun)),
             Ok(Answer::Rows(set)) => {
                 self.idle();
                 self.note(sql, begun.elapsed(), None, set.rows.len() as u64);

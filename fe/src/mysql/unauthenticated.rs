@@ -30,7 +30,7 @@ struct Open {
 struct PendingLogin {
     connection: u32,
     origin: IpAddr,
-    leave: CancellationToken,
+    evicted: CancellationToken,
 }
 
 impl PendingLogins {
@@ -45,12 +45,12 @@ impl PendingLogins {
                 tracing::warn!(%from, MAX_PENDING_LOGINS, "too many connections without a login, the oldest are closed");
                 open.last_warning = Some(Instant::now());
             }
-            arrival.leave.cancel();
+            arrival.evicted.cancel();
         }
         let leave = CancellationToken::new();
         let at = open.accepted;
         open.accepted += 1;
-        open.clients.insert(at, PendingLogin { connection, origin: origin(address), leave: leave.clone() });
+        open.clients.insert(at, PendingLogin { connection, origin: origin(address), evicted: leave.clone() });
         leave
     }
 

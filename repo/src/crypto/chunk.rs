@@ -49,11 +49,11 @@ pub(super) fn encrypt(
     let salt = random()?;
     let capacity = length_hint.map_or(u64::MAX, stored_size).min(BATCH_BYTES as u64) as usize;
     let key = master.object_key(&salt, path)?;
-    let writing = Writing { key, salt, body, input: Bytes::new(), index: 0, capacity, ended: false };
-    Ok(stream::try_unfold(writing, Writing::next).boxed())
+    let writing = Encryptor { key, salt, body, input: Bytes::new(), index: 0, capacity, ended: false };
+    Ok(stream::try_unfold(writing, Encryptor::next).boxed())
 }
 
-struct Writing {
+struct Encryptor {
     key: LessSafeKey,
     salt: [u8; SALT_BYTES],
     body: ByteStream,
@@ -64,8 +64,8 @@ struct Writing {
     ended: bool,
 }
 
-impl Writing {
-    async fn next(mut self) -> Result<Option<(Bytes, Writing)>> {
+impl Encryptor {
+    async fn next(mut self) -> Result<Option<(Bytes, Encryptor)>> {
         if self.ended {
             return Ok(None);
         }

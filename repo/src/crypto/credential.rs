@@ -60,7 +60,7 @@ impl Passphrase {
     }
 
     /// The passphrase variants to try on an existing key object, in order.
-    pub(super) fn spellings(&self) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn variants(&self) -> impl Iterator<Item = &[u8]> {
         std::iter::once(&self.bytes).chain(&self.alternatives).map(|bytes| &bytes[..])
     }
 
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn white_space_in_a_key_file_counts_but_is_also_tried_without() {
         let spellings =
-            |content: &[u8]| Passphrase::of_file(content).spellings().map(<[u8]>::to_vec).collect::<Vec<_>>();
+            |content: &[u8]| Passphrase::of_file(content).variants().map(<[u8]>::to_vec).collect::<Vec<_>>();
         assert_eq!(spellings(b"key \n\n"), [&b"key \n"[..], b"key"]);
         assert_eq!(spellings(b"key\r\n"), [b"key"]);
     }

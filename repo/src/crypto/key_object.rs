@@ -79,7 +79,7 @@ impl KeyObject {
         passphrase.check()?;
         let mut wrapped = Zeroizing::new(Vec::with_capacity(WRAPPED_BYTES));
         wrapped.extend_from_slice(master.reveal());
-        stretch(&passphrase.bytes, salt, DEFAULT_COST)
+        derive_wrapping_key(&passphrase.bytes, salt, DEFAULT_COST)
             .await?
             .seal_in_place_append_tag(Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::empty(), &mut *wrapped)
             .map_err(|_| Error::bug("AES-256-GCM refused to wrap the master key"))?;
@@ -92,7 +92,7 @@ impl KeyObject {
             wrapped: hex(&wrapped),
             mac: String::new(),
         };
-        Ok(KeyObject { mac: hex(hmac::sign(&master.mac_key()?, key.signed().as_bytes()).as_ref()), ..key })
+        Ok(KeyObject { mac: hex(hmac::sign(&master.mac_key()?, key.mac_input().as_bytes()).as_ref()), ..key })
     }
 
     /// Unwraps the master key; `None` if the passphrase is wrong.
@@ -101,8 +101,8 @@ impl KeyObject {
             return Err(Error::bug("a key object was used without being parsed"));
         };
         passphrase.check()?;
-        for spelling in passphrase.spellings() {
-            let (key, mut opened) = (stretch(spelling, salt, self.cost).await?, Zeroizing::new(wrapped));
+        for spelling in passphrase.variants() {
+            let (key, mut opened) = (derive_wrapping_key(spelling, salt, self.cost).await?, Zeroizing::new(wrapped));
             if let Ok(bytes) =
                 key.open_in_place(Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::empty(), &mut opened[..])
             {
@@ -120,16 +120,16 @@ impl KeyObject {
     /// Whether this object's MAC was made with `master`.
     pub(crate) fn is_signed_by(&self, master: &MasterKey) -> Result<bool> {
         let key = master.mac_key()?;
-        Ok(parse_hex::<32>(&self.mac).is_some_and(|mac| hmac::verify(&key, self.signed().as_bytes(), &mac).is_ok()))
+        Ok(parse_hex::<32>(&self.mac).is_some_and(|mac| hmac::verify(&key, self.mac_input().as_bytes(), &mac).is_ok()))
     }
 
-    fn signed(&self) -> String {
+    fn mac_input(&self) -> String {
         let KeyObject { format, key_id, kdf, cost: Cost { memory_kib, passes, lanes }, salt, wrapped, mac: _ } = self;
         format!("{format}\n{key_id}\n{kdf}\n{memory_kib}\n{passes}\n{lanes}\n{salt}\n{wrapped}\n")
     }
 }
 
-async fn stretch(passphrase: &[u8], salt: [u8; SALT_BYTES], cost: Cost) -> Result<LessSafeKey> {
+async fn derive_wrapping_key(passphrase: &[u8], salt: [u8; SALT_BYTES], cost: Cost) -> Result<LessSafeKey> {
     let (secret, turn) = (Zeroizing::new(passphrase.to_vec()), ARGON2.acquire().await);
     let run = move || {
         let _turn = turn;

@@ -28,11 +28,11 @@ pub(super) async fn decrypt(object: Object, range: Range<u64>) -> Result<ByteStr
     let stored = index.saturating_mul(STORED_BYTES)..end;
     let body =
         object.store.get(&object.path, Some(stored).filter(|stored| *stored != (0..u64::MAX))).await?.fuse().boxed();
-    let reading = Reading { object, body, input: Bytes::new(), key: None, index, range, ended: false, failed: None };
-    Ok(stream::try_unfold(reading, Reading::next).boxed())
+    let reading = Decryptor { object, body, input: Bytes::new(), key: None, index, range, ended: false, failed: None };
+    Ok(stream::try_unfold(reading, Decryptor::next).boxed())
 }
 
-struct Reading {
+struct Decryptor {
     object: Object,
     body: ByteStream,
     /// Ciphertext read from `body` that is not yet decrypted.
@@ -47,8 +47,8 @@ struct Reading {
     failed: Option<Error>,
 }
 
-impl Reading {
-    async fn next(mut self) -> Result<Option<(Bytes, Reading)>> {
+impl Decryptor {
+    async fn next(mut self) -> Result<Option<(Bytes, Decryptor)>> {
         while !self.ended {
             let at = self.index * PLAIN_BYTES;
             let capacity = (self.range.end - at).div_ceil(PLAIN_BYTES).saturating_mul(STORED_BYTES);

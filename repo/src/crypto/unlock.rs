@@ -14,7 +14,7 @@ use futures::TryStreamExt;
 /// Maximum key objects to read. A repository normally has one, and two during a passphrase change.
 const MAX_KEY_OBJECTS: usize = 1_000;
 /// Maximum key objects to try a passphrase on, each at the cost of an Argon2 run.
-const MAX_ATTEMPTS: usize = 16;
+const MAX_KEYS_TRIED: usize = 16;
 
 /// A key object's path, and its content or the error that makes it unusable.
 pub(crate) type FoundKey = (String, Result<KeyObject>);
@@ -98,7 +98,7 @@ async fn unwrap(
     let (mut tried, mut damage) = (0, None);
     for (_, key) in keys {
         match key {
-            Ok(key) if tried < MAX_ATTEMPTS && key_id.is_none_or(|id| id == key.key_id()) => {
+            Ok(key) if tried < MAX_KEYS_TRIED && key_id.is_none_or(|id| id == key.key_id()) => {
                 tried += 1;
                 if let Some(master) = key.unwrap_with(passphrase).await?
                     && master.id()? == key.key_id()

@@ -187,7 +187,7 @@ impl<'a> Collector<'a> {
                     match self.salvages && error.kind() == ErrorKind::Corrupt {
                         // Use the manifest parts instead. A renamed snapshot fails here: its parts are rejected too.
                         true if self.mark_folder(scan, &key.0, garbage).await? => {}
-                        _ => self.block(format!("snapshot {}", key.0), error, None, garbage),
+                        _ => self.keep_for_unreadable(format!("snapshot {}", key.0), error, None, garbage),
                     }
                 }
             }
@@ -222,7 +222,7 @@ impl<'a> Collector<'a> {
                 Err(error) => {
                     let root = self.roots.get(&key).and_then(|root| root.as_ref().ok());
                     let jobs = root.filter(|root| root.jobs_are_complete).map(|root| root.jobs.clone());
-                    self.block(format!("snapshot {}", key.0), error, jobs, garbage);
+                    self.keep_for_unreadable(format!("snapshot {}", key.0), error, jobs, garbage);
                 }
             }
         }
@@ -245,7 +245,7 @@ impl<'a> Collector<'a> {
                         leased.insert(snapshot);
                     }
                 }
-                Err(error) => self.block(format!("lease '{}'", found.path), error.clone(), None, garbage),
+                Err(error) => self.keep_for_unreadable(format!("lease '{}'", found.path), error.clone(), None, garbage),
             }
         }
         for snapshot in leased {
@@ -267,14 +267,20 @@ impl<'a> Collector<'a> {
                 Ok(evidence) => evidence.packs.iter().for_each(|pack| garbage.keep_pack(pack)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) if error.kind() == ErrorKind::Corrupt => is_intact = false,
-                Err(error) => self.block(format!("snapshot {id}"), error, None, garbage),
+                Err(error) => self.keep_for_unreadable(format!("snapshot {id}"), error, None, garbage),
             }
         }
         Ok(is_intact)
     }
 
     /// Keeps the packs of `jobs`, or all packs, because `subject` cannot be read.
-    fn block(&mut self, subject: String, error: Error, jobs: Option<Vec<PackPrefix>>, garbage: &mut Garbage) {
+    fn keep_for_unreadable(
+        &mut self,
+        subject: String,
+        error: Error,
+        jobs: Option<Vec<PackPrefix>>,
+        garbage: &mut Garbage,
+    ) {
         match &jobs {
             Some(jobs) => jobs.iter().for_each(|job| garbage.keep_packs_of(job)),
             None => garbage.keep_all_packs(),
@@ -297,7 +303,7 @@ impl<'a> Collector<'a> {
         let (repository, layout) = (self.repository, &self.repository.layout);
         self.locked = repository.keep_locked(garbage, &mut self.clock).await?;
         let mut intents = Vec::new();
-        if let Err(error) = self.confirm(garbage, &mut intents).await {
+        if let Err(error) = self.announce_and_recheck(garbage, &mut intents).await {
             // No delete was sent, so the intents can be withdrawn.
             repository.delete_all(intents).await?;
             return Err(error);
@@ -319,7 +325,7 @@ impl<'a> Collector<'a> {
         repository.check_there().await
     }
 
-    async fn confirm(&mut self, garbage: &mut Garbage, intents: &mut Vec<String>) -> Result<()> {
+    async fn announce_and_recheck(&mut self, garbage: &mut Garbage, intents: &mut Vec<String>) -> Result<()> {
         self.repository.announce(garbage.intent(&self.repository.layout), intents).await?;
         if intents.is_empty() {
             return Ok(());

@@ -45,10 +45,10 @@ impl Repository {
         remover: &Remover,
         in_use: InUse<'_>,
     ) -> Result<(Removed, Vec<String>)> {
-        self.lock_aware().await?.drop_unlocked(snapshot, remover, in_use).await
+        self.lock_aware().await?.drop_and_collect(snapshot, remover, in_use).await
     }
 
-    async fn drop_unlocked(
+    async fn drop_and_collect(
         &self,
         snapshot: &SnapshotId,
         remover: &Remover,

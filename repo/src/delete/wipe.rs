@@ -2,7 +2,7 @@
 
 use crate::crypto::Credential;
 use crate::format::layout::{SnapshotId, SnapshotObject};
-use crate::repository::{Repository, Traces};
+use crate::repository::{EncryptionEvidence, Repository};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Store;
@@ -24,7 +24,7 @@ impl Repository {
         credential: &Credential,
     ) -> Result<()> {
         let mut repository = Repository::with_defaults(Arc::clone(&store), remote_name, 0)?;
-        if repository.traces().await? == Traces::Encrypted {
+        if repository.encryption_evidence().await? == EncryptionEvidence::Encrypted {
             repository = Repository::open_with(store, remote_name, credential).await?;
         }
         let repository = repository.lock_aware().await?;

@@ -306,7 +306,7 @@ pub(crate) fn to_json_within<T: Serialize>(value: &T, limit: u64, what: &str) ->
 
 /// Fails if the JSON would exceed `limit`. The bytes are counted without being buffered.
 pub(crate) fn check_json<T: Serialize>(value: &T, limit: u64, what: &str) -> Result<()> {
-    let mut counted = Counted(0);
+    let mut counted = ByteCounter(0);
     serde_json::to_writer(&mut counted, value).map_err(|error| Error::bug(format!("write JSON: {error}")))?;
     if counted.0 <= limit {
         return Ok(());
@@ -319,9 +319,9 @@ pub(crate) fn check_json<T: Serialize>(value: &T, limit: u64, what: &str) -> Res
 }
 
 /// A writer that only counts bytes.
-struct Counted(u64);
+struct ByteCounter(u64);
 
-impl std::io::Write for Counted {
+impl std::io::Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0 += bytes.len() as u64;
         Ok(bytes.len())

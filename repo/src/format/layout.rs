@@ -102,13 +102,13 @@ pub(crate) fn timestamp_in(text: &str) -> Option<&str> {
 /// Formats a time as a backup timestamp, in UTC.
 pub fn timestamp_text(epoch_ms: u64) -> String {
     let seconds = epoch_ms / 1000;
-    let (year, month, day) = civil(seconds / 86_400);
+    let (year, month, day) = civil_from_days(seconds / 86_400);
     let of_day = seconds % 86_400;
     format!("{year:04}-{month:02}-{day:02}-{:02}-{:02}-{:02}", of_day / 3_600, of_day / 60 % 60, of_day % 60)
 }
 
 /// Converts days since 1970-01-01 to a Gregorian year, month and day, using 400-year cycles that start in March.
-fn civil(days: u64) -> (u64, u64, u64) {
+fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;

@@ -66,7 +66,7 @@ pub fn trailer(entries: &[BlobEntry], offset: u64) -> Bytes {
     }
     bytes.put_u64_le(offset);
     bytes.put_u64_le(entries.len() as u64);
-    let checksum = guard(&header(), &bytes);
+    let checksum = trailer_checksum(&header(), &bytes);
     bytes.put_slice(checksum.as_bytes());
     bytes.put_u32_le(crate::FORMAT_VERSION);
     bytes.put_u32_le(0);
@@ -74,7 +74,7 @@ pub fn trailer(entries: &[BlobEntry], offset: u64) -> Bytes {
     bytes.freeze()
 }
 
-fn guard(header: &[u8], trailer_and_place: &[u8]) -> Checksum {
+fn trailer_checksum(header: &[u8], trailer_and_place: &[u8]) -> Checksum {
     let mut hasher = blake3::Hasher::new();
     hasher.update(header).update(trailer_and_place);
     Checksum::finish(&hasher)

@@ -9,7 +9,7 @@ use coffer_store::Entry;
 use std::collections::BTreeSet;
 
 /// Substrings that identify snapshot folders and objects even after most kinds of renaming.
-const SNAPSHOT_MARKS: [&str; 4] = [SNAPSHOT_PREFIX, "__info", "__manifest", "__meta"];
+const SNAPSHOT_SUBSTRINGS: [&str; 4] = [SNAPSHOT_PREFIX, "__info", "__manifest", "__meta"];
 /// Files and folders that operating systems, file servers and copy tools create, in lower case.
 const LITTER: [&str; 27] = [
     "#recycle",
@@ -87,7 +87,8 @@ pub(crate) fn is_litter(path: &str) -> bool {
     path.to_lowercase().split('/').any(|name| {
         // macOS stores the attributes of `x` in `._x`, which can be ignored. But a name such as `.__info_...` is a
         // snapshot object that was hidden with a leading dot.
-        let is_apple_double = name.starts_with("._") && !SNAPSHOT_MARKS.iter().any(|mark| name[1..].starts_with(mark));
+        let is_apple_double =
+            name.starts_with("._") && !SNAPSHOT_SUBSTRINGS.iter().any(|mark| name[1..].starts_with(mark));
         is_apple_double
             || LITTER.contains(&name)
             || LITTER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
@@ -103,7 +104,7 @@ pub(crate) fn is_opaque(entry: &Entry) -> bool {
 /// Whether the entry may be or hold a part of a snapshot, judged by its path below `folder`.
 pub(crate) fn may_be_snapshot(folder: &str, entry: &Entry) -> bool {
     let name = entry.path().strip_prefix(folder).unwrap_or(entry.path()).to_lowercase();
-    is_opaque(entry) || SNAPSHOT_MARKS.iter().any(|mark| name.contains(mark))
+    is_opaque(entry) || SNAPSHOT_SUBSTRINGS.iter().any(|mark| name.contains(mark))
 }
 
 /// The first of the `foreign` entries in a label's `folder` that may belong to a snapshot. `objects` are the folder's

@@ -91,7 +91,7 @@ impl Repository {
         for object in self.intents().await? {
             let intent = self.read_intent(&object.path).await?;
             let is_old = store_ms.is_some_and(|now| now.saturating_sub(object.modified_ms) > ABANDONED_MS);
-            if (is_old || !intent.unfinished) && self.is_spent(&intent).await? {
+            if (is_old || !intent.unfinished) && self.targets_are_gone(&intent).await? {
                 self.delete(object.path, false).await?;
             }
         }
@@ -106,7 +106,7 @@ impl Repository {
         Ok(objects)
     }
 
-    async fn is_spent(&self, intent: &Intent) -> Result<bool> {
+    async fn targets_are_gone(&self, intent: &Intent) -> Result<bool> {
         let jobs = intent.packs.iter().map(PackId::prefix).chain(intent.pack_prefixes.iter().copied()).collect();
         if self.packs_of(&jobs).await?.keys().any(|pack| intent.covers(pack)) {
             return Ok(false);

@@ -19,7 +19,7 @@ const MAX_LEASE_BYTES: u64 = 1 << 20;
 /// The duration assumed for a lease that cannot be parsed.
 const UNREADABLE_LEASE_MS: u64 = 86_400_000;
 /// Substrings that identify the names of job leases.
-const NAME_MARKS: [&str; 2] = ["backup-", "restore-"];
+const NAME_SUBSTRINGS: [&str; 2] = ["backup-", "restore-"];
 
 /// The content of `leases/<name>`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ impl Repository {
         for entry in self.small_entries(&self.layout.leases()).await? {
             let path = entry.path().to_owned();
             let name = self.layout.below_root(&path).to_lowercase();
-            let may_be_lease = is_opaque(&entry) || NAME_MARKS.iter().any(|mark| name.contains(mark));
+            let may_be_lease = is_opaque(&entry) || NAME_SUBSTRINGS.iter().any(|mark| name.contains(mark));
             let object = match entry {
                 Entry::Object(object) => object,
                 Entry::Unreadable { reason, .. } if may_be_lease => {

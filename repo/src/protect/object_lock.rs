@@ -22,7 +22,7 @@ use coffer_store::{PutOptions, Store, from_bytes};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
-fn weaker_lock(path: &str) -> Error {
+fn weaker_lock_error(path: &str) -> Error {
     Error::invalid(format!(
         "cannot lock '{path}' in compliance mode: it has a governance lock that the service does not change. Remove the \
          bucket's default retention if it has one, and run the backup again"
@@ -180,7 +180,7 @@ impl Repository {
             async move {
                 match self.lock_object(&path, retention).await? {
                     None => Ok(()),
-                    Some(_) => Err(weaker_lock(&path)),
+                    Some(_) => Err(weaker_lock_error(&path)),
                 }
             }
             .boxed()
@@ -231,7 +231,7 @@ impl Repository {
         let bytes = self.read_small(path, MAX_REPO_INFO_BYTES.max(MAX_KEY_OBJECT_BYTES)).await?;
         self.put_small(path, bytes.to_vec()).await?;
         let wanted = Retention { until_ms: wanted.until_ms.max(weaker.until_ms), ..wanted };
-        self.lock_object(path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock(path)))
+        self.lock_object(path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock_error(path)))
     }
 
     /// Which of `packs` a backup in compliance mode must not reuse, because they are locked only in governance mode.

@@ -67,7 +67,7 @@ pub struct Repository {
 
 /// What a folder's objects other than `__repo_info` reveal about its encryption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Traces {
+pub(crate) enum EncryptionEvidence {
     Nothing,
     /// A complete snapshot that is not encrypted.
     Plain,
@@ -100,7 +100,7 @@ impl Repository {
                 new_key = Some(put_key(&*store, &layout, &KeyObject::wrap(&master, passphrase).await?).await?);
                 (Repository::with_defaults(Arc::clone(&store), name, now_ms)?.encrypted(master)?, Opened::Created)
             }
-            (None, Credential::MasterKey(_)) => return Err(not_there(name, &layout)),
+            (None, Credential::MasterKey(_)) => return Err(not_found_error(name, &layout)),
         };
         if opened == Opened::Attached {
             repository.check_not_downgraded().await?;
@@ -108,7 +108,7 @@ impl Repository {
         match repository.store_info().await {
             Ok(()) => Ok((Repository { info_is_stored: true, ..repository }, opened)),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                if let (Some(path), Stored::Info(winner)) = (new_key, read_info(&*store, &layout, name).await?)
+                if let (Some(path), RepoInfoState::Info(winner)) = (new_key, read_info(&*store, &layout, name).await?)
                     && winner.key_id() != repository.info.key_id()
                 {
                     store.delete(&path, false).await.context(|| format!("delete '{path}'"))?;
@@ -132,7 +132,7 @@ impl Repository {
         while found.is_none() && store.take_other_way(tried) {
             (found, tried) = (Repository::find(&store, name, credential).await?, tried + 1);
         }
-        found.ok_or_else(|| not_there(name, &layout))
+        found.ok_or_else(|| not_found_error(name, &layout))
     }
 
     /// An unencrypted handle with the default settings. Makes no request to the store.
@@ -159,15 +159,15 @@ impl Repository {
     async fn find(store: &Arc<dyn Store>, name: &str, credential: &Credential) -> Result<Option<Repository>> {
         let mut found = Repository::with_defaults(Arc::clone(store), name, 0)?;
         let stored = read_info(&**store, &found.layout, name).await?;
-        found.info_is_stored = !matches!(stored, Stored::Missing);
+        found.info_is_stored = !matches!(stored, RepoInfoState::Missing);
         let is_encrypted = match stored {
-            Stored::Info(info) => {
+            RepoInfoState::Info(info) => {
                 found.info = info;
                 found.info.key_id().is_some()
             }
-            Stored::Missing | Stored::Archived => match found.traces().await? {
-                Traces::Nothing if !found.info_is_stored => return Ok(None),
-                traces => traces == Traces::Encrypted,
+            RepoInfoState::Missing | RepoInfoState::Archived => match found.encryption_evidence().await? {
+                EncryptionEvidence::Nothing if !found.info_is_stored => return Ok(None),
+                traces => traces == EncryptionEvidence::Encrypted,
             },
         };
         match credential {
@@ -176,33 +176,35 @@ impl Repository {
                 found.encrypted(master).map(Some)
             }
             Credential::None => Ok(Some(found)),
-            Credential::Passphrase(_) => Err(not_encrypted(&found.layout, found.traces().await? == Traces::Encrypted)),
+            Credential::Passphrase(_) => {
+                Err(not_encrypted(&found.layout, found.encryption_evidence().await? == EncryptionEvidence::Encrypted))
+            }
             Credential::MasterKey(_) => Err(not_encrypted(&found.layout, true)),
         }
     }
 
-    pub(crate) async fn traces(&self) -> Result<Traces> {
+    pub(crate) async fn encryption_evidence(&self) -> Result<EncryptionEvidence> {
         if !read_keys(&*self.raw, &self.layout).await?.is_empty() {
-            return Ok(Traces::Encrypted);
+            return Ok(EncryptionEvidence::Encrypted);
         }
         for label in self.labels().await? {
             let folder = self.folder(&label).await?;
             let Some((info, _)) = folder.iter().find(|(object, _)| object.kind == ObjectKind::Info) else { continue };
             let path = self.layout.snapshot_object(&label, &info.name());
             return match slice(&*self.raw, &path, 0..MAGIC.len() as u64).await {
-                Ok(start) if start == MAGIC => Ok(Traces::Encrypted),
+                Ok(start) if start == MAGIC => Ok(EncryptionEvidence::Encrypted),
                 Err(error) if error.kind().is_transient() => Err(error),
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                _ => Ok(Traces::Plain),
+                _ => Ok(EncryptionEvidence::Plain),
             };
         }
-        Ok(Traces::Nothing)
+        Ok(EncryptionEvidence::Nothing)
     }
 
     /// Fails if this handle is unencrypted but the folder has key objects or encrypted snapshots. It needs listings, so
     /// it runs only when a cluster attaches.
     pub async fn check_not_downgraded(&self) -> Result<()> {
-        if !self.is_encrypted() && self.traces().await? == Traces::Encrypted {
+        if !self.is_encrypted() && self.encryption_evidence().await? == EncryptionEvidence::Encrypted {
             return Err(not_encrypted(&self.layout, true));
         }
         Ok(())
@@ -321,7 +323,7 @@ async fn slice(store: &dyn Store, path: &str, range: Range<u64>) -> Result<Vec<u
     Ok(bytes)
 }
 
-fn not_there(name: &str, layout: &Layout) -> Error {
+fn not_found_error(name: &str, layout: &Layout) -> Error {
     Error::not_found(format!(
         "repository '{name}' is not at its location: '{}' does not exist; check location and name. If a bucket lifecycle \
          rule expired it, remove the rule, then DROP REPOSITORY and CREATE REPOSITORY again, which deletes no data",
@@ -339,20 +341,20 @@ pub(crate) async fn put_key(store: &dyn Store, layout: &Layout, key: &KeyObject)
     read_key(store, &path, checksum).await.map(|_| path)
 }
 
-enum Stored {
+enum RepoInfoState {
     Info(RepositoryInfo),
     /// `__repo_info` exists but cannot be read, as in an archive storage class.
     Archived,
     Missing,
 }
 
-async fn read_info(store: &dyn Store, layout: &Layout, name: &str) -> Result<Stored> {
+async fn read_info(store: &dyn Store, layout: &Layout, name: &str) -> Result<RepoInfoState> {
     let path = layout.repo_info();
     let bytes = match read_all(store, &path, MAX_REPO_INFO_BYTES).await {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Stored::Missing),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(RepoInfoState::Missing),
         Err(error) if error.kind() == ErrorKind::Invalid && store.stat(&path).await.is_ok() => {
-            return Ok(Stored::Archived);
+            return Ok(RepoInfoState::Archived);
         }
         Err(error) => return Err(error).context(|| format!("read '{path}' of repository '{name}'")),
     };
@@ -362,7 +364,7 @@ async fn read_info(store: &dyn Store, layout: &Layout, name: &str) -> Result<Sto
             format!("'{path}' belongs to a repository named '{}', not '{name}': the folder was renamed", info.name);
         return Err(Error::invalid(text));
     }
-    Ok(Stored::Info(info))
+    Ok(RepoInfoState::Info(info))
 }
 
 /// Write, read back and delete a small object.

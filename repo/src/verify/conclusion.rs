@@ -88,7 +88,10 @@ impl Repository {
         self.check_there().await?;
 
         let (mut findings, mut warnings) = (inventory.findings.clone(), Vec::new());
-        if !health.corrupt.is_empty() && !inventory.is_narrow && stamp.is_some_and(|stamp| stamp.verified.is_some()) {
+        if !health.corrupt.is_empty()
+            && !inventory.is_single_label
+            && stamp.is_some_and(|stamp| stamp.verified.is_some())
+        {
             health.discard_corrupt();
             warnings.push("Earlier verification results were damaged, and this one replaces them".to_owned());
         }

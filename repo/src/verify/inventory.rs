@@ -32,7 +32,7 @@ pub struct Inventory {
     pub(super) selected_packs: u64,
     pub(super) referenced_packs: u64,
     /// Whether the scope is a single label.
-    pub(super) is_narrow: bool,
+    pub(super) is_single_label: bool,
     /// Each snapshot and when it was committed.
     pub(super) snapshots: BTreeMap<SnapshotId, u64>,
     /// Findings about objects other than packs.
@@ -166,7 +166,7 @@ impl Repository {
 
     /// Builds an inventory that holds the snapshots and the metadata findings, but no packs yet.
     async fn describe(&self, heads: &[SnapshotHead], strays: Vec<Stray>, scope: &Scope) -> Result<Inventory> {
-        let mut inventory = Inventory { is_narrow: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
+        let mut inventory = Inventory { is_single_label: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
         for head in heads {
             if !head.damage.is_empty() {
                 let findings = self.findings_of(head).await?;

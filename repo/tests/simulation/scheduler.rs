@@ -69,7 +69,7 @@ struct Actor<'a> {
     client: &'a Client,
     operations_left: usize,
     /// The round in which the actor resumes.
-    wakes: usize,
+    wake_round: usize,
     running: Option<(Operation, Task<'a>)>,
     paused_before: Option<Waiting>,
     recovery: Option<Operation>,
@@ -78,7 +78,16 @@ struct Actor<'a> {
 impl<'a> Actor<'a> {
     fn new(number: usize, world: &'a World, client: &'a Client) -> Actor<'a> {
         let (operations_left, wakes) = (OPERATIONS_PER_ACTOR, world.pick(MAX_PAUSE_ROUNDS));
-        Actor { number, world, client, operations_left, wakes, running: None, paused_before: None, recovery: None }
+        Actor {
+            number,
+            world,
+            client,
+            operations_left,
+            wake_round: wakes,
+            running: None,
+            paused_before: None,
+            recovery: None,
+        }
     }
 
     fn has_work(&self) -> bool {
@@ -86,7 +95,7 @@ impl<'a> Actor<'a> {
     }
 
     fn is_ready(&self, round: usize) -> bool {
-        self.wakes <= round && self.has_work()
+        self.wake_round <= round && self.has_work()
     }
 
     fn start(&mut self) {
@@ -109,7 +118,7 @@ impl<'a> Actor<'a> {
         let resumes = self.paused_before.is_some();
         let waiting = self.paused_before.take().unwrap_or_else(|| self.client.next_request(|count| world.pick(count)));
         if !resumes && world.one_in(pause_odds(&waiting.request)) {
-            self.wakes = round + 1 + world.pick(MAX_PAUSE_ROUNDS);
+            self.wake_round = round + 1 + world.pick(MAX_PAUSE_ROUNDS);
             self.paused_before = Some(waiting);
             return None;
         }
@@ -121,7 +130,7 @@ impl<'a> Actor<'a> {
         if task.advance() || crashed {
             world.count(Event::Crashed, crashed);
             self.recovery = if crashed { world.recovery(operation) } else { None };
-            self.wakes = round + world.pick(MAX_PAUSE_ROUNDS);
+            self.wake_round = round + world.pick(MAX_PAUSE_ROUNDS);
         } else {
             self.running = Some((operation, task));
         }

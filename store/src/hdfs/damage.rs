@@ -57,7 +57,7 @@ impl FailedRead<'_> {
         Error::corrupt(format!("{problem}; see hdfs fsck ({doing})"))
     }
 
-    fn probed(&self) -> Range<u64> {
+    fn probe_range(&self) -> Range<u64> {
         self.rest.start..self.rest.end.min(self.rest.start.saturating_add(PROBE_BYTES))
     }
 
@@ -73,7 +73,8 @@ impl FailedRead<'_> {
         }
         let addresses = block.nodes.iter().map(|node| Some(node.id.as_ref()?.address(settings.by_hostname())));
         let addresses: Vec<String> = addresses.collect::<Option<_>>()?;
-        let replicas = join_all(addresses.iter().map(|address| replica::check(address, &block, self.probed()))).await;
+        let replicas =
+            join_all(addresses.iter().map(|address| replica::check(address, &block, self.probe_range()))).await;
         if replicas.contains(&Replica::NotDamaged) {
             return None;
         }
@@ -88,7 +89,7 @@ impl FailedRead<'_> {
             let answers = join_all(addresses.iter().map(|address| diagnose::connects(address))).await;
             answers.iter().all(Result::is_ok).then_some(())?;
             self.reread(&good_path, good_offset..good_offset + 1).await?.ok()?;
-            let failed = tried_nodes(&self.reread(self.path, self.probed()).await?.err()?)?;
+            let failed = tried_nodes(&self.reread(self.path, self.probe_range()).await?.err()?)?;
             failed.iter().all(|node| nodes.contains(node)).then_some(())?;
         }
         Some(Damage::Missing)

@@ -59,7 +59,7 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
             tokio::time::sleep(HEARTBEAT).await;
         }
         said = probe_datanodes(settings, path).await;
-        if said.iter().any(|node| !node.answers) || said.is_empty() {
+        if said.iter().any(|node| !node.responds) || said.is_empty() {
             break;
         }
         if let Some(full) = said.iter().find(|node| node.is_full(block)) {
@@ -74,7 +74,8 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
         return no_room(settings.name(), room);
     }
     // If a DataNode is unreachable, drop the original message, which may wrongly blame the NameNode.
-    let head = if said.iter().all(|node| node.answers) { format!("{};", error.message()) } else { format!("{doing}:") };
+    let head =
+        if said.iter().all(|node| node.responds) { format!("{};", error.message()) } else { format!("{doing}:") };
     let said: Vec<String> = said.into_iter().map(|node| node.description).collect();
     if said.is_empty() { error } else { Error::new(error.kind(), format!("{head} {}", said.join("; "))) }
 }
@@ -98,7 +99,7 @@ pub(super) async fn unresponsive_datanodes(settings: &ClusterSettings, path: &st
     let silent: Vec<String> = probe_datanodes(settings, path)
         .await
         .into_iter()
-        .filter(|node| !node.answers)
+        .filter(|node| !node.responds)
         .map(|node| node.description)
         .collect();
     (!silent.is_empty()).then(|| silent.join("; "))
@@ -106,14 +107,14 @@ pub(super) async fn unresponsive_datanodes(settings: &ClusterSettings, path: &st
 
 struct Probe {
     address: String,
-    answers: bool,
+    responds: bool,
     free: u64,
     description: String,
 }
 
 impl Probe {
     fn is_full(&self, block: u64) -> bool {
-        self.answers && self.free < block
+        self.responds && self.free < block
     }
 }
 
@@ -129,7 +130,7 @@ async fn probe_datanodes(settings: &ClusterSettings, path: &str) -> Vec<Probe> {
             let (address, fault) = describe(id, settings.by_hostname()).await;
             let (answers, free) = (fault.is_none(), node.remaining);
             let said = fault.unwrap_or_else(|| format!("DataNode {address} accepts connections"));
-            Probe { address, answers, free, description: said }
+            Probe { address, responds: answers, free, description: said }
         })
     });
     futures::future::join_all(tries).await

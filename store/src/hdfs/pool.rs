@@ -91,7 +91,7 @@ pub(super) struct Cluster {
     current: Mutex<Current>,
     rounds: Mutex<SweepSchedule>,
     /// When a write last failed at a DataNode.
-    failed: Mutex<Option<Instant>>,
+    last_datanode_failure: Mutex<Option<Instant>>,
     /// The file and offset that a DataNode last delivered.
     last_read: Mutex<Option<(String, u64)>>,
 }
@@ -99,7 +99,7 @@ pub(super) struct Cluster {
 #[derive(Debug)]
 struct Current {
     client: Client,
-    number: u64,
+    generation: u64,
 }
 
 type Pool = Mutex<BTreeMap<ClusterSettings, (Arc<Cluster>, Instant)>>;
@@ -133,14 +133,14 @@ impl Cluster {
         let given = settings.kerberos.as_ref().and_then(|kerberos| kerberos.keytab.clone());
         let keytab_path = given.or(path);
         let client = connect(&settings, keytab_path.as_deref(), 0)?;
-        let current = Mutex::new(Current { client, number: 0 });
+        let current = Mutex::new(Current { client, generation: 0 });
         Ok(Cluster {
             settings,
             _keytab: keytab,
             keytab_path,
             current,
             rounds: Mutex::default(),
-            failed: Mutex::default(),
+            last_datanode_failure: Mutex::default(),
             last_read: Mutex::default(),
         })
     }
@@ -151,12 +151,12 @@ impl Cluster {
     }
 
     pub(super) fn note_failed_datanode(&self) {
-        *locked(&self.failed) = Some(Instant::now());
+        *locked(&self.last_datanode_failure) = Some(Instant::now());
     }
 
     /// Whether the NameNode may still be assigning new blocks to a dead DataNode.
     pub(super) fn may_have_dead_datanode(&self) -> bool {
-        locked(&self.failed).is_some_and(|at| at.elapsed() < DEAD_DATANODE_WINDOW)
+        locked(&self.last_datanode_failure).is_some_and(|at| at.elapsed() < DEAD_DATANODE_WINDOW)
     }
 
     pub(super) fn note_read(&self, path: &str, offset: u64) {
@@ -203,7 +203,7 @@ impl Cluster {
     {
         let (client, number) = {
             let current = locked(&self.current);
-            (current.client.clone(), current.number)
+            (current.client.clone(), current.generation)
         };
         match tokio::time::timeout(within, on_io(ask(client))).await {
             Ok(outcome) => outcome?.map_err(|error| failure::convert(doing, &self.settings, error)),
@@ -217,11 +217,11 @@ impl Cluster {
     /// Reconnects after a timeout, starting with the next NameNode. hdfs-native would keep using the unresponsive one.
     fn reconnect(&self, number: u64) {
         let mut current = locked(&self.current);
-        if current.number != number {
+        if current.generation != number {
             return;
         }
         match connect(&self.settings, self.keytab_path.as_deref(), number as usize + 1) {
-            Ok(client) => *current = Current { client, number: number + 1 },
+            Ok(client) => *current = Current { client, generation: number + 1 },
             Err(error) => tracing::warn!(%error, "HDFS client is not renewed"),
         }
     }

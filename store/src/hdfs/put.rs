@@ -80,7 +80,7 @@ impl Temporary {
 async fn remove(place: &HdfsLocation, path: &str) {
     match place.remove_file(path).await {
         // Also remove parent folders that are now empty, including any that the first put created above the location.
-        Ok(()) => place.prune(path, place.made.get().and_then(Option::as_deref)).await,
+        Ok(()) => place.prune(path, place.topmost_created.get().and_then(Option::as_deref)).await,
         // Keep the parents: one of them may be a file, which is an object and must not be removed.
         Err(error) => tracing::warn!(path, %error, "temporary file stays behind"),
     }
@@ -133,7 +133,7 @@ impl Put {
             WriteOptions { block_size, replication, permission: umask.file_mode(), ..WriteOptions::default() };
         let doing = format!("put {}", self.place.url_of(&self.target));
         let cluster = &self.place.cluster;
-        self.place.made.get_or_try_init(|| self.place.topmost_missing_folder()).await?;
+        self.place.topmost_created.get_or_try_init(|| self.place.topmost_missing_folder()).await?;
         let created = cluster.call_once(&doing, CALL_TIMEOUT, |client| {
             let (path, options) = (temporary.to_owned(), options.clone());
             async move {

@@ -52,7 +52,7 @@ pub(super) struct ClusterSettings {
     /// Login settings, if Kerberos is used.
     pub(super) kerberos: Option<Kerberos>,
     /// Only distinguishes pooled clients; HDFS does not check the password.
-    password: Option<Hidden>,
+    password: Option<OrderedSecret>,
 }
 
 impl fmt::Debug for ClusterSettings {
@@ -76,22 +76,22 @@ pub(super) struct Kerberos {
     pub(super) principal: Option<String>,
     pub(super) keytab: Option<String>,
     /// The keytab, base64-encoded.
-    pub(super) keytab_content: Option<Hidden>,
+    pub(super) keytab_content: Option<OrderedSecret>,
     pub(super) cache: Option<String>,
 }
 
 /// A secret that is never printed but implements `Ord`, so that it can be part of the client pool's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Hidden(pub(super) Secret);
+pub(super) struct OrderedSecret(pub(super) Secret);
 
-impl PartialOrd for Hidden {
-    fn partial_cmp(&self, other: &Hidden) -> Option<std::cmp::Ordering> {
+impl PartialOrd for OrderedSecret {
+    fn partial_cmp(&self, other: &OrderedSecret) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Hidden {
-    fn cmp(&self, other: &Hidden) -> std::cmp::Ordering {
+impl Ord for OrderedSecret {
+    fn cmp(&self, other: &OrderedSecret) -> std::cmp::Ordering {
         self.0.reveal().cmp(other.0.reveal())
     }
 }
@@ -149,7 +149,7 @@ impl ClusterSettings {
 struct RepositoryProperties {
     hadoop: BTreeMap<String, String>,
     user: Option<String>,
-    password: Option<Hidden>,
+    password: Option<OrderedSecret>,
     principal: Option<String>,
     keytab: Option<String>,
     keytab_content: Option<String>,
@@ -187,7 +187,7 @@ impl RepositoryProperties {
             "kerberos_keytab" => &mut self.keytab,
             "kerberos_keytab_content" => &mut self.keytab_content,
             "password" => {
-                self.password = Some(Hidden(Secret::new(value)));
+                self.password = Some(OrderedSecret(Secret::new(value)));
                 return Ok(());
             }
             hadoop if HADOOP_PREFIXES.iter().any(|prefix| hadoop.starts_with(prefix)) => {
@@ -244,7 +244,7 @@ impl RepositoryProperties {
         if self.principal.is_none() && (keyed || cache.is_some()) {
             return Err(Error::invalid("principal is required for kerberos authentication: set kerberos_principal"));
         }
-        let keytab_content = self.keytab_content.clone().map(|content| Hidden(Secret::new(content)));
+        let keytab_content = self.keytab_content.clone().map(|content| OrderedSecret(Secret::new(content)));
         let cache = cache.filter(|_| !keyed);
         Ok(Some(Kerberos { principal: self.principal.clone(), keytab: self.keytab.clone(), keytab_content, cache }))
     }

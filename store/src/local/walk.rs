@@ -36,7 +36,7 @@ pub(super) enum WalkMode {
 pub(super) struct Walk {
     root: PathBuf,
     depth: Depth,
-    reach: WalkMode,
+    mode: WalkMode,
     /// The open directories, outermost first.
     open: Vec<Level>,
 }
@@ -52,7 +52,7 @@ struct Level {
 
 impl Walk {
     pub(super) fn start(root: &Path, prefix: &str, depth: Depth, reach: WalkMode) -> Result<Walk> {
-        let mut walk = Walk { root: root.to_owned(), depth, reach, open: Vec::new() };
+        let mut walk = Walk { root: root.to_owned(), depth, mode: reach, open: Vec::new() };
         walk.enter(prefix, 0).context(|| format!("list {}", root.join(prefix).display()))?;
         Ok(walk)
     }
@@ -74,7 +74,7 @@ impl Walk {
             match self.visit(&path, &entry, links) {
                 Ok(found) => page.extend(found),
                 Err(error) if is_gone(&error) => {}
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && self.reach == WalkMode::Complete => {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && self.mode == WalkMode::Complete => {
                     page.push(unreadable(&path, false, error.to_string()));
                 }
                 Err(error) => return Err(error).context(|| format!("list {}", entry.path().display())),
@@ -86,7 +86,7 @@ impl Walk {
     fn visit(&mut self, path: &str, entry: &DirEntry, mut links: u32) -> io::Result<Option<Entry>> {
         let mut meta = entry.metadata()?;
         let is_link = meta.is_symlink();
-        if is_link && self.reach == WalkMode::Complete {
+        if is_link && self.mode == WalkMode::Complete {
             links += 1;
             meta = match follow(&entry.path(), links) {
                 Ok(target) => target,
@@ -110,7 +110,7 @@ impl Walk {
         // An empty directory, made by hand or by a put in progress, does not count as a folder.
         let is_filled = match fs::read_dir(entry.path()) {
             Ok(mut inside) => inside.any(|entry| !entry.is_ok_and(|entry| is_temporary(&entry))),
-            Err(error) if self.reach == WalkMode::Complete => return Err(error),
+            Err(error) if self.mode == WalkMode::Complete => return Err(error),
             Err(error) => !is_gone(&error),
         };
         if is_link && !is_filled {

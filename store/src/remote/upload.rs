@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(super) struct Upload {
     shared: Arc<Mutex<Shared>>,
     // Cancels the message stream on drop; the transport would keep sending after the caller stops waiting.
-    given_up: DropGuard,
+    cancel_on_drop: DropGuard,
 }
 
 struct Shared {
@@ -39,7 +39,7 @@ impl Upload {
     pub(super) fn new(body: ByteStream) -> Upload {
         let body = body::rechunk(body, MESSAGE_BYTES);
         let shared = Arc::new(Mutex::new(Shared { body: Some(body), fault: None, sent: 0 }));
-        Upload { shared, given_up: CancellationToken::new().drop_guard() }
+        Upload { shared, cancel_on_drop: CancellationToken::new().drop_guard() }
     }
 
     /// Number of messages that the transport has requested after `OpenWrite`.
@@ -58,7 +58,7 @@ impl Upload {
         open: OpenWrite,
         ready: oneshot::Receiver<()>,
     ) -> impl Stream<Item = WriteObject> + Send + 'static {
-        let messages = Messages { shared: Arc::clone(&self.shared), given_up: self.given_up.token().clone() };
+        let messages = Messages { shared: Arc::clone(&self.shared), cancellation: self.cancel_on_drop.token().clone() };
         stream::unfold((Step::Open(Box::new(open), ready), messages), |(step, messages)| async move {
             messages.next(step).await.map(|(message, step)| (message, (step, messages)))
         })
@@ -68,7 +68,7 @@ impl Upload {
 /// The state of the message stream, which the transport owns and polls.
 struct Messages {
     shared: Arc<Mutex<Shared>>,
-    given_up: CancellationToken,
+    cancellation: CancellationToken,
 }
 
 impl Messages {
@@ -92,7 +92,7 @@ impl Messages {
         };
         let item = tokio::select! {
             item = body.next() => item,
-            () = self.given_up.cancelled() => return None,
+            () = self.cancellation.cancelled() => return None,
         };
         match item {
             Some(Ok(data)) => {

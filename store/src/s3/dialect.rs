@@ -88,7 +88,7 @@ fn has_sha_instructions() -> bool {
 
 impl Dialect {
     pub(super) fn new(settings: &Settings) -> Dialect {
-        let tls = settings.is_encrypted();
+        let tls = settings.uses_tls();
         Dialect {
             conditional_puts: AtomicBool::new(settings.conditional_writes),
             conditional_completions: AtomicBool::new(settings.conditional_writes),

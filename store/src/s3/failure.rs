@@ -90,8 +90,11 @@ impl Request {
             (code, said) => format!("{code}: {said}"),
         };
         let header = |name: &str| raw.headers().get(name).unwrap_or_default();
-        let told =
-            ResponseDetails { status, region: header("x-amz-bucket-region"), ahead: seconds_ahead(header("date")) };
+        let told = ResponseDetails {
+            status,
+            region: header("x-amz-bucket-region"),
+            clock_skew_s: seconds_ahead(header("date")),
+        };
         let advice = self.advice(kind, &code, &told);
         let message = format!("{}: endpoint {} answered {status}: {cause}{advice}", self.doing, self.endpoint);
         let untold = code.is_empty() && said.is_empty() && (300..404).contains(&status);
@@ -177,7 +180,8 @@ impl Request {
                  neither s3.storage_class nor a lifecycle rule of the bucket '{bucket}' should archive a repository"
             ),
             (ErrorKind::Denied, _) | (_, "RequestTimeTooSkewed") if told.clocks_differ() => {
-                let (seconds, side) = (told.ahead.abs(), if told.ahead > 0 { "ahead of" } else { "behind" });
+                let (seconds, side) =
+                    (told.clock_skew_s.abs(), if told.clock_skew_s > 0 { "ahead of" } else { "behind" });
                 format!(
                     "; the clock of this host is {seconds} s {side} that of the service: set it, for example with NTP"
                 )
@@ -219,12 +223,12 @@ struct ResponseDetails<'a> {
     /// The bucket's region; empty if the response does not name it.
     region: &'a str,
     /// Seconds that this host's clock is ahead of the service's.
-    ahead: i64,
+    clock_skew_s: i64,
 }
 
 impl ResponseDetails<'_> {
     fn clocks_differ(&self) -> bool {
-        self.ahead.abs() > MAX_CLOCK_SKEW_SECONDS
+        self.clock_skew_s.abs() > MAX_CLOCK_SKEW_SECONDS
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) struct Settings {
     pub(super) endpoint: Option<String>,
     pub(super) region: String,
     /// Static keys; `None` uses the default credential chain.
-    pub(super) login: Option<Login>,
+    pub(super) login: Option<StaticKeys>,
     pub(super) role: Option<Role>,
     pub(super) path_style: bool,
     pub(super) encryption: Option<ServerSideEncryption>,
@@ -43,7 +43,7 @@ pub(super) struct Settings {
 
 /// Static S3 credentials from the repository's properties.
 #[derive(Debug, Clone)]
-pub(super) struct Login {
+pub(super) struct StaticKeys {
     pub(super) access_key: String,
     pub(super) secret_key: Secret,
     pub(super) token: Option<Secret>,
@@ -114,7 +114,7 @@ impl Settings {
     }
 
     /// Whether the connection uses TLS, which also protects the integrity of bodies.
-    pub(super) fn is_encrypted(&self) -> bool {
+    pub(super) fn uses_tls(&self) -> bool {
         self.endpoint.as_deref().is_none_or(|endpoint| endpoint.starts_with("https://"))
     }
 
@@ -135,7 +135,7 @@ fn endpoint(spec: &StorageSpec, scheme: &str) -> Result<Option<String>> {
     }
 }
 
-fn login(spec: &StorageSpec) -> Result<Option<Login>> {
+fn login(spec: &StorageSpec) -> Result<Option<StaticKeys>> {
     let token = find(spec, names::TOKEN)?.map(Secret::new);
     // Check each default-chain flag separately: StarRocks has two, and scripts often set them to different values.
     for (name, value) in spec.properties.iter().filter(|(name, _)| names::DEFAULT_CHAIN.is_named(name)) {
@@ -145,7 +145,7 @@ fn login(spec: &StorageSpec) -> Result<Option<Login>> {
     }
     match (find(spec, names::ACCESS_KEY)?, find(spec, names::SECRET_KEY)?) {
         (Some(access_key), Some(secret_key)) => {
-            Ok(Some(Login { access_key, secret_key: Secret::new(secret_key), token }))
+            Ok(Some(StaticKeys { access_key, secret_key: Secret::new(secret_key), token }))
         }
         (None, None) if token.is_none() => Ok(None),
         (Some(_), None) => Err(missing(spec, "s3.secret_key, because s3.access_key is given")),
@@ -320,7 +320,7 @@ mod tests {
             let login = settings.login.as_ref().unwrap();
             assert_eq!((login.access_key.as_str(), login.secret_key.reveal()), ("a", "s"));
             assert_eq!(login.token, Some(Secret::new("t")));
-            assert!(!settings.path_style && !settings.is_amazon() && !settings.is_encrypted());
+            assert!(!settings.path_style && !settings.is_amazon() && !settings.uses_tls());
         }
     }
 
@@ -329,7 +329,7 @@ mod tests {
         let keys = [("s3.access_key", "a"), ("s3.secret_key", "s")];
         assert!(parse("s3://b", &keys).unwrap_err().message().contains("s3.region"));
         let amazon = parse("s3://b", &[&keys[..], &[("s3.region", "eu-west-1")]].concat()).unwrap();
-        assert!(amazon.is_amazon() && amazon.is_encrypted());
+        assert!(amazon.is_amazon() && amazon.uses_tls());
         let named =
             [("s3.endpoint", "s3.eu-west-1.amazonaws.com"), ("s3.region", "eu-west-1"), ("use_path_style", "TRUE")];
         let named = parse("s3://b", &[&keys[..], &named].concat()).unwrap();
@@ -373,7 +373,7 @@ mod tests {
         let settings = with(&[&plain[..], &[("aws.s3.enable_path_style_access", "true")]].concat()).unwrap();
         assert_eq!((settings.endpoint.as_deref(), settings.path_style), (Some("http://h:9"), true));
         let encrypted = with(&[("aws.s3.endpoint", "h:9"), ("aws.s3.enable_ssl", "true")]).unwrap();
-        assert!(encrypted.is_encrypted() && !encrypted.path_style);
+        assert!(encrypted.uses_tls() && !encrypted.path_style);
         let region = with(&[("aws.s3.region", "eu-west-1"), ("aws.s3.use_instance_profile", "false")]).unwrap();
         assert!(region.is_amazon() && region.login.is_some());
         let profile = [("aws.s3.region", "eu-west-1"), ("aws.s3.use_instance_profile", "true")];

@@ -56,7 +56,7 @@ pub(super) struct Upload {
     class: Option<StorageClass>,
     sizes: Sizes,
     /// This put's unique id, stored in the object's metadata.
-    mark: String,
+    put_id: String,
 }
 
 impl Upload {
@@ -68,7 +68,7 @@ impl Upload {
         class: Option<StorageClass>,
     ) -> Upload {
         let sizes = Sizes::new(options.length_hint, inner.scale.smallest_part, inner.parts.total());
-        Upload { inner, path: path.to_owned(), key, options, class, sizes, mark: Uuid::new_v4().simple().to_string() }
+        Upload { inner, path: path.to_owned(), key, options, class, sizes, put_id: Uuid::new_v4().simple().to_string() }
     }
 
     pub(super) async fn run(&self, body: ByteStream) -> Result<ObjectInfo> {
@@ -85,10 +85,10 @@ impl Upload {
         }
         let bytes = if first.len() < size {
             let bytes = first.len() as u64;
-            self.single(first).await?;
+            self.put_single(first).await?;
             bytes
         } else {
-            self.parts(first, cut, room).await?
+            self.put_multipart(first, cut, room).await?
         };
         Ok(ObjectInfo { path: self.path.clone(), bytes, modified_ms: now_ms() })
     }
@@ -116,8 +116,8 @@ impl Upload {
         self.inner.request(operation, &self.key)
     }
 
-    fn marked(&self) -> HashMap<String, String> {
-        [(PUT_ID_KEY.to_owned(), self.mark.clone())].into()
+    fn id_metadata(&self) -> HashMap<String, String> {
+        [(PUT_ID_KEY.to_owned(), self.put_id.clone())].into()
     }
 
     async fn put_object(&self, body: &Bytes, headers: Headers) -> Result<(), Failure> {
@@ -125,7 +125,7 @@ impl Upload {
         let put = self.inner.client().await.put_object().bucket(&settings.bucket).key(&self.key);
         let put = put.set_server_side_encryption(settings.encryption.clone());
         let put = put.set_ssekms_key_id(settings.kms_key.clone()).set_storage_class(self.class.clone());
-        let put = put.set_metadata(self.options.create_new.then(|| self.marked()));
+        let put = put.set_metadata(self.options.create_new.then(|| self.id_metadata()));
         let put = put.set_if_none_match(headers.if_none_match()).set_content_md5(headers.content_md5(body));
         let put = put.body(Payload::from(body.clone())).customize();
         let put = if headers.signs_payload() { put } else { put.disable_payload_signing() };
@@ -134,7 +134,7 @@ impl Upload {
         moving.await_response(&request, self.inner.scale.stall, sent).await.map(drop)
     }
 
-    async fn single(&self, body: Bytes) -> Result<()> {
+    async fn put_single(&self, body: Bytes) -> Result<()> {
         let tried = AtomicBool::new(false);
         let attempt = || async {
             let write = Write::Object { create_new: self.options.create_new };
@@ -151,7 +151,7 @@ impl Upload {
         policy.run_within(limit, attempt).await
     }
 
-    async fn parts(&self, first: Bytes, mut cut: PartSplitter, mut room: PartMemory) -> Result<u64> {
+    async fn put_multipart(&self, first: Bytes, mut cut: PartSplitter, mut room: PartMemory) -> Result<u64> {
         let begun = self.begin().await?;
         let sent = self.send(&begun.id, first, &mut cut, &mut room).await;
         let outcome = self.finish(begun, sent).await;
@@ -183,7 +183,7 @@ impl Upload {
             let create = create.set_ssekms_key_id(settings.kms_key.clone());
             let create = create.set_storage_class(self.class.clone());
             let create = create.set_checksum_algorithm(settings.checksums.then_some(ChecksumAlgorithm::Crc32));
-            let create = create.set_metadata(Some(self.marked()));
+            let create = create.set_metadata(Some(self.id_metadata()));
             Ok(await_response(&request, RESPONSE_TIMEOUT, create.send()).await?)
         };
         let created = S3Store::RETRY.run_within(RETRY_DEADLINE, attempt).await?;
@@ -318,7 +318,7 @@ impl Upload {
     async fn check_already_stored(&self, failure: Failure) -> Result<()> {
         let look = || async { Ok(self.inner.head(&self.key).await?) };
         match S3Store::RETRY.run_within(RETRY_DEADLINE, look).await {
-            Ok(found) if found.metadata().and_then(|known| known.get(PUT_ID_KEY)) == Some(&self.mark) => Ok(()),
+            Ok(found) if found.metadata().and_then(|known| known.get(PUT_ID_KEY)) == Some(&self.put_id) => Ok(()),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Ok(_) | Err(_) => Err(failure.into()),
         }
@@ -344,7 +344,7 @@ fn parts_gone(error: Error) -> Error {
 /// Waits for one part upload to finish. Returns false if none is in flight.
 async fn collect(under_way: &mut Parts, stored: &mut Vec<CompletedPart>) -> Result<bool> {
     let Some(done) = under_way.join_next().await else { return Ok(false) };
-    stored.push(ended(done)?);
+    stored.push(joined_part(done)?);
     Ok(true)
 }
 
@@ -358,13 +358,13 @@ async fn unless_a_part_fails<T>(
     loop {
         tokio::select! {
             biased;
-            Some(done) = under_way.join_next() => stored.push(ended(done)?),
+            Some(done) = under_way.join_next() => stored.push(joined_part(done)?),
             more = &mut more => return more,
         }
     }
 }
 
-fn ended(done: Result<Result<CompletedPart>, JoinError>) -> Result<CompletedPart> {
+fn joined_part(done: Result<Result<CompletedPart>, JoinError>) -> Result<CompletedPart> {
     done.unwrap_or_else(|error| Err(Error::bug(format!("a part's upload ended early: {error}"))))
 }
 

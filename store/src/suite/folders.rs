@@ -6,7 +6,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{ErrorKind, Result};
 use futures::TryStreamExt;
 
-const ODD: [&str; 22] = [
+const ODD_NAMES: [&str; 22] = [
     "with space",
     " leading and trailing ",
     "per%2Fcent",
@@ -33,7 +33,7 @@ const ODD: [&str; 22] = [
 
 pub(super) async fn odd_names(place: Fixture) -> Result<()> {
     let long = "x".repeat(crate::path::MAX_SEGMENT_BYTES);
-    let names: Vec<&str> = ODD.into_iter().chain([long.as_str(), "case"]).collect();
+    let names: Vec<&str> = ODD_NAMES.into_iter().chain([long.as_str(), "case"]).collect();
     for name in &names {
         place.put(name, (*name).to_owned()).await.context(|| format!("put {name}"))?;
     }
@@ -116,11 +116,11 @@ pub(super) async fn delete(place: Fixture) -> Result<()> {
 pub(super) async fn missing_and_bad(place: Fixture) -> Result<()> {
     let missing = place.path("missing");
     expect_kind(place.store.stat(&missing).await, ErrorKind::NotFound, "stat of what is missing")?;
-    expect_kind(drained(&place, &missing).await, ErrorKind::NotFound, "get of what is missing")?;
+    expect_kind(read_to_end(&place, &missing).await, ErrorKind::NotFound, "get of what is missing")?;
     place.put("folder/a", "x").await?;
     let folder = place.path("folder");
     expect_kind(place.store.stat(&folder).await, ErrorKind::NotFound, "stat of a folder")?;
-    expect_kind(drained(&place, &folder).await, ErrorKind::NotFound, "get of a folder")?;
+    expect_kind(read_to_end(&place, &folder).await, ErrorKind::NotFound, "get of a folder")?;
     place.expect_names("no/such/folder", &[]).await?;
     place.expect_names("folder/a", &[]).await?;
     for bad in ["", "/a", "a/", "a//b", "../a", "a/./b", "a/..", "a\0b"] {
@@ -132,6 +132,6 @@ pub(super) async fn missing_and_bad(place: Fixture) -> Result<()> {
     Ok(())
 }
 
-async fn drained(place: &Fixture, path: &str) -> Result<()> {
+async fn read_to_end(place: &Fixture, path: &str) -> Result<()> {
     place.store.get(path, None).await?.try_for_each(|_| async { Ok(()) }).await
 }

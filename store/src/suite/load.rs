@@ -43,14 +43,14 @@ pub(super) async fn long_listing(place: Fixture) -> Result<()> {
 }
 
 /// Generates the content of the `big` case's object on demand.
-struct Big {
+struct BigObject {
     base: Bytes,
     length: u64,
 }
 
-impl Big {
-    fn new(length: u64) -> Big {
-        Big { base: pattern(BLOCK as usize).into(), length }
+impl BigObject {
+    fn new(length: u64) -> BigObject {
+        BigObject { base: pattern(BLOCK as usize).into(), length }
     }
 
     fn block(&self, number: u64) -> Bytes {
@@ -76,7 +76,7 @@ impl Big {
 /// Writes and verifies a multipart object without holding it in memory.
 pub(super) async fn big(place: Fixture) -> Result<()> {
     let length = place.sizes.big;
-    let big = Arc::new(Big::new(length));
+    let big = Arc::new(BigObject::new(length));
     let blocks = Arc::clone(&big);
     let body = stream::iter((0..length.div_ceil(BLOCK)).map(move |number| Ok(blocks.block(number)))).boxed();
     // No length hint, so the store must size its parts without one.
@@ -122,11 +122,11 @@ pub(super) async fn at_once(place: Fixture) -> Result<()> {
     for stream in join_all((0..place.sizes.streams).map(one)).await {
         stream.map_err(|error| Error::bug(format!("a stream ended early: {error}")))??;
     }
-    contest(&place).await
+    create_race(&place).await
 }
 
 /// Exactly one of many concurrent `create_new` puts of an object succeeds.
-async fn contest(place: &Fixture) -> Result<()> {
+async fn create_race(place: &Fixture) -> Result<()> {
     let contested = |at: usize| {
         let (store, path) = (Arc::clone(&place.store), place.path("contested"));
         async move { store.put(&path, body::from_bytes(format!("winner {at}")), NEW).await.map(|_| at) }

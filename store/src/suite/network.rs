@@ -34,11 +34,11 @@ pub(super) const CASES: [(&str, Case); 6] = [
 
 /// Cases with stalled connections. Each takes as long as the store's stall timeout.
 pub(super) const STALL_CASES: [(&str, Case); 2] = [
-    ("silent_write", |place, wire| Box::pin(silent(write_with_fault(place, wire, Harm::Silence)))),
-    ("silent_read", |place, wire| Box::pin(silent(silent_read(place, wire)))),
+    ("silent_write", |place, wire| Box::pin(with_hang_timeout(write_with_fault(place, wire, Harm::Silence)))),
+    ("silent_read", |place, wire| Box::pin(with_hang_timeout(silent_read(place, wire)))),
 ];
 
-async fn silent(case: impl Future<Output = Result<()>>) -> Result<()> {
+async fn with_hang_timeout(case: impl Future<Output = Result<()>>) -> Result<()> {
     let hangs = |_| {
         Err(contract_violation(format!(
             "a connection that fell silent held the store up for {} s",

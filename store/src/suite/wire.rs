@@ -48,7 +48,7 @@ struct Armed {
 #[derive(Debug, Default)]
 struct State {
     armed: Option<Armed>,
-    harmed: u64,
+    faults_fired: u64,
     is_down: bool,
 }
 
@@ -98,12 +98,12 @@ impl Wire {
     pub fn arm(&self, way: Way, after: u64, harm: Harm) {
         let mut state = self.shared.state();
         state.armed = Some(Armed { way, harm, left: after });
-        state.harmed = 0;
+        state.faults_fired = 0;
     }
 
     /// Whether the armed fault has fired.
     pub fn has_harmed(&self) -> bool {
-        self.shared.state().harmed > 0
+        self.shared.state().faults_fired > 0
     }
 
     /// Clears any armed fault and accepts connections again.
@@ -138,7 +138,7 @@ impl Shared {
         }
         let (at, harm) = (armed.left as usize, armed.harm);
         state.armed = None;
-        state.harmed += 1;
+        state.faults_fired += 1;
         if harm == Harm::Garble {
             bytes[at] ^= 0x55;
             return None;

@@ -2,13 +2,13 @@
 
 use super::*;
 
-const AS_HADOOP_HAS_IT: &str = "simple --datanodes 2 --set dfs.namenode.heartbeat.recheck-interval=300000 --set \
+const HADOOP_DEFAULTS: &str = "simple --datanodes 2 --set dfs.namenode.heartbeat.recheck-interval=300000 --set \
     dfs.namenode.avoid.write.stale.datanode=false --set dfs.namenode.avoid.read.stale.datanode=false";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_read_and_files_of_many_blocks_are_written() -> Result<()> {
     let name = "statements_read_and_files_of_many_blocks_are_written";
-    let Some(hdfs) = Hdfs::start(name, AS_HADOOP_HAS_IT)? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::start(name, HADOOP_DEFAULTS)? else { return Ok(()) };
     let job = store(&hdfs, "/r", &[("dfs.replication", "2"), ("dfs.blocksize", "1m")])?;
     job.put("info", from_bytes("x"), ANY).await?;
 

@@ -47,7 +47,7 @@ async fn a_multipart_upload_adapts_to_the_service() -> Result<()> {
     let (begun, completed) = (answer("200 OK", "", BEGUN), answer("200 OK", "", COMPLETED));
     let rejected = refusal("501 Not Implemented", "NotImplemented");
     let (spec, requests) =
-        served(vec![absent(), begun, md5_required(), stored(), rejected, completed], &MD5_ON_DEMAND).await?;
+        start_mock_server(vec![absent(), begun, md5_required(), stored(), rejected, completed], &MD5_ON_DEMAND).await?;
     let store = S3Store::open_with(&spec, &Budget::new(64 << 20), Scale { smallest_part: 3, ..Scale::default() })?;
     store.put("a", from_bytes("abc"), NEW).await?;
     assert_eq!(with_header(&requests, MD5), [3]);

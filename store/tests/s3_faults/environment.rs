@@ -7,7 +7,7 @@ const ROLE: &str = "s3.role_arn=arn:aws:iam::1:role/backup s3.external_id=tenant
 
 /// Starts a mock server that sends `answers` in order. Returns its URL and the requests that it records.
 async fn server(answers: Vec<String>) -> Result<(String, Requests)> {
-    let (spec, requests) = served(answers, &[]).await?;
+    let (spec, requests) = start_mock_server(answers, &[]).await?;
     Ok((spec.properties["s3.endpoint"].clone(), requests))
 }
 

@@ -22,12 +22,12 @@ async fn scripted(answers: Vec<String>) -> Result<(Arc<dyn Store>, Requests)> {
 }
 
 async fn scripted_with(answers: Vec<String>, more: &[(&str, &str)]) -> Result<(Arc<dyn Store>, Requests)> {
-    let (spec, requests) = served(answers, more).await?;
+    let (spec, requests) = start_mock_server(answers, more).await?;
     Ok((open(&spec, &LocalAccess::default())?, requests))
 }
 
 /// Starts a scripted server and returns a storage spec that points to it.
-async fn served(answers: Vec<String>, more: &[(&str, &str)]) -> Result<(StorageSpec, Requests)> {
+async fn start_mock_server(answers: Vec<String>, more: &[(&str, &str)]) -> Result<(StorageSpec, Requests)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", listener.local_addr()?);
     let requests = Requests::default();
@@ -247,7 +247,7 @@ async fn an_upload_whose_body_fails_is_aborted() -> Result<()> {
 async fn an_unresolvable_bucket_host_is_distinguished_from_a_wrong_endpoint() -> Result<()> {
     // Host names under `.invalid` never resolve.
     for (path_style, says) in [("false", "set use_path_style = true"), ("true", "check s3.endpoint")] {
-        let (mut spec, _) = served(Vec::new(), &[("use_path_style", path_style)]).await?;
+        let (mut spec, _) = start_mock_server(Vec::new(), &[("use_path_style", path_style)]).await?;
         spec.properties.insert("s3.endpoint".to_owned(), "http://storage.invalid:9".to_owned());
         let store = S3Store::open(&spec, &Budget::new(64 << 20))?;
         let error = store.stat("a").await.unwrap_err();
@@ -357,7 +357,7 @@ async fn no_memory_is_taken_for_a_part_that_never_comes() -> Result<()> {
     const PARTS: usize = 640;
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let script = [vec![answer("200 OK", "", BEGUN)], vec![stored; PARTS], vec![answer("200 OK", "", COMPLETED)]];
-    let (spec, requests) = served(script.concat(), &[]).await?;
+    let (spec, requests) = start_mock_server(script.concat(), &[]).await?;
     let memory = Budget::new(64 << 20);
     let store = S3Store::open_with(&spec, &memory, Scale { smallest_part: PART, ..Scale::default() })?;
     let parts = stream::iter((0..PARTS).map(|_| Ok(bytes::Bytes::from(vec![1; PART]))));

@@ -30,7 +30,7 @@ impl<'t> Reader<'t> {
         found
     }
 
-    pub(super) fn need(&mut self, byte: u8) -> Result<(), Misfit> {
+    pub(super) fn expect(&mut self, byte: u8) -> Result<(), Misfit> {
         if self.eat(byte) { Ok(()) } else { Err(Misfit::Value) }
     }
 
@@ -52,14 +52,14 @@ impl<'t> Reader<'t> {
         [open, close]: [u8; 2],
         mut item: impl FnMut(&mut Self) -> Result<(), Misfit>,
     ) -> Result<(), Misfit> {
-        self.need(open)?;
+        self.expect(open)?;
         if self.eat(close) {
             return Ok(());
         }
         loop {
             item(self)?;
             if !self.eat(b',') {
-                return self.need(close);
+                return self.expect(close);
             }
         }
     }
@@ -75,7 +75,7 @@ impl<'t> Reader<'t> {
                 Some(self.bare(b":,]}")?).filter(|key| !key.eq_ignore_ascii_case(b"null")).ok_or(Misfit::Value)?,
             ),
         };
-        self.need(b':').map(|()| key)
+        self.expect(b':').map(|()| key)
     }
 
     /// Consumes a scalar and returns its text. A JSON array or object is returned as its raw text.

@@ -44,7 +44,7 @@ async fn metric(node: &Node, line: &str) -> anyhow::Result<u64> {
 }
 
 /// Wait until a broker has a request of type `operation` in flight, and return that broker.
-async fn busy<'a>(cluster: &'a Cluster, operation: &str) -> anyhow::Result<&'a Node> {
+async fn wait_for_busy_broker<'a>(cluster: &'a Cluster, operation: &str) -> anyhow::Result<&'a Node> {
     let line = format!("coffer_broker_requests_in_flight{{operation=\"{operation}\"}} ");
     eventually(&format!("a broker is busy with a {operation}"), LIMIT, || async {
         for node in cluster.of("broker-") {
@@ -63,7 +63,7 @@ async fn a_job_continues_when_its_broker_is_killed() -> Outcome {
     // Throttle the upload, so that the kill happens mid-transfer.
     sql.run(&limit("64K")).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
-    let victim = busy(&cluster, "write").await?.name.clone();
+    let victim = wait_for_busy_broker(&cluster, "write").await?.name.clone();
     cluster.node(&victim).kill();
     assert_ne!(sql.query("SHOW BACKUP FROM d").await?[0].get("State"), "FINISHED");
     sql.run(&limit("0")).await?;
@@ -88,7 +88,7 @@ async fn a_job_continues_when_its_broker_is_killed() -> Outcome {
         "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
     ))
     .await?;
-    let victim = busy(&cluster, "read").await?.name.clone();
+    let victim = wait_for_busy_broker(&cluster, "read").await?.name.clone();
     eventually("a file that is half there shows", LIMIT, || async {
         let row = cluster.sql().query("SHOW RESTORE FROM d").await?.pop().context("a job")?;
         let (done, total): (u64, u64) = (row.get("BytesDone").parse()?, row.get("BytesTotal").parse()?);
@@ -119,7 +119,7 @@ async fn a_stopping_broker_finishes_its_running_transfers() -> Outcome {
     // Slow the upload with the broker's own limit, because a stopping broker no longer receives repository limits.
     sql.run("ADMIN SET BROKER CONFIG (\"max_upload_bytes_per_second\" = \"524288\")").await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
-    let stopping = busy(&cluster, "write").await?;
+    let stopping = wait_for_busy_broker(&cluster, "write").await?;
     let (stopped, job) = tokio::join!(stopping.stop(), sql.job_finished("SHOW BACKUP FROM d"));
     assert!(stopped?.success());
     let log = std::fs::read_to_string(&stopping.log)?;
@@ -179,7 +179,7 @@ async fn each_broker_has_its_own_download_limit() -> Outcome {
         Ok(())
     })
     .await?;
-    busy(&cluster, "read").await?;
+    wait_for_busy_broker(&cluster, "read").await?;
     for node in cluster.of("broker-") {
         sql.run(&limit(node, "0")).await?;
     }
@@ -226,7 +226,7 @@ async fn limits_hold_and_can_be_changed_for_a_running_job() -> Outcome {
         Ok(())
     })
     .await?;
-    busy(&cluster, "write").await?;
+    wait_for_busy_broker(&cluster, "write").await?;
     sql.run("ALTER SYSTEM MODIFY BROKER local_broker SET (\"max_upload_bytes_per_second\" = \"0\")").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let known = sql.query("SHOW CREATE REPOSITORY FOR r").await?;

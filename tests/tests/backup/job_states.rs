@@ -19,14 +19,14 @@ const BACKUP: &str = "SHOW BACKUP FROM d";
 const RESTORE: &str = "SHOW RESTORE FROM d";
 
 /// A cluster with table `d.t`. A job pauses while the directory `holds` has a file named after the job's state.
-struct Held {
+struct PausableCluster {
     cluster: Cluster,
     sql: Sql,
     holds: tempfile::TempDir,
 }
 
-impl Held {
-    async fn start() -> anyhow::Result<Held> {
+impl PausableCluster {
+    async fn start() -> anyhow::Result<PausableCluster> {
         let holds = tempfile::tempdir()?;
         let config = format!("job_hold_dir = '{}'", holds.path().display());
         let cluster = Cluster::builder().backends(1).brokers(1).config("fe", &config).start().await?;
@@ -34,7 +34,7 @@ impl Held {
         sql.run("CREATE DATABASE d").await?;
         sql.run(&create("d.t", 2, 1)).await?;
         StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(1, 0, 600)).await?;
-        Ok(Held { cluster, sql, holds })
+        Ok(PausableCluster { cluster, sql, holds })
     }
 
     /// Run the statement and wait until its job pauses. `when` is a state name; with the suffix `.begun`, the state's
@@ -127,7 +127,7 @@ fn was_cancelled(row: &Row) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancel_works_in_every_state_before_commit_and_is_rejected_after() -> Outcome {
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let location = held.cluster.location("r");
     held.sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
     let before = fingerprint(&mut held.sql, "d.t").await?;
@@ -193,7 +193,7 @@ async fn keys(sql: &mut Sql) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overwritten_table_stays_usable_until_commit_and_is_recoverable() -> Outcome {
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let location = held.cluster.location("r");
     held.sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION \"{location}\"")).await?;
     held.sql
@@ -250,7 +250,7 @@ async fn an_overwritten_table_stays_usable_until_commit_and_is_recoverable() -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backend_that_comes_back_after_a_cancel_leaves_nothing_in_the_repository() -> Outcome {
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let location = held.cluster.location("r");
     held.sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
     held.hold("BACKUP SNAPSHOT d.s TO r ON (t)", BACKUP, "UPLOADING.begun").await?;
@@ -278,7 +278,7 @@ async fn a_backend_that_comes_back_after_a_cancel_leaves_nothing_in_the_reposito
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropping_a_repository_after_a_cancel_reports_the_leftovers() -> Outcome {
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let location = held.cluster.location("r");
     let create = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"");
     for stuck in [false, true] {
@@ -300,7 +300,7 @@ async fn dropping_a_repository_after_a_cancel_reports_the_leftovers() -> Outcome
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_is_full_in_any_state_ends_the_job_with_the_cause_and_leaves_nothing() -> Outcome {
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let Some(disk) = SmallDisk::mount(&held.cluster.repos().join("disk"), 4) else {
         let test = "job_states::a_disk_that_is_full_in_any_state_ends_the_job_with_the_cause_and_leaves_nothing";
         testing::skip(test, "this user may not mount a small file system");
@@ -327,7 +327,7 @@ async fn revoked_permissions_end_the_job_with_the_cause_hdfs() -> Outcome {
     let test = "job_states::revoked_permissions_end_the_job_with_the_cause_hdfs";
     let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     hdfs.folder("/mine")?;
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let location = format!("hdfs://{}/mine/r", hdfs.fact("nn1"));
     held.sql
         .run(&format!(
@@ -365,7 +365,7 @@ async fn revoked_permissions_end_the_job_with_the_cause_s3() -> Outcome {
     let output = put.args(["x-amz-content-sha256: UNSIGNED-PAYLOAD", &bucket]).output().context("curl")?;
     ensure!(output.status.success(), "{output:?}");
 
-    let mut held = Held::start().await?;
+    let mut held = PausableCluster::start().await?;
     let s3 = S3 { key: "rk".to_owned(), secret: "revokedsecret".to_owned(), ..s3 };
     let place = format!("{name}/r");
     held.sql.run(&s3.create_repository("BROKER local_broker", &place)).await?;
@@ -375,7 +375,12 @@ async fn revoked_permissions_end_the_job_with_the_cause_s3() -> Outcome {
 }
 
 /// Check that a backup and a restore fail cleanly if permissions are revoked before or while they use the repository.
-async fn revoked(held: &mut Held, location: &str, take: impl Fn() -> Outcome, give: impl Fn() -> Outcome) -> Outcome {
+async fn revoked(
+    held: &mut PausableCluster,
+    location: &str,
+    take: impl Fn() -> Outcome,
+    give: impl Fn() -> Outcome,
+) -> Outcome {
     let ended = |row: &Row, when: &str| {
         let status = row.get("Status");
         assert_eq!((row.get("State"), row.get("TaskErrMsg")), ("CANCELLED", ""), "{when}: {row:?}");

@@ -144,7 +144,7 @@ async fn a_damaged_or_missing_repository_is_detected() -> Outcome {
 }
 
 /// Start a listener that accepts connections and never responds; returns its address.
-async fn silent() -> anyhow::Result<(String, tokio::task::JoinHandle<()>)> {
+async fn silent_listener() -> anyhow::Result<(String, tokio::task::JoinHandle<()>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
     let held = tokio::spawn(async move {
@@ -157,7 +157,7 @@ async fn silent() -> anyhow::Result<(String, tokio::task::JoinHandle<()>)> {
 }
 
 /// An address that drops connection attempts, like a firewall: the listener never accepts and its backlog is full.
-async fn dropping() -> anyhow::Result<(String, impl Send)> {
+async fn blackhole_listener() -> anyhow::Result<(String, impl Send)> {
     let socket = tokio::net::TcpSocket::new_v4()?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
     let listener = socket.listen(1)?;
@@ -209,8 +209,8 @@ async fn an_endpoint_that_is_wrong_or_silent_fails_in_time_with_the_cause() -> O
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let (mut sql, mut other) = (cluster.sql(), cluster.sql());
     let broker = cluster.node("broker-1").grpc.clone();
-    let (quiet, held) = silent().await?;
-    let (dropping, _waiting) = dropping().await?;
+    let (quiet, held) = silent_listener().await?;
+    let (dropping, _waiting) = blackhole_listener().await?;
     let nobody = TcpListener::bind("127.0.0.1:0").await?.local_addr()?.to_string();
     let s3 = |access: &str, endpoint: &str| s3(access, &format!("http://{endpoint}"));
     let through = "BROKER local_broker";
@@ -308,7 +308,7 @@ async fn location_errors_are_reported_in_one_sentence() -> Outcome {
 }
 
 /// Start a mock S3 service that returns this error for every request; returns its address.
-async fn refusing(status: &str, header: &str, code: &str) -> anyhow::Result<String> {
+async fn failing_s3_mock(status: &str, header: &str, code: &str) -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
     let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>said so</Message></Error>");
@@ -352,7 +352,7 @@ async fn s3_errors_are_reported_in_one_sentence_with_advice() -> Outcome {
         ("404 Not Found", "", "NoSuchBucket", "create the bucket 'bucket' first"),
         ("403 Forbidden", "", "QuotaExceeded", "raise its quota"),
     ] {
-        let endpoint = refusing(status, header, code).await?;
+        let endpoint = failing_s3_mock(status, header, code).await?;
         for access in ["S3", "BROKER local_broker"] {
             let begun = Instant::now();
             let error = sql.error(&s3(access, &format!("http://{endpoint}"))).await?;

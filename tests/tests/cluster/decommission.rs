@@ -52,7 +52,7 @@ async fn tablets_on(sql: &mut Sql, table: &str, backend: &str) -> anyhow::Result
 }
 
 /// The tablets on a backend's disk that the catalog does not place there.
-async fn unclaimed(cluster: &Cluster, name: &str, backend: &str) -> anyhow::Result<BTreeSet<String>> {
+async fn orphan_tablets(cluster: &Cluster, name: &str, backend: &str) -> anyhow::Result<BTreeSet<String>> {
     let entries = std::fs::read_dir(cluster.node(name).data.join("data"))?.collect::<Result<Vec<_>, _>>()?;
     let mut left: BTreeSet<String> = entries.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     let mut sql = cluster.sql();
@@ -136,7 +136,7 @@ async fn tables(cluster: &Cluster) -> Outcome {
 }
 
 /// The backends of each bucket of a colocated table.
-async fn places(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<Vec<String>>> {
+async fn bucket_backends(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<Vec<String>>> {
     let mut places: Vec<(u64, Vec<String>)> = Vec::new();
     for row in sql.query(&format!("SHOW TABLETS FROM {table}")).await? {
         let tablet = row.get("TabletId").parse()?;
@@ -190,7 +190,7 @@ async fn a_backend_is_drained_during_loads_without_data_loss() -> Outcome {
         ensure!(tablets_on(&mut sql, table, left).await? == 0, "{table} is on a backend that left");
     }
     ensure!(
-        places(&mut sql, "d.g_left").await? == places(&mut sql, "d.g_right").await?,
+        bucket_backends(&mut sql, "d.g_left").await? == bucket_backends(&mut sql, "d.g_right").await?,
         "a group that is not together"
     );
     ensure!(sql.scalar("SELECT count(*) FROM d.g_left l JOIN d.g_right r ON l.k = r.k").await? == "6");
@@ -215,7 +215,7 @@ async fn a_drain_waits_for_an_open_load_and_can_be_cancelled() -> Outcome {
     ensure!(error.message.contains("no live backend would be left"), "{error:?}");
     sql.run("DROP TABLE d.three FORCE").await?;
     let before = shown(&cluster, "be-1").await?.context("it is listed")?;
-    let binned = unclaimed(&cluster, "be-1", before.get("BackendId")).await?;
+    let binned = orphan_tablets(&cluster, "be-1", before.get("BackendId")).await?;
 
     let rows = csv(2, ROWS, ROWS);
     let open = OpenLoad::begin(&cluster, cluster.node("be-2"), "one", &rows).await?;
@@ -230,7 +230,7 @@ async fn a_drain_waits_for_an_open_load_and_can_be_cancelled() -> Outcome {
     compare(&cluster, "d.two", 1).await?;
     let backend = row.get("BackendId");
     eventually("what had moved is removed where it was", DRAIN_TIMEOUT, || async {
-        let left = unclaimed(&cluster, "be-1", backend).await?;
+        let left = orphan_tablets(&cluster, "be-1", backend).await?;
         ensure!(left.is_subset(&binned), "{left:?}, beside those in the recycle bin: {binned:?}");
         Ok(())
     })
@@ -269,7 +269,7 @@ async fn a_restarted_leader_finishes_an_interrupted_drain() -> Outcome {
     sql.run("RECOVER TABLE d.gone").await?;
     compare(&cluster, "d.gone", 1).await?;
     ensure!(
-        places(&mut sql, "d.g_left").await? == places(&mut sql, "d.g_right").await?,
+        bucket_backends(&mut sql, "d.g_left").await? == bucket_backends(&mut sql, "d.g_right").await?,
         "a group that is not together"
     );
     Ok(())

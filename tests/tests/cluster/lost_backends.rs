@@ -46,7 +46,7 @@ async fn until_health_matches(cluster: &Cluster, what: &str, wanted: impl Fn((u6
 }
 
 /// The tablets of a table that the catalog has on a backend.
-async fn claimed(sql: &mut Sql, table: &str, backend: &str) -> anyhow::Result<BTreeSet<u64>> {
+async fn tablets_in_catalog(sql: &mut Sql, table: &str, backend: &str) -> anyhow::Result<BTreeSet<u64>> {
     let rows = sql.query(&format!("SHOW TABLETS FROM {table}")).await?;
     let here = rows.iter().filter(|row| row.get("BackendId") == backend);
     here.map(|row| row.get("TabletId").parse().context("a number")).collect()
@@ -65,7 +65,7 @@ async fn id_of(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
 }
 
 /// The backends of each bucket of a table, in order.
-async fn places(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<BTreeSet<String>>> {
+async fn bucket_backends(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<BTreeSet<String>>> {
     let mut places: std::collections::BTreeMap<u64, BTreeSet<String>> = Default::default();
     for row in sql.query(&format!("SHOW TABLETS FROM {table}")).await? {
         places.entry(row.get("TabletId").parse()?).or_default().insert(row.get("BackendId").to_owned());
@@ -88,7 +88,7 @@ async fn replicas_of_a_dropped_backend_are_rebuilt_across_a_failover() -> Outcom
     }
     until_health_matches(&cluster, "all is well", |found| found == (0, 0)).await?;
     let lost = id_of(&cluster, "be-2").await?;
-    let held = claimed(&mut sql, "d.a", &lost).await?.len();
+    let held = tablets_in_catalog(&mut sql, "d.a", &lost).await?.len();
     cluster.node("be-2").kill();
     until_health_matches(&cluster, "the loss is seen", |(missing, none)| missing > 0 && none == 0).await?;
     let dead = sql.query("ADMIN SHOW REPLICA STATUS FROM d.a WHERE Status = \"DEAD\"").await?;
@@ -98,7 +98,7 @@ async fn replicas_of_a_dropped_backend_are_rebuilt_across_a_failover() -> Outcom
         let mut sql = cluster.sql();
         let mut left = 0;
         for table in ["d.a", "d.b", "d.c", "d.g_left", "d.g_right"] {
-            left += claimed(&mut sql, table, &lost).await?.len();
+            left += tablets_in_catalog(&mut sql, table, &lost).await?.len();
         }
         ensure!(left < 5 * held, "{left}");
         Ok(())
@@ -110,12 +110,15 @@ async fn replicas_of_a_dropped_backend_are_rebuilt_across_a_failover() -> Outcom
     leader.start()?;
     let mut sql = cluster.sql();
     for table in ["d.a", "d.b", "d.c", "d.g_left", "d.g_right"] {
-        ensure!(claimed(&mut sql, table, &lost).await?.is_empty(), "{table} counts on a backend that was dropped");
+        ensure!(
+            tablets_in_catalog(&mut sql, table, &lost).await?.is_empty(),
+            "{table} counts on a backend that was dropped"
+        );
         let wanted = if table == "d.c" { 3 } else { 2 };
-        ensure!(places(&mut sql, table).await?.iter().all(|backends| backends.len() == wanted), "{table}");
+        ensure!(bucket_backends(&mut sql, table).await?.iter().all(|backends| backends.len() == wanted), "{table}");
     }
     ensure!(
-        places(&mut sql, "d.g_left").await? == places(&mut sql, "d.g_right").await?,
+        bucket_backends(&mut sql, "d.g_left").await? == bucket_backends(&mut sql, "d.g_right").await?,
         "a group that is not together"
     );
     for table in ["a", "b", "c"] {
@@ -158,14 +161,14 @@ async fn a_long_dead_backend_is_replaced_under_load_and_emptied_on_return() -> O
         let (table, loads) = loader.await??;
         load(&cluster, table, loads).await?;
         until_equal(&cluster, &format!("d.{table}"), loads + 1).await?;
-        ensure!(claimed(&mut sql, &format!("d.{table}"), &dead).await?.is_empty(), "{table}");
+        ensure!(tablets_in_catalog(&mut sql, &format!("d.{table}"), &dead).await?.is_empty(), "{table}");
     }
     ensure!(on_disk(cluster.node("be-3"))? == held, "nobody touched it");
     cluster.node("be-3").start()?;
     cluster.until_alive().await?;
     eventually("what it has too many is removed", TIMEOUT, || async {
-        let mut wanted = claimed(&mut cluster.sql(), "d.reference", &dead).await?;
-        wanted.extend(claimed(&mut cluster.sql(), "d.a", &dead).await?);
+        let mut wanted = tablets_in_catalog(&mut cluster.sql(), "d.reference", &dead).await?;
+        wanted.extend(tablets_in_catalog(&mut cluster.sql(), "d.a", &dead).await?);
         let here = on_disk(cluster.node("be-3"))?;
         ensure!(here.is_subset(&wanted), "{here:?}, not {wanted:?}");
         Ok(())
@@ -185,7 +188,7 @@ async fn the_only_replicas_are_found_again_when_their_backend_is_added_again() -
     until_health_matches(&cluster, "what was there cannot be read", |(_, none)| none > 0).await?;
     sql.run(&format!("ALTER SYSTEM ADD BACKEND \"{address}\"")).await?;
     until_health_matches(&cluster, "all is there again", |found| found == (0, 0)).await?;
-    ensure!(claimed(&mut sql, "d.one", &old).await?.is_empty());
+    ensure!(tablets_in_catalog(&mut sql, "d.one", &old).await?.is_empty());
     load(&cluster, "one", 1).await?;
     until_equal(&cluster, "d.one", 2).await
 }

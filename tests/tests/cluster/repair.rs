@@ -262,7 +262,7 @@ async fn a_frozen_backend_blocks_no_load() -> Outcome {
 }
 
 /// Rows that a backend has sent to queries.
-async fn sent(backend: &Node) -> anyhow::Result<u64> {
+async fn scanned_rows(backend: &Node) -> anyhow::Result<u64> {
     let (_, metrics) = get(backend, "/metrics").await?;
     let line = metrics.lines().find_map(|line| line.strip_prefix("coffer_be_scan_rows_total "));
     Ok(line.context("no such metric")?.trim().parse()?)
@@ -296,7 +296,7 @@ async fn a_query_fails_over_to_another_replica_when_its_backend_is_killed() -> O
             // The table is larger than all buffers in flight, so the backend is still scanning when it is killed.
             let mut reading = Vec::new();
             for backend in cluster.of("be-") {
-                reading.push((sent(backend).await?, backend));
+                reading.push((scanned_rows(backend).await?, backend));
             }
             reading.retain(|(sent, _)| *sent > 0);
             ensure!(reading.len() == 1 && reading[0].0 < ROWS, "{:?}", reading.first().map(|(sent, _)| sent));

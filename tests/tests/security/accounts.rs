@@ -184,7 +184,7 @@ async fn failed_logins_do_not_lock_out_other_users() -> Outcome {
 }
 
 /// The frontend's count of denied logins.
-async fn refused(cluster: &Cluster) -> anyhow::Result<u64> {
+async fn denied_logins(cluster: &Cluster) -> anyhow::Result<u64> {
     let page = coffer_tests::http::get(cluster.frontend(), "/metrics").await?.1;
     let count = page.lines().find_map(|line| line.strip_prefix("coffer_fe_logins_total{outcome=\"denied\"} "));
     count.map_or(Ok(0), |count| count.parse::<u64>().context("a number"))
@@ -194,7 +194,7 @@ async fn refused(cluster: &Cluster) -> anyhow::Result<u64> {
 async fn failed_logins_share_one_growing_backoff_across_listeners() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
-    let (before, began) = (refused(&cluster).await?, Instant::now());
+    let (before, began) = (denied_logins(&cluster).await?, Instant::now());
     for _ in 0..3 {
         assert_eq!(code(&mut cluster.sql().as_user("eve", "wrong"), "SELECT 1").await?, 1045);
     }
@@ -202,7 +202,7 @@ async fn failed_logins_share_one_growing_backoff_across_listeners() -> Outcome {
     assert_eq!(page.send().await?.status().as_u16(), 401);
     // The four failed logins are delayed by 50, 100, 200 and 400 ms.
     assert!(began.elapsed() >= Duration::from_millis(750), "{:?}", began.elapsed());
-    assert_eq!(refused(&cluster).await?, before + 4);
+    assert_eq!(denied_logins(&cluster).await?, before + 4);
     cluster.sql().as_user("eve", "sesam").run("SELECT 1").await
 }
 

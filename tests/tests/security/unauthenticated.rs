@@ -39,7 +39,7 @@ const TRIES: usize = 20;
 const EMPTY: [u8; 5] = [0; 5];
 const HUGE: [u8; 5] = [0, 0x7f, 0xff, 0xff, 0xff];
 /// The key derivation context of the RPC token.
-const CALLS: &str = "coffer 2026-11 token of calls between processes";
+const RPC_TOKEN_CONTEXT: &str = "coffer 2026-11 token of calls between processes";
 /// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
@@ -139,7 +139,7 @@ async fn every_grpc_service_requires_the_cluster_secret() -> Outcome {
 async fn oversized_messages_are_rejected_without_waiting_for_them() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let secret = std::fs::read_to_string(cluster.dir().join("cluster.secret"))?;
-    let token = blake3::Hash::from_bytes(blake3::derive_key(CALLS, secret.trim().as_bytes())).to_hex();
+    let token = blake3::Hash::from_bytes(blake3::derive_key(RPC_TOKEN_CONTEXT, secret.trim().as_bytes())).to_hex();
     let agent = format!("coffer/{token} tonic/0");
     // Skip streaming methods: their services read the messages themselves, with the same size limit.
     for (node, method, _) in calls()?.into_iter().filter(|(_, _, streams)| !streams) {
@@ -276,7 +276,7 @@ fn http_corpus() -> FuzzCorpus {
     (Vec::new(), words.map(|word| word.as_bytes().to_vec()).to_vec())
 }
 
-fn words_of_grpc() -> FuzzCorpus {
+fn grpc_corpus() -> FuzzCorpus {
     // HEADERS, RST_STREAM, PING, GOAWAY, WINDOW_UPDATE and CONTINUATION frames, all malformed or out of context.
     let frames = [1, 3, 6, 7, 8, 9].map(|kind| vec![0, 0, 8, kind, 4, 0, 0, 0, 1, 0x82, 0x87, 0, 1, 2, 3, 4, 5]);
     (PREFACE.to_vec(), frames.to_vec())
@@ -325,7 +325,7 @@ async fn garbage_input_neither_crashes_a_process_nor_grows_its_memory() -> Outco
     root.run(&create("d.t", 2, 1)).await?;
     for node in cluster.nodes() {
         let before = (node.pid(), node.memory_kib("VmHWM")?);
-        let ports = [(&node.http, http_corpus()), (&node.grpc, words_of_grpc()), (&node.mysql, mysql_corpus())];
+        let ports = [(&node.http, http_corpus()), (&node.grpc, grpc_corpus()), (&node.mysql, mysql_corpus())];
         for (port, words) in ports.iter().filter(|(port, _)| !port.is_empty()) {
             for first in (0..ROUNDS).step_by(AT_ONCE as usize) {
                 let numbers = first..first + AT_ONCE;

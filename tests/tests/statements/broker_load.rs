@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 
 const CSV: &str = "COLUMNS TERMINATED BY ','";
 
-struct Site {
+struct Fixture {
     cluster: Cluster,
     sql: Sql,
 }
 
-impl Site {
-    async fn start(backends: usize) -> anyhow::Result<Site> {
+impl Fixture {
+    async fn start(backends: usize) -> anyhow::Result<Fixture> {
         let cluster = Cluster::builder().backends(backends).start().await?;
         cluster.sql().run("CREATE DATABASE d").await?;
-        Ok(Site { sql: cluster.sql().in_database("d"), cluster })
+        Ok(Fixture { sql: cluster.sql().in_database("d"), cluster })
     }
 
     fn write(&self, path: &str, content: impl AsRef<[u8]>) -> Outcome {
@@ -75,7 +75,7 @@ fn find_parquet(directory: &Path, found: &mut Vec<PathBuf>) -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_in_a_directory_are_loaded_all_or_nothing() -> Outcome {
-    let mut site = Site::start(3).await?;
+    let mut site = Fixture::start(3).await?;
     parquet_is_spread_over_the_backends(&mut site).await?;
     later_files_replace_earlier_ones(&mut site).await?;
     clauses_choose_and_compute_rows(&mut site).await?;
@@ -85,7 +85,7 @@ async fn files_in_a_directory_are_loaded_all_or_nothing() -> Outcome {
     the_servers_access_needs_admin(&mut site).await
 }
 
-async fn parquet_is_spread_over_the_backends(site: &mut Site) -> Outcome {
+async fn parquet_is_spread_over_the_backends(site: &mut Fixture) -> Outcome {
     let files = site.parquet_files().await?;
     for (number, file) in files.iter().enumerate() {
         site.write(&format!("export/part_{number}.parquet"), std::fs::read(file)?)?;
@@ -107,7 +107,7 @@ async fn parquet_is_spread_over_the_backends(site: &mut Site) -> Outcome {
     Ok(())
 }
 
-async fn later_files_replace_earlier_ones(site: &mut Site) -> Outcome {
+async fn later_files_replace_earlier_ones(site: &mut Fixture) -> Outcome {
     site.sql.run("CREATE TABLE latest (k INT, v INT) UNIQUE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 2").await?;
     for file in 0..9 {
         site.write(&format!("versions/{file}"), (file..9).map(|key| format!("{key},{file}\n")).collect::<String>())?;
@@ -117,7 +117,7 @@ async fn later_files_replace_earlier_ones(site: &mut Site) -> Outcome {
     Ok(())
 }
 
-async fn clauses_choose_and_compute_rows(site: &mut Site) -> Outcome {
+async fn clauses_choose_and_compute_rows(site: &mut Fixture) -> Outcome {
     site.sql
         .run(
             "CREATE TABLE sales (day DATE, id INT, city VARCHAR(20), amount INT) DUPLICATE KEY(day) \
@@ -145,7 +145,7 @@ async fn clauses_choose_and_compute_rows(site: &mut Site) -> Outcome {
     Ok(())
 }
 
-async fn readers_share_new_partitions_and_get_distinct_ids(site: &mut Site) -> Outcome {
+async fn readers_share_new_partitions_and_get_distinct_ids(site: &mut Fixture) -> Outcome {
     site.sql
         .run(
             "CREATE TABLE events (day DATE NOT NULL, id BIGINT NOT NULL AUTO_INCREMENT) DUPLICATE KEY(day) \
@@ -160,7 +160,7 @@ async fn readers_share_new_partitions_and_get_distinct_ids(site: &mut Site) -> O
     Ok(())
 }
 
-async fn a_failed_job_loads_nothing_and_frees_its_label(site: &mut Site) -> Outcome {
+async fn a_failed_job_loads_nothing_and_frees_its_label(site: &mut Fixture) -> Outcome {
     site.sql.run("CREATE TABLE t (k INT, v INT) DUPLICATE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 3").await?;
     (0..5).try_for_each(|file| site.write(&format!("in/{file}.csv"), format!("{file},1\n")))?;
     site.write("in/bad.csv", "9,nine\n")?;
@@ -188,7 +188,7 @@ async fn a_failed_job_loads_nothing_and_frees_its_label(site: &mut Site) -> Outc
     Ok(())
 }
 
-async fn mistakes_are_refused_by_the_statement(site: &mut Site) -> Outcome {
+async fn mistakes_are_refused_by_the_statement(site: &mut Fixture) -> Outcome {
     for (clauses, number, text) in [
         ("FORMAT AS 'orc'", 1235, "orc"),
         ("COMPRESS_TYPE AS 'lzop'", 1235, "lzop"),
@@ -206,7 +206,7 @@ async fn mistakes_are_refused_by_the_statement(site: &mut Site) -> Outcome {
     Ok(())
 }
 
-async fn the_servers_access_needs_admin(site: &mut Site) -> Outcome {
+async fn the_servers_access_needs_admin(site: &mut Fixture) -> Outcome {
     site.sql.run("CREATE USER eve").await?;
     site.sql.run("GRANT LOAD_PRIV ON d.latest TO eve").await?;
     let mut eve = site.cluster.sql().as_user("eve", "");
@@ -230,7 +230,7 @@ async fn upload(s3: &S3, file: &Path, object: &str) -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_with_load_and_keys_loads_from_s3() -> Outcome {
     let Some(s3) = S3::of("broker_load::a_user_with_load_and_keys_loads_from_s3") else { return Ok(()) };
-    let mut site = Site::start(2).await?;
+    let mut site = Fixture::start(2).await?;
     let place = s3.place(&s3.bucket, "-broker-load");
     for (number, file) in site.parquet_files().await?.iter().enumerate() {
         upload(&s3, file, &format!("{place}/{}/{number}.parquet", number % 2)).await?;

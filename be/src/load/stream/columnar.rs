@@ -112,7 +112,7 @@ struct FileColumns {
     rules: Rules,
     zone: Tz,
     /// `zone`, or `None` if it is UTC.
-    shift: Option<Tz>,
+    non_utc_zone: Option<Tz>,
 }
 
 impl FileColumns {
@@ -147,7 +147,7 @@ impl FileColumns {
         let binary = fields_of(binary.map(|(_, source)| source));
         let uuids = wanted.iter().copied().filter(|at| is_uuid(at) && !binary.contains(at)).collect();
         let zone = options.clock()?.zone();
-        Ok(FileColumns { wanted, uuids, names, rules, zone, shift: (options.timezone != "UTC").then_some(zone) })
+        Ok(FileColumns { wanted, uuids, names, rules, zone, non_utc_zone: (options.timezone != "UTC").then_some(zone) })
     }
 
     /// Convert a batch and return the rows that fit the table; `first` is the number of rows before the batch.
@@ -164,7 +164,7 @@ impl FileColumns {
         let exact = schema.columns.iter().zip(&self.rules.sources).map(|(column, source)| match source {
             // With delete marker columns, skip this fast path, because the markers must be checked row by row.
             Source::Field(at) if self.rules.markers.is_empty() => {
-                arrays::exact(read[*at].as_ref()?, column, self.shift)
+                arrays::exact(read[*at].as_ref()?, column, self.non_utc_zone)
             }
             Source::Field(_) | Source::Default(_) | Source::Computed(_) => None,
         });
@@ -177,7 +177,7 @@ impl FileColumns {
         let mut fields: Vec<Option<LargeBinaryArray>> = vec![None; read.len()];
         let sources = fields_of(parsed.iter().map(|column| &self.rules.sources[*column]));
         for at in sources.into_iter().chain(self.rules.markers.iter().copied()) {
-            let printed = read[at].as_ref().map(|array| arrays::to_fields(array, self.shift));
+            let printed = read[at].as_ref().map(|array| arrays::to_fields(array, self.non_utc_zone));
             fields[at] = printed.transpose().map_err(|error| unreadable(at, error))?;
         }
         let columns = parsed.iter().map(|column| schema.columns[*column].clone()).collect();

@@ -31,7 +31,7 @@ pub struct Reader {
     records: u64,
     has_data: bool,
     /// The fields of the current record that continue after their closing quote.
-    overruns: Vec<Overrun>,
+    overruns: Vec<TextAfterQuote>,
     fields: Vec<Field>,
     /// Unescaped copies of the quoted fields that contain doubled or escaped quotes.
     scratch: Vec<u8>,
@@ -39,7 +39,7 @@ pub struct Reader {
 
 /// The two parts of a field such as `"quoted"tail`, as ranges of the buffer.
 #[derive(Debug)]
-struct Overrun {
+struct TextAfterQuote {
     quoted: Range<usize>,
     tail: Range<usize>,
 }
@@ -48,11 +48,11 @@ struct Overrun {
 struct Field {
     from: usize,
     to: usize,
-    place: Place,
+    place: FieldKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum FieldKind {
     Plain,
     Enclosed,
     Scratch,
@@ -82,9 +82,9 @@ impl Record<'_> {
     pub fn field(&self, number: usize) -> Option<&[u8]> {
         let field = self.fields[number];
         match field.place {
-            Place::Scratch => Some(&self.scratch[field.from..field.to]),
-            Place::Enclosed => Some(&self.buffer[field.from..field.to]),
-            Place::Plain => match &self.buffer[field.from..field.to] {
+            FieldKind::Scratch => Some(&self.scratch[field.from..field.to]),
+            FieldKind::Enclosed => Some(&self.buffer[field.from..field.to]),
+            FieldKind::Plain => match &self.buffer[field.from..field.to] {
                 NULL => None,
                 [b'"', inner @ .., b'"'] if self.trim => Some(inner),
                 text => Some(text),
@@ -154,8 +154,8 @@ impl Reader {
             self.check_line_ends(from, to)?;
             if !self.preamble.is_complete() {
                 let fields = self.fields.iter().map(|field| match field.place {
-                    Place::Scratch => &self.scratch[field.from..field.to],
-                    Place::Plain | Place::Enclosed => &self.buffer[field.from..field.to],
+                    FieldKind::Scratch => &self.scratch[field.from..field.to],
+                    FieldKind::Plain | FieldKind::Enclosed => &self.buffer[field.from..field.to],
                 });
                 let fields: Vec<&[u8]> = fields.collect();
                 self.preamble.consume(&fields)?;
@@ -182,7 +182,7 @@ impl Reader {
 
     /// Fail if an unclosed quote joined several rows. Rejecting the record would count all of them as one filtered row.
     fn check_quotes(&self) -> Result<()> {
-        for Overrun { quoted, tail } in &self.overruns {
+        for TextAfterQuote { quoted, tail } in &self.overruns {
             let spans_lines = find(&self.buffer[quoted.clone()], 0, &self.shape.delimiter).is_some();
             if spans_lines && !self.buffer[tail.clone()].trim_ascii().is_empty() {
                 return Err(Error::invalid(format!(
@@ -203,7 +203,7 @@ impl Reader {
             self.records == 1 && matches!(&self.buffer[to..], b"" | b"\r") && self.fields.len() == 1;
         let mut wrong = delimiter == b"\r" && self.buffer[from..to].starts_with(b"\n");
         if !self.preamble.is_complete() || (file_is_one_field && delimiter.iter().all(is_break)) {
-            let plain = self.fields.iter().filter(|field| field.place == Place::Plain);
+            let plain = self.fields.iter().filter(|field| field.place == FieldKind::Plain);
             let mut unquoted = plain.map(|field| &self.buffer[field.from..field.to]).chain(self.tails());
             wrong |= unquoted.any(|text| text.trim_ascii_end().iter().any(is_break));
         }
@@ -223,7 +223,7 @@ impl Reader {
         if self.start == self.buffer.len() {
             return Ok(None);
         }
-        let found = if self.shape.enclose.is_some() { self.walk() } else { self.split() };
+        let found = if self.shape.enclose.is_some() { self.parse_quoted_record() } else { self.parse_plain_record() };
         let Some((to, next)) = found else {
             if self.buffer.len() - self.start > LINE_BYTES {
                 return Err(Error::limit(format!(
@@ -238,7 +238,7 @@ impl Reader {
     }
 
     /// Parse a record without quoting. Returns its end offset and the start of the next record.
-    fn split(&mut self) -> Option<(usize, usize)> {
+    fn parse_plain_record(&mut self) -> Option<(usize, usize)> {
         let found = find(&self.buffer, self.scanned, &self.shape.delimiter);
         let (mut to, next) = match found {
             Some(at) => (at, at + self.shape.delimiter.len()),
@@ -257,22 +257,22 @@ impl Reader {
             for (offset, byte) in self.buffer[self.start..to].iter().enumerate() {
                 if byte == separator {
                     let at = self.start + offset;
-                    self.fields.push(Field { from, to: at, place: Place::Plain });
+                    self.fields.push(Field { from, to: at, place: FieldKind::Plain });
                     from = at + 1;
                 }
             }
         } else {
             while let Some(at) = find(&self.buffer[..to], from, &self.shape.separator) {
-                self.fields.push(Field { from, to: at, place: Place::Plain });
+                self.fields.push(Field { from, to: at, place: FieldKind::Plain });
                 from = at + self.shape.separator.len();
             }
         }
-        self.fields.push(Field { from, to, place: Place::Plain });
+        self.fields.push(Field { from, to, place: FieldKind::Plain });
         Some((to, next))
     }
 
     /// Parse a record with quoting enabled, field by field.
-    fn walk(&mut self) -> Option<(usize, usize)> {
+    fn parse_quoted_record(&mut self) -> Option<(usize, usize)> {
         self.fields.clear();
         self.scratch.clear();
         self.overruns.clear();
@@ -288,17 +288,17 @@ impl Reader {
                 Some(field) if rest == to => self.fields.push(field),
                 // Text follows the closing quote: the field is the quoted part plus that text.
                 Some(field) => {
-                    self.overruns.push(Overrun { quoted: at..rest, tail: rest..to });
+                    self.overruns.push(TextAfterQuote { quoted: at..rest, tail: rest..to });
                     let from = self.scratch.len();
                     let inner = match field.place {
-                        Place::Scratch => self.scratch[field.from..field.to].to_vec(),
-                        Place::Plain | Place::Enclosed => self.buffer[field.from..field.to].to_vec(),
+                        FieldKind::Scratch => self.scratch[field.from..field.to].to_vec(),
+                        FieldKind::Plain | FieldKind::Enclosed => self.buffer[field.from..field.to].to_vec(),
                     };
                     self.scratch.extend(inner);
                     self.scratch.extend_from_slice(&self.buffer[rest..to]);
-                    self.fields.push(Field { from, to: self.scratch.len(), place: Place::Scratch });
+                    self.fields.push(Field { from, to: self.scratch.len(), place: FieldKind::Scratch });
                 }
-                None => self.fields.push(Field { from: at, to, place: Place::Plain }),
+                None => self.fields.push(Field { from: at, to, place: FieldKind::Plain }),
             }
             match end {
                 End::Separator => at = to + self.shape.separator.len(),
@@ -337,10 +337,10 @@ impl Reader {
                     continue;
                 }
                 if self.scratch.len() == mark && copied == from {
-                    return Some(Some((Field { from, to: position, place: Place::Enclosed }, position + 1)));
+                    return Some(Some((Field { from, to: position, place: FieldKind::Enclosed }, position + 1)));
                 }
                 self.scratch.extend_from_slice(&self.buffer[copied..position]);
-                let field = Field { from: mark, to: self.scratch.len(), place: Place::Scratch };
+                let field = Field { from: mark, to: self.scratch.len(), place: FieldKind::Scratch };
                 return Some(Some((field, position + 1)));
             } else {
                 position += 1;

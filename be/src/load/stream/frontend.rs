@@ -15,9 +15,9 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// The retry policy for a commit: about a minute, enough to outlast a leader election, which takes seconds.
-const COMMIT: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
+const COMMIT_RETRY: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
 /// Few retries suffice: if the abort is lost, the leader sees from heartbeats that the load has ended, and aborts it.
-const ABORT: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
+const ABORT_RETRY: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
 
 pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<v1::LoadPlan> {
     Policy::CALL
@@ -30,7 +30,7 @@ pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<
 
 /// Commit a transaction. After a transient error, the outcome is unknown.
 pub async fn finish(cluster: &Cluster, request: &v1::FinishLoadRequest) -> Result<v1::FinishLoadReply> {
-    COMMIT
+    COMMIT_RETRY
         .run(|| async {
             let (mut client, peer) = client(cluster)?;
             answer(&peer, FRONTEND_CALL_TIMEOUT * 2, client.finish_load(request.clone())).await
@@ -41,7 +41,7 @@ pub async fn finish(cluster: &Cluster, request: &v1::FinishLoadRequest) -> Resul
 /// Commit or abort a two-phase load. Returns the transaction id.
 pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64> {
     let tries = AtomicU32::new(0);
-    let ended = COMMIT.run(|| async {
+    let ended = COMMIT_RETRY.run(|| async {
         let again = tries.fetch_add(1, Ordering::Relaxed) > 0;
         let (mut client, peer) = client(cluster)?;
         let request = v1::EndLoadRequest { again, ..request.clone() };
@@ -52,7 +52,7 @@ pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64>
 
 pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
     let request = v1::AbortLoadRequest { transaction_id, reason: reason.to_owned() };
-    let aborted = ABORT
+    let aborted = ABORT_RETRY
         .run(|| async {
             let (mut client, peer) = client(cluster)?;
             answer(&peer, FRONTEND_CALL_TIMEOUT, client.abort_load(request.clone())).await

@@ -68,7 +68,7 @@ async fn end_of_database(
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
-    end(deps, (database, String::new()), client, headers).await
+    end_two_phase(deps, (database, String::new()), client, headers).await
 }
 
 async fn end_of_table(
@@ -77,20 +77,20 @@ async fn end_of_table(
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
-    end(deps, place, client, headers).await
+    end_two_phase(deps, place, client, headers).await
 }
 
 /// Commit or abort a two-phase load.
-async fn end(deps: StreamDeps, place: (String, String), client: SocketAddr, headers: HeaderMap) -> Response {
+async fn end_two_phase(deps: StreamDeps, place: (String, String), client: SocketAddr, headers: HeaderMap) -> Response {
     let request = match end_request(place, client, &headers) {
         Ok(request) => request,
-        Err(error) => return ended(&Err(error), ""),
+        Err(error) => return two_phase_response(&Err(error), ""),
     };
     let deed = if request.commit { "commit" } else { "abort" };
     // Run in a separate task, so that a client disconnect cannot cancel the call between two attempts.
     let shutdown = deps.shutdown.clone();
     let done = shutdown.spawn(async move { frontend::end(&deps.load.cluster, &request).await }).await;
-    ended(&done.unwrap_or_else(|_| Err(Error::bug("it panicked; see the log of this backend"))), deed)
+    two_phase_response(&done.unwrap_or_else(|_| Err(Error::bug("it panicked; see the log of this backend"))), deed)
 }
 
 fn end_request(
@@ -132,7 +132,7 @@ fn end_request(
 }
 
 /// The reply to a two-phase commit or abort, in the format that Doris clients expect.
-fn ended(done: &Result<u64>, deed: &str) -> Response {
+fn two_phase_response(done: &Result<u64>, deed: &str) -> Response {
     let (status, message) = match done {
         Ok(id) => ("Success", format!("transaction [{id}] {deed} successfully.")),
         Err(error) => ("Fail", error.message().to_owned()),

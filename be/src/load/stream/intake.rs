@@ -20,18 +20,25 @@ pub struct Intake {
     waited: Duration,
     ended: bool,
     /// The client is waiting for `100 Continue`, which the first read sends.
-    waits: bool,
+    awaits_continue: bool,
 }
 
 impl Intake {
     /// Read at most `limit` bytes; set `waits` if the request has `Expect: 100-continue`.
     pub fn new(body: Body, limit: u64, waits: bool) -> Intake {
-        Intake { stream: body.into_data_stream(), limit, bytes: 0, waited: Duration::ZERO, ended: false, waits }
+        Intake {
+            stream: body.into_data_stream(),
+            limit,
+            bytes: 0,
+            waited: Duration::ZERO,
+            ended: false,
+            awaits_continue: waits,
+        }
     }
 
     /// The next chunk; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        self.waits = false;
+        self.awaits_continue = false;
         let since = Instant::now();
         let next = self.stream.next().await;
         self.waited += since.elapsed();
@@ -68,7 +75,7 @@ impl Intake {
 
     /// Discard the rest of the body, within size and time limits, unless the client still awaits `100 Continue`.
     pub async fn drain(&mut self) {
-        if self.waits {
+        if self.awaits_continue {
             return;
         }
         let mut left = DRAIN_BYTES;

@@ -182,7 +182,7 @@ async fn parse_parquet(
 async fn spool_file(deps: &LoadDeps) -> Result<(File, Arc<Disk>)> {
     let store = deps.store.clone();
     blocking(move || {
-        let disk = store.roomiest_disk()?;
+        let disk = store.disk_with_most_free_space()?;
         let path = disk.layout().spool(&uuid::Uuid::new_v4().simple().to_string());
         let open = || {
             let file = File::options().read(true).write(true).create_new(true).open(&path)?;

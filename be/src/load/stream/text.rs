@@ -234,13 +234,16 @@ pub(super) enum Refusal {
     UndeclaredQuotes,
     Width { found: usize, wanted: usize },
     Field { column: usize, source: Option<usize>, misfit: Misfit },
-    Made { column: usize, text: String, misfit: Misfit },
+    ComputedValue { column: usize, text: String, misfit: Misfit },
     Computation { column: usize, problem: Problem },
 }
 
 impl Refusal {
     fn is_of_null(&self) -> bool {
-        matches!(self, Refusal::Field { misfit: Misfit::Null, .. } | Refusal::Made { misfit: Misfit::Null, .. })
+        matches!(
+            self,
+            Refusal::Field { misfit: Misfit::Null, .. } | Refusal::ComputedValue { misfit: Misfit::Null, .. }
+        )
     }
 
     /// A hint on how to load the rejected value.
@@ -271,7 +274,7 @@ impl Refusal {
                 )
             }
             Refusal::Field { column, source, misfit } => misfit.describe(schema, *column, source.and_then(field)),
-            Refusal::Made { column, text, misfit } => misfit.describe(schema, *column, Some(text.as_bytes())),
+            Refusal::ComputedValue { column, text, misfit } => misfit.describe(schema, *column, Some(text.as_bytes())),
             Refusal::Computation { column, problem: Problem(why) } => {
                 format!("column '{}': {why}", schema.columns[*column].name)
             }
@@ -321,7 +324,7 @@ pub(super) fn push_row<'f>(
                 Ok(made) => {
                     let pushed = builder.push(slot, made.as_deref().map(str::as_bytes).filter(|text| !blank(text)));
                     let text = made.unwrap_or_default();
-                    pushed.err().map(|misfit| Refusal::Made { column, text, misfit })
+                    pushed.err().map(|misfit| Refusal::ComputedValue { column, text, misfit })
                 }
             },
         };

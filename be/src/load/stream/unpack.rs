@@ -35,7 +35,7 @@ pub fn unpack(
     let broken = |error: io::Error| {
         Error::invalid(format!("compress_type says {name}, but the body is not {name} or is cut short: {error}"))
     };
-    let body = Body { next, chunk: Bytes::new(), end_mark: 0 };
+    let body = Body { next, chunk: Bytes::new(), trailing_zeros: 0 };
     let mut reader: Box<dyn Read + '_> = match compression {
         Compression::Plain | Compression::Gzip => Box::new(MultiGzDecoder::new(body)),
         Compression::Lz4 => Box::new(Lz4 { frames: FrameDecoder::new(body) }),
@@ -61,7 +61,7 @@ struct Body<F> {
     next: F,
     chunk: Bytes,
     /// Number of zero bytes to supply after the end of the body; see [`Lz4`].
-    end_mark: usize,
+    trailing_zeros: usize,
 }
 
 impl<F: FnMut() -> Option<Bytes>> Body<F> {
@@ -83,14 +83,14 @@ impl<F: FnMut() -> Option<Bytes>> Read for Body<F> {
             self.chunk.copy_to_slice(&mut buffer[..count]);
             return Ok(count);
         }
-        let zeros = buffer.len().min(self.end_mark);
+        let zeros = buffer.len().min(self.trailing_zeros);
         if zeros == 0 && buffer.len() == LZ4_HEADER_REST {
             // Only the header read after an LZ4 magic number has this size. Fail it, because the LZ4 decoder would
             // mistake EOF here for a clean end of input.
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         buffer[..zeros].fill(0);
-        self.end_mark -= zeros;
+        self.trailing_zeros -= zeros;
         Ok(zeros)
     }
 }
@@ -112,7 +112,7 @@ impl<F: FnMut() -> Option<Bytes>> Read for Lz4<F> {
                 break;
             }
         }
-        self.frames.get_mut().end_mark = size_of::<u32>() + LZ4_HEADER_REST;
+        self.frames.get_mut().trailing_zeros = size_of::<u32>() + LZ4_HEADER_REST;
         let between_frames = |error: &io::Error| {
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Lz4Error>());
             matches!(inner, Some(Lz4Error::WrongMagicNumber))

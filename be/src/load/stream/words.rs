@@ -86,7 +86,7 @@ impl<'a> Words<'a> {
 
     /// Like [`Words::eat_word`], for expressions, where any operator, including `+` and `-`, ends a word.
     pub fn eat_keyword(&mut self, word: &str) -> bool {
-        let (plain, after) = self.plain();
+        let (plain, after) = self.identifier();
         let found = plain.eq_ignore_ascii_case(word);
         if found {
             self.rest = after;
@@ -99,7 +99,7 @@ impl<'a> Words<'a> {
         if self.rest.starts_with('`') {
             return self.name().map(|name| (name, true));
         }
-        let (plain, after) = self.plain();
+        let (plain, after) = self.identifier();
         if plain.is_empty() {
             return Err(self.unexpected("a name"));
         }
@@ -174,7 +174,7 @@ impl<'a> Words<'a> {
     }
 
     /// Splits off an identifier (letters, digits, `_`, `$`, non-ASCII; no leading digit). Returns it and the rest.
-    fn plain(&self) -> (&'a str, &'a str) {
+    fn identifier(&self) -> (&'a str, &'a str) {
         let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$' || !(c.is_ascii() || c.is_whitespace());
         let begins = self.rest.starts_with(|c: char| part(c) && !c.is_ascii_digit());
         let end = if begins { self.rest.find(|c| !part(c)).unwrap_or(self.rest.len()) } else { 0 };

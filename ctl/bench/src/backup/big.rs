@@ -2,7 +2,7 @@
 
 use super::stage::{DATABASE, Stage};
 use super::tree::Tree;
-use crate::common::{self, Wanted, median};
+use crate::common::{self, Target, median};
 use coffer_ctl::client::progress;
 use coffer_ctl::screen;
 use coffer_ctl::tour::load::Part;
@@ -11,7 +11,7 @@ use coffer_stdx::{Result, fsx};
 use std::time::Duration;
 
 /// Approximate size of the tablet files at scale factor 1.
-const BYTES_AT_ONE: f64 = 190_000_000.0;
+const BYTES_PER_SCALE_FACTOR: f64 = 190_000_000.0;
 const LOAD_BYTES: u64 = 512 << 20;
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
 
 async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
     let table = Table::LineItem;
-    let scale = stage.args.big.0 as f64 / BYTES_AT_ONE;
+    let scale = stage.args.big.0 as f64 / BYTES_PER_SCALE_FACTOR;
     progress::chapter(&format!("load TPC-H {} scale factor {scale:.3}", table.name()));
     stage.session.query(&table.create_unpartitioned(DATABASE, stage.args.buckets, 1)).await?;
     let text = table.text_bytes(scale);
@@ -87,7 +87,7 @@ fn report(stage: &mut Stage<'_>, ours: &Times, theirs: &[Times], tree: &Tree) {
         let best = names.iter().zip(theirs).min_by_key(|(_, times)| median(of(times)));
         if let Some((name, times)) = best {
             let what = format!("{name} {way} (the fastest) / {statement} of big tablets");
-            stage.report.ratio(&what, of(times), of(ours), Wanted::AtLeast(1.0));
+            stage.report.ratio(&what, of(times), of(ours), Target::AtLeast(1.0));
         }
     }
 }

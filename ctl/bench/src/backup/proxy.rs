@@ -64,10 +64,10 @@ async fn forward(mut client: TcpStream, server: String, link: Link) -> io::Resul
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
-    tokio::try_join!(carry(from_client, to_server, link), carry(from_server, to_client, link)).map(drop)
+    tokio::try_join!(relay(from_client, to_server, link), relay(from_server, to_client, link)).map(drop)
 }
 
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) -> io::Result<()> {
+async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) -> io::Result<()> {
     let (send, mut in_flight) = mpsc::channel::<(Instant, Bytes)>(QUEUE);
     let read = async move {
         let (mut buffer, mut free_at) = (BytesMut::new(), Instant::now());
@@ -105,7 +105,7 @@ mod tests {
         let sent: Vec<u8> = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();
         let link = Link { latency: Duration::from_millis(100), bytes_per_second: 10_000_000 };
         let (mut received, begun) = (Vec::new(), Instant::now());
-        carry(sent.as_slice(), &mut received, link).await.unwrap();
+        relay(sent.as_slice(), &mut received, link).await.unwrap();
         assert!(received == sent);
         assert!(begun.elapsed() >= Duration::from_millis(150));
     }

@@ -1,6 +1,6 @@
 //! The benchmark report: tables of times, target ratios and peak memory.
 
-use crate::common::{Wanted, mebibytes, median, memory_limit, seconds};
+use crate::common::{Target, mebibytes, median, memory_limit, seconds};
 use coffer_ctl::screen;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ impl Report {
         !self.stopped_at.is_zero() && median(times) >= self.stopped_at
     }
 
-    pub(super) fn ratio(&mut self, what: &str, one: &[Duration], other: &[Duration], wanted: Wanted) {
+    pub(super) fn ratio(&mut self, what: &str, one: &[Duration], other: &[Duration], wanted: Target) {
         let ratio = median(one).as_secs_f64() / median(other).as_secs_f64().max(1e-9);
         let verdict = if wanted.holds(ratio) { "ok" } else { "MISSED" };
         let more = if self.is_stopped(one) { "> " } else { "" };
@@ -60,8 +60,8 @@ mod tests {
     fn missed_targets_are_flagged() {
         let mut report = Report::default();
         let [two, three] = [2, 3].map(|seconds| vec![Duration::from_secs(seconds)]);
-        report.ratio("a", &three, &two, Wanted::AtMost(1.5));
-        report.ratio("b", &three, &two, Wanted::AtLeast(1.6));
+        report.ratio("a", &three, &two, Target::AtMost(1.5));
+        report.ratio("b", &three, &two, Target::AtLeast(1.6));
         report.memory("fe-1", "x", 257 << 20, 0);
         report.memory("fe-1", "x", 257 << 20, 1 << 14);
         let last = |rows: &[Vec<String>]| rows.iter().filter_map(|row| row.last().cloned()).collect::<Vec<_>>();
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(report.ratios[1][1..3], ["1.50", "at least 1.6"]);
         report.stopped_at = three[0];
         report.time("c", &three, (3_000_000, 1));
-        report.ratio("c", &three, &two, Wanted::AtLeast(1.5));
+        report.ratio("c", &three, &two, Target::AtLeast(1.5));
         assert_eq!((report.times[0][3].as_str(), report.ratios[2][1].as_str()), ("< 1.0 MB/s", "> 1.50"));
     }
 }

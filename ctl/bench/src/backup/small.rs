@@ -3,7 +3,7 @@
 
 use super::stage::{DATABASE, Stage};
 use super::tree::Tree;
-use crate::common::{Wanted, median, run, settle};
+use crate::common::{Target, median, run, settle};
 use crate::rows::{self, ROWS_PER_TABLET, Rows};
 use coffer_ctl::client::progress;
 use coffer_ctl::screen;
@@ -128,14 +128,14 @@ fn report(stage: &mut Stage<'_>, times: &Times, tree: &Tree, few: &Tree, shape: 
     report.time(&format!("BACKUP, {FEW} tablets"), &times.few, few_size);
     report.time(&format!("BACKUP, {many}"), &times.many, size);
     report.time(&format!("RESTORE, {many}"), &times.many_back, size);
-    report.ratio(&format!("BACKUP of {many} / of {FEW}"), &times.many, &times.few, Wanted::AtMost(1.5));
+    report.ratio(&format!("BACKUP of {many} / of {FEW}"), &times.many, &times.few, Target::AtMost(1.5));
     if times.peer.is_empty() {
         return;
     }
     report.time(&format!("rclone copy --transfers {TRANSFERS}, up"), &times.peer, size);
     report.time(&format!("rclone copy --transfers {TRANSFERS}, down"), &times.peer_back, size);
-    report.ratio(&format!("rclone up / BACKUP of {many}"), &times.peer, &times.many, Wanted::AtLeast(10.0));
-    report.ratio(&format!("rclone down / RESTORE of {many}"), &times.peer_back, &times.many_back, Wanted::AtLeast(5.0));
+    report.ratio(&format!("rclone up / BACKUP of {many}"), &times.peer, &times.many, Target::AtLeast(10.0));
+    report.ratio(&format!("rclone down / RESTORE of {many}"), &times.peer_back, &times.many_back, Target::AtLeast(5.0));
 }
 
 /// Times how long BACKUP and `cp -al` take to hard-link the table `many`, after loading it up to `--links` files.
@@ -166,7 +166,7 @@ async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     stage.report.time("cp -al", &theirs, size);
     stage.report.time("cp -al and sync", &synced, size);
     let what = format!("linking {} files / cp -al ({:.2} s)", tree.files, median(&theirs).as_secs_f64());
-    stage.report.ratio(&what, &ours, &theirs, Wanted::AtMost(1.3));
+    stage.report.ratio(&what, &ours, &theirs, Target::AtMost(1.3));
     fsx::remove(&tree.dir)?;
     stage.drop_table("many").await
 }

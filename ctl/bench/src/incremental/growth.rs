@@ -3,7 +3,7 @@
 use super::data;
 use super::observe::{self, usage};
 use super::stage::{BASELINE, CHAIN, Stage, TABLE};
-use crate::common::Wanted;
+use crate::common::Target;
 use crate::report;
 use crate::restic::{RESTIC, Restic};
 use coffer_ctl::client::progress;
@@ -37,7 +37,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     if restic.is_some() {
         report::relative_size("restic's repository", usage(stage, RESTIC).await?.bytes, full);
     }
-    report::target("repository / full backup", report::ratio(chain, full), Wanted::AtMost(1.15));
+    report::target("repository / full backup", report::ratio(chain, full), Target::AtMost(1.15));
     restores(stage, &format!("run_{backups}")).await?;
     if let Some(restic) = restic {
         report::times("restic restore (one replica, not synced)", &[restic.restore().await?]);
@@ -60,6 +60,6 @@ async fn restores(stage: &mut Stage<'_>, label: &str) -> Result<()> {
     report::times("RESTORE of the last incremental snapshot", &incremental);
     report::times("RESTORE of the full snapshot", &full);
     report::figure("rows restored from each, with the table's checksum", fingerprint.get("n"));
-    report::target("restore time, incremental / full", report::time_ratio(&incremental, &full), Wanted::AtMost(1.25));
+    report::target("restore time, incremental / full", report::time_ratio(&incremental, &full), Target::AtMost(1.25));
     Ok(())
 }

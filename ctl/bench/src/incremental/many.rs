@@ -5,7 +5,7 @@
 use super::data;
 use super::observe::requests;
 use super::stage::{CHAIN, Stage};
-use crate::common::{Wanted, median, reset_peak_memory};
+use crate::common::{Target, median, reset_peak_memory};
 use crate::report;
 use crate::rows::ROWS_PER_TABLET;
 use coffer_ctl::client::progress;
@@ -16,7 +16,7 @@ const BUCKETS: u32 = 2;
 /// Requests per backup are averaged over this many backups, at most.
 const WINDOW: u32 = 20;
 /// Maximum factor by which requests per backup may grow between the two measurements and still count as constant.
-const FLAT: f64 = 1.1;
+const MAX_REQUEST_GROWTH: f64 = 1.1;
 /// Maximum factor by which the time per snapshot may grow and still count as linear scaling, given timing noise.
 const LINEAR_TIME: f64 = 1.25;
 
@@ -39,13 +39,13 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     let small = grow(stage, 0, few).await?;
     let large = grow(stage, few, many).await?;
     let growth = large.backup.requests / small.backup.requests;
-    report::target(&format!("BACKUP, requests at {many} / at {few}"), growth, Wanted::AtMost(FLAT));
+    report::target(&format!("BACKUP, requests at {many} / at {few}"), growth, Target::AtMost(MAX_REQUEST_GROWTH));
     let factor = f64::from(many) / f64::from(few);
     for (name, small, large) in [("SHOW SNAPSHOT", small.show, large.show), ("PRUNE", small.prune, large.prune)] {
         let growth = large.requests / small.requests;
-        report::target(&format!("{name}, requests at {many} / at {few}"), growth, Wanted::AtMost(factor));
+        report::target(&format!("{name}, requests at {many} / at {few}"), growth, Target::AtMost(factor));
         let growth = report::time_ratio(&large.times, &small.times);
-        report::target(&format!("{name}, time at {many} / at {few}"), growth, Wanted::AtMost(factor * LINEAR_TIME));
+        report::target(&format!("{name}, time at {many} / at {few}"), growth, Target::AtMost(factor * LINEAR_TIME));
     }
     Ok(())
 }

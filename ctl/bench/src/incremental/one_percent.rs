@@ -4,7 +4,7 @@
 use super::data;
 use super::observe::usage;
 use super::stage::{BASELINE, CHAIN, Stage};
-use crate::common::{Wanted, settle};
+use crate::common::{Target, settle};
 use crate::report;
 use crate::restic::{RESTIC, Restic};
 use coffer_ctl::client::progress;
@@ -66,13 +66,13 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     full.print("full BACKUP");
     incremental.print("incremental BACKUP");
     let bytes = report::ratio(incremental.median_bytes(), full.median_bytes());
-    report::target("bytes, % of a full backup", 100.0 * bytes, Wanted::AtMost(1.5));
+    report::target("bytes, % of a full backup", 100.0 * bytes, Target::AtMost(1.5));
     let time = report::time_ratio(&incremental.times, &full.times);
-    report::target("time, % of a full backup", 100.0 * time, Wanted::AtMost(10.0));
+    report::target("time, % of a full backup", 100.0 * time, Target::AtMost(10.0));
     if restic.is_some() {
         peer.print("restic");
         let speedup = report::time_ratio(&peer.times, &incremental.times);
-        report::target("time, restic / incremental BACKUP", speedup, Wanted::AtLeast(2.0));
+        report::target("time, restic / incremental BACKUP", speedup, Target::AtLeast(2.0));
     }
     Ok(())
 }

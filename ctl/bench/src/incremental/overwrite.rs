@@ -3,7 +3,7 @@
 use super::data;
 use super::observe::{self, usage};
 use super::stage::{BASELINE, CHAIN, DATABASE, Stage, TABLE};
-use crate::common::{Wanted, reset_peak_memory};
+use crate::common::{Target, reset_peak_memory};
 use crate::report;
 use crate::restic::{RESTIC, Restic};
 use coffer_ctl::client::progress;
@@ -59,8 +59,8 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     let last = usage(stage, BASELINE).await?.bytes;
     report::size("final full backup, with rows not yet compacted away", last);
     report::size("peak of the repository in the second half", peak);
-    report::target("peak / first full backup", report::ratio(peak, first), Wanted::AtMost(2.5));
-    report::target("peak / final full backup", report::ratio(peak, last), Wanted::AtMost(2.5));
+    report::target("peak / first full backup", report::ratio(peak, first), Target::AtMost(2.5));
+    report::target("peak / final full backup", report::ratio(peak, last), Target::AtMost(2.5));
     let fingerprint = stage.fingerprint(TABLE).await?;
     stage.restore(CHAIN, &label, Some(&fingerprint)).await?;
     report::figure("rows restored, with the table's checksum", fingerprint.get("n"));

@@ -4,7 +4,7 @@ use super::data;
 use super::observe::{self, usage};
 use super::stage::{CHAIN, DATABASE, Stage, TABLE};
 use crate::cli::Size;
-use crate::common::{Wanted, wait_for_stable_memory};
+use crate::common::{Target, wait_for_stable_memory};
 use crate::report;
 use crate::restic::{RESTIC, Restic};
 use coffer_ctl::client::progress;
@@ -72,7 +72,7 @@ async fn restore(stage: &mut Stage<'_>, saved: &Saved, what: &str, force_downloa
         return Err(Error::corrupt(format!("{what}: restored {found:?} instead of {:?}", saved.fingerprint)));
     }
     let most = if force_download { 1.05 } else { 0.02 };
-    report::target(&format!("bytes read / snapshot, {what}"), read, Wanted::AtMost(most));
+    report::target(&format!("bytes read / snapshot, {what}"), read, Target::AtMost(most));
     let job = stage.last_row(&show).await?;
     let sources = ["DownloadedBytes", "PeerCopiedBytes", "ReusedBytes"].map(|column| job.get(column));
     report::figure("  downloaded / copied from peers / reused", &sources.join(" / "));

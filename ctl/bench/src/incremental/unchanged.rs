@@ -6,7 +6,7 @@
 use super::data;
 use super::observe::usage;
 use super::stage::{CHAIN, Stage};
-use crate::common::{self, Wanted};
+use crate::common::{self, Target};
 use crate::files::Files;
 use crate::report;
 use crate::restic::{RESTIC, Restic};
@@ -40,9 +40,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     report::times("second BACKUP", &[stage.incremental("run_2").await?]);
     let after = usage(stage, CHAIN).await?;
     report::size("second BACKUP, added to the repository", after.bytes.saturating_sub(before.bytes));
-    report::target("second BACKUP, packs written", after.packs.abs_diff(before.packs) as f64, Wanted::AtMost(0.0));
+    report::target("second BACKUP, packs written", after.packs.abs_diff(before.packs) as f64, Target::AtMost(0.0));
     if read > 0 && read == files.len() {
-        report::target("second BACKUP, data files read", count_read(&files)? as f64, Wanted::AtMost(0.0));
+        report::target("second BACKUP, data files read", count_read(&files)? as f64, Target::AtMost(0.0));
     } else {
         report::figure("second BACKUP, data files read", "NOT MEASURED: put --dir on a file system with access times");
     }

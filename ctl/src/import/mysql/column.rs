@@ -68,7 +68,7 @@ impl Mapped {
         Mapped { select, ..self }
     }
 
-    fn noting(mut self, note: impl Into<String>) -> Mapped {
+    fn with_note(mut self, note: impl Into<String>) -> Mapped {
         self.notes.push(note.into());
         self
     }
@@ -131,7 +131,7 @@ impl SourceColumn {
         let float = |name: &str, kind| self.stored_as(name, kind).read_as(format!("{} * 1e0", self.quoted()));
         Some(match self.data_type.as_str() {
             "tinyint" | "smallint" | "mediumint" | "int" if self.next_id.is_some() => {
-                integer(64).split_by(Literal::Integer).noting("widened to BIGINT, which AUTO_INCREMENT needs")
+                integer(64).split_by(Literal::Integer).with_note("widened to BIGINT, which AUTO_INCREMENT needs")
             }
             "tinyint" => sized(8),
             "smallint" => sized(16),
@@ -144,7 +144,7 @@ impl SourceColumn {
             "double" => float("DOUBLE", Kind::Double),
             "decimal" if self.precision > MAX_DECIMAL_DIGITS => self
                 .stored_as(format!("VARCHAR({})", self.precision + 3), Kind::Bytes)
-                .noting(format!("stored as text, because DECIMAL has at most {MAX_DECIMAL_DIGITS} digits")),
+                .with_note(format!("stored as text, because DECIMAL has at most {MAX_DECIMAL_DIGITS} digits")),
             "decimal" => self.stored_as(format!("DECIMAL({}, {})", self.precision, self.scale), Kind::Number),
             _ => return None,
         })
@@ -152,9 +152,9 @@ impl SourceColumn {
 
     fn time(&self) -> Option<Mapped> {
         let mapped = match self.data_type.as_str() {
-            "time" => self.stored_as("VARCHAR(17)", Kind::Bytes).noting("TIME is stored as text"),
+            "time" => self.stored_as("VARCHAR(17)", Kind::Bytes).with_note("TIME is stored as text"),
             "date" | "datetime" | "timestamp" if self.misfits > 0 => {
-                self.stored_as("VARCHAR(26)", Kind::Bytes).noting(format!(
+                self.stored_as("VARCHAR(26)", Kind::Bytes).with_note(format!(
                     "stored as text, because {} values are zero or invalid dates; for a date column, set them to NULL \
                      at the source first",
                     self.misfits
@@ -166,7 +166,11 @@ impl SourceColumn {
             }
             _ => return None,
         };
-        Some(if self.data_type == "timestamp" { mapped.noting("TIMESTAMP values are stored in UTC") } else { mapped })
+        Some(if self.data_type == "timestamp" {
+            mapped.with_note("TIMESTAMP values are stored in UTC")
+        } else {
+            mapped
+        })
     }
 
     fn text(&self) -> Option<Mapped> {
@@ -179,9 +183,9 @@ impl SourceColumn {
             self.stored_as(format!("VARCHAR({})", self.length.max(1) * utf8_bytes_per_character), Kind::Bytes);
         let mapped = match self.data_type.as_str() {
             "char" | "varchar" => varchar.split_by(Literal::Text),
-            "enum" | "set" => varchar.noting(format!("{} is stored as text", self.data_type.to_uppercase())),
+            "enum" | "set" => varchar.with_note(format!("{} is stored as text", self.data_type.to_uppercase())),
             "tinytext" | "text" | "mediumtext" | "longtext" => self.stored_as("STRING", Kind::Bytes),
-            "json" => self.stored_as("JSON", Kind::Json).noting("JSON is stored without whitespace"),
+            "json" => self.stored_as("JSON", Kind::Json).with_note("JSON is stored without whitespace"),
             "uuid" => self.stored_as("VARCHAR(36)", Kind::Bytes).split_by(Literal::Text),
             "inet4" | "inet6" => self.stored_as("VARCHAR(45)", Kind::Bytes),
             _ => return None,
@@ -191,7 +195,9 @@ impl SourceColumn {
         }
         let note = format!("stored as {} bytes, because {} values have no UTF-8 form", self.charset, self.misfits);
         Some(
-            self.stored_as("VARBINARY", Kind::Bytes).read_as(format!("CAST({} AS BINARY)", self.quoted())).noting(note),
+            self.stored_as("VARBINARY", Kind::Bytes)
+                .read_as(format!("CAST({} AS BINARY)", self.quoted()))
+                .with_note(note),
         )
     }
 
@@ -202,7 +208,7 @@ impl SourceColumn {
                 self.stored_as(format!("VARBINARY({})", self.length.max(1)), Kind::Bytes).split_by(Literal::Hex)
             }
             "tinyblob" | "blob" | "mediumblob" | "longblob" => unbounded,
-            spatial if SPATIAL.contains(&spatial) => unbounded.noting("stored as bytes: a 4-byte SRID, then WKB"),
+            spatial if SPATIAL.contains(&spatial) => unbounded.with_note("stored as bytes: a 4-byte SRID, then WKB"),
             _ => return None,
         })
     }

@@ -4,7 +4,7 @@ mod column;
 mod translate;
 
 use super::lexer::tokens;
-use super::server::{Listed, Server};
+use super::server::{ListedTable, Server};
 use super::table::Table;
 use crate::sql::{Row, Session};
 use coffer_mysql::{quote, quote_identifier};
@@ -18,7 +18,7 @@ const COLUMNS: &str = "column_name, data_type, column_type, is_nullable, charact
                        coalesce(numeric_scale, datetime_precision) AS scale, character_set_name, collation_name, \
                        column_default, column_default IS NULL AS no_default, extra, column_comment";
 
-pub(super) async fn describe(source: &Server, listed: &Listed, backends: Option<u32>) -> Result<Table> {
+pub(super) async fn describe(source: &Server, listed: &ListedTable, backends: Option<u32>) -> Result<Table> {
     let (mut session, name) = (source.session(), source.qualified(&listed.name));
     let (database, table) = (quote(&source.database), quote(&listed.name));
     let create = super::server::show_create(&mut session, &name).await?;

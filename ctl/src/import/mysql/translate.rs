@@ -53,7 +53,7 @@ impl SourceTable {
             notes.extend(target.notes.iter().map(|note| format!("column {}: {note}", source.name)));
             columns.push(Column { name: source.name.clone(), kind: target.kind, select: target.select.clone() });
         }
-        notes.extend(self.left_behind());
+        notes.extend(self.dropped_features());
         let (model, distribution) = match key {
             [] => (String::new(), "RANDOM".to_owned()),
             _ => (format!("\nPRIMARY KEY({names})"), format!("HASH({names})")),
@@ -95,7 +95,7 @@ impl SourceTable {
         if indexed.is_empty() { ((0..mapped.len()).filter_map(key).collect(), false) } else { (indexed, true) }
     }
 
-    fn left_behind(&self) -> Vec<String> {
+    fn dropped_features(&self) -> Vec<String> {
         let all = tokens(&self.create);
         let has = |words: &[&str]| all.windows(words.len()).any(|run| run.iter().zip(words).all(|(a, b)| a.is(b)));
         let checks = all.windows(3).any(|run| run[0].is("CHECK") && !run[2].is("json_valid"));
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn constraints_are_reported_but_comments_are_not_mistaken_for_them() {
-        let notes = |create: &str| SourceTable { create: create.into(), ..table(&[]) }.left_behind();
+        let notes = |create: &str| SourceTable { create: create.into(), ..table(&[]) }.dropped_features();
         assert!(notes("(`j` longtext COMMENT 'FOREIGN KEY' CHECK (json_valid(`j`)))").is_empty());
         assert_eq!(notes("(CHECK (`a` > 0), FOREIGN KEY (`a`) REFERENCES u (a)) PARTITION BY HASH (a)").len(), 3);
     }

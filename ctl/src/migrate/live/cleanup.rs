@@ -24,13 +24,13 @@ impl Link {
         let standby = self.target.properties(&self.request.database).await?;
         let is_taken = matches!(self.claim.obstacle(&standby), Some(Obstacle::Cutover | Obstacle::Superseded));
         // Drop nothing while the target runs a job: a restore from a READ ONLY repository cannot lease its snapshot.
-        if is_taken || self.target.busy(&self.request.database).await?.is_some() {
+        if is_taken || self.target.running_job(&self.request.database).await?.is_some() {
             return Ok(());
         }
         let mut outcome = Ok(());
         // Skip held snapshots, and incomplete ones (without an `__info_` object), which PRUNE removes.
         for row in listed.iter().filter(|row| !row.get("Status").contains(NO_INFO_FILE) && row.get("Hold") != "true") {
-            if is_obsolete(row.get("Snapshot"), &standby, &self.latest) {
+            if is_obsolete(row.get("Snapshot"), &standby, &self.latest_label) {
                 outcome = outcome.and(self.source.drop_snapshot(repository, row.get("Snapshot")).await);
             }
         }

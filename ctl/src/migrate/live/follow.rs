@@ -7,7 +7,7 @@ use super::recovery_point::RecoveryPoint;
 use crate::cli::{MigrateArgs, Output};
 use crate::migrate::database::Properties;
 use crate::migrate::left_behind;
-use crate::migrate::side::refusal;
+use crate::migrate::side::denied_to_invalid;
 use crate::{interrupt, screen};
 use coffer_stdx::{ErrorKind, Result, fsx};
 use jiff::Timestamp;
@@ -24,7 +24,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
-    let standby = link.target.properties(&args.database).await.map_err(refusal)?;
+    let standby = link.target.properties(&args.database).await.map_err(denied_to_invalid)?;
     if !marks::is_opened(&standby) {
         link.prepare().await?;
         fsx::create_dir(dir)?;
@@ -35,13 +35,13 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
                 return Ok(ExitCode::SUCCESS);
             }
             Err(error) => return Err(error),
-            Ok(Ended::Superseded) => {
+            Ok(StopReason::Superseded) => {
                 screen::stderr_line(
                     "cofferctl: another cofferctl migrate --follow has taken over the standby; run only one",
                 );
                 return Ok(args.superseded_exit_code.map_or(ExitCode::FAILURE, ExitCode::from));
             }
-            Ok(Ended::Opened) => {}
+            Ok(StopReason::Opened) => {}
         }
     }
     screen::stderr_line("the target has been opened for writes; there is nothing left to follow");
@@ -49,20 +49,20 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
 }
 
 /// Why `follow` returned: the standby was opened for writes, or a newer `--follow` process took it over.
-enum Ended {
+enum StopReason {
     Opened,
     Superseded,
 }
 
-async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> Result<Ended> {
+async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> Result<StopReason> {
     let mut pruned: Option<Instant> = None;
     loop {
         let begun = Instant::now();
         let seen = inspect(&mut link.target, &link.request.database).await;
         let seen = seen.map(|standby| display.standby = standby);
         let succeeded = match seen.map(|()| link.claim.obstacle(&display.standby)) {
-            Ok(Some(Obstacle::Opened)) => return Ok(Ended::Opened),
-            Ok(Some(Obstacle::Superseded)) => return Ok(Ended::Superseded),
+            Ok(Some(Obstacle::Opened)) => return Ok(StopReason::Opened),
+            Ok(Some(Obstacle::Superseded)) => return Ok(StopReason::Superseded),
             Ok(Some(Obstacle::Cutover)) => {
                 display.show(&Event::Waiting);
                 false

@@ -3,17 +3,17 @@
 use super::marks::{self, Change, Claim, MIGRATION, OPENED, Role, SOURCE};
 use crate::cli::MigrateArgs;
 use crate::migrate::database::{Properties, STANDBY, get, is_on};
-use crate::migrate::left_behind::{self, Carried};
+use crate::migrate::left_behind::{self, CopiedExtras};
 use crate::migrate::plan::{self, Plan, Request};
 use crate::migrate::report;
-use crate::migrate::side::{Cluster, refusal};
+use crate::migrate::side::{Cluster, denied_to_invalid};
 use crate::screen;
 use coffer_stdx::{Error, Result};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 /// Maximum length of the snapshot label prefix. Leaves room for two ids within the label limit of 195 bytes.
-const MAX_LABEL_START_BYTES: usize = 160;
+const MAX_LABEL_PREFIX_BYTES: usize = 160;
 /// A cluster that takes longer than this to return a database's properties counts as unreachable.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// MySQL error numbers returned if a frontend lacks `ALTER DATABASE ... IF`, or its peers are not yet upgraded.
@@ -24,15 +24,15 @@ pub(super) struct Link {
     pub(super) target: Cluster,
     pub(super) request: Request,
     pub(super) claim: Claim,
-    pub(super) label_start: String,
+    pub(super) label_prefix: String,
     /// With `--accounts`: the accounts that the latest `copy_accounts` could not copy.
     pub(super) accounts: Option<Vec<String>>,
     /// The label of the latest snapshot that this process started.
-    pub(super) latest: String,
+    pub(super) latest_label: String,
     is_prepared: bool,
 }
 
-pub(super) struct Checked {
+pub(super) struct CheckedPlan {
     pub(super) plan: Plan,
     identity: String,
     target: Properties,
@@ -41,13 +41,22 @@ pub(super) struct Checked {
 impl Link {
     pub(super) fn new(args: &MigrateArgs, request: Request, source: Cluster, target: Cluster, role: Role) -> Link {
         let mut label_start = args.label.clone().unwrap_or_else(|| format!("migrate_{}", request.database));
-        label_start.truncate(label_start.floor_char_boundary(MAX_LABEL_START_BYTES));
+        label_start.truncate(label_start.floor_char_boundary(MAX_LABEL_PREFIX_BYTES));
         let (claim, accounts) = (Claim::new(role, random_id()), args.accounts.then(Vec::new));
-        Link { source, target, request, claim, label_start, accounts, latest: String::new(), is_prepared: false }
+        Link {
+            source,
+            target,
+            request,
+            claim,
+            label_prefix: label_start,
+            accounts,
+            latest_label: String::new(),
+            is_prepared: false,
+        }
     }
 
     /// Checks both clusters and prints the plan. Changes nothing.
-    pub(super) async fn plan(&mut self) -> Result<Checked> {
+    pub(super) async fn plan(&mut self) -> Result<CheckedPlan> {
         let Link { source, target, request, .. } = self;
         let name = &request.database;
         let (from, to) =
@@ -84,7 +93,7 @@ impl Link {
             Role::Cutover => "verify, make the source read-only, copy and verify the rest, open the target".to_owned(),
         });
         screen::stderr_line(&report::plan_with(&plan, request, &steps));
-        Ok(Checked { plan, identity, target: there })
+        Ok(CheckedPlan { plan, identity, target: there })
     }
 
     /// On the first call, runs the checks of `plan` and makes the target a standby of the source, unless it already is.
@@ -92,7 +101,7 @@ impl Link {
         if self.is_prepared {
             return Ok(());
         }
-        let Checked { plan, identity, target } = self.plan().await.map_err(refusal)?;
+        let CheckedPlan { plan, identity, target } = self.plan().await.map_err(denied_to_invalid)?;
         if !plan.objections.is_empty() {
             return Err(Error::invalid(format!("the migration cannot start: {}", plan.objections.join("; "))));
         }
@@ -113,7 +122,7 @@ impl Link {
     }
 
     pub(super) async fn left_behind(&mut self) -> Vec<String> {
-        let carried = Carried { accounts: self.accounts.clone(), labels: true };
+        let carried = CopiedExtras { accounts: self.accounts.clone(), labels: true };
         left_behind::list(&mut self.source, &mut self.target, &self.request, carried).await
     }
 }

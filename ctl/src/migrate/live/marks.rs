@@ -33,14 +33,14 @@ pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool 
 }
 
 /// The key of the source property that records the job id of the last backup sent to `target`.
-pub(super) fn copied(target: &Properties) -> String {
+pub(super) fn position_key(target: &Properties) -> String {
     format!("cofferctl.copied.{}", get(target, MIGRATION))
 }
 
 /// Whether the source was rolled back to before the last snapshot sent to the standby.
 pub(super) fn was_rolled_back(source: &Properties, target: &Properties) -> bool {
     let number = |text: &str| text.parse::<u64>().unwrap_or(0);
-    number(get(source, &copied(target))) < number(get(target, POSITION))
+    number(get(source, &position_key(target))) < number(get(target, POSITION))
 }
 
 /// A compare-and-set of database properties. An empty value stands for a property that is not set.

@@ -15,7 +15,7 @@ mod recovery_point;
 
 use super::plan::Request;
 use super::report;
-use super::side::{Cluster, refusal};
+use super::side::{Cluster, denied_to_invalid};
 use crate::cli::{MigrateArgs, Output};
 use crate::screen;
 use coffer_stdx::Result;
@@ -34,9 +34,9 @@ pub(super) async fn run(
     let role = if args.cutover { Role::Cutover } else { Role::Follower };
     let mut link = Link::new(args, request, source, target, role);
     if args.dry_run {
-        let plan = link.plan().await.map_err(refusal)?.plan;
+        let plan = link.plan().await.map_err(denied_to_invalid)?.plan;
         if args.output == Output::Json {
-            screen::line(&format!("{:#}", report::plan_json(&plan, &link.request, &link.label_start)));
+            screen::line(&format!("{:#}", report::plan_json(&plan, &link.request, &link.label_prefix)));
         }
         return Ok(if plan.objections.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(2) });
     }

@@ -46,7 +46,7 @@ impl Link {
         wait_until_idle(&mut self.target, &name).await?;
         wait_until_idle(&mut self.source, &name).await?;
         self.check_source(&standby).await?;
-        self.latest = self.new_label(&standby);
+        self.latest_label = self.new_label(&standby);
         let backup = self.back_up().await?;
         let position = backup.number("JobId")?;
         self.record_position(&standby, position).await?;
@@ -57,7 +57,7 @@ impl Link {
         alter(&mut self.target, &name, &change).await?;
         let warnings = [&backup, &restore].map(|row| JobStats::of(row).warnings);
         Ok(Pass {
-            snapshot: self.latest.clone(),
+            snapshot: self.latest_label.clone(),
             seconds: begun.elapsed().as_secs_f64(),
             bytes: backup.number("BytesTotal")?,
             uploaded_bytes: backup.number("NewBytes")?,
@@ -97,7 +97,7 @@ impl Link {
     /// restore, so that any state of the source that has this id also contains the snapshot's rows.
     async fn record_position(&mut self, standby: &Properties, position: u64) -> Result<()> {
         let source = self.check_source(standby).await?;
-        let (name, key) = (&self.request.database, marks::copied(standby));
+        let (name, key) = (&self.request.database, marks::position_key(standby));
         // Take the maximum, so that a delayed write from a superseded process cannot lower the recorded job id.
         let mark = get(&source, &key).parse().unwrap_or(0).max(position).to_string();
         alter(&mut self.source, name, &Change::new(&source, &[&key], &[(&key, &mark)])).await?;
@@ -125,11 +125,11 @@ impl Link {
     }
 
     fn new_label(&self, standby: &Properties) -> String {
-        format!("{}_{}_{}", self.label_start, get(standby, MIGRATION), random_id())
+        format!("{}_{}_{}", self.label_prefix, get(standby, MIGRATION), random_id())
     }
 
     async fn back_up(&mut self) -> Result<Row> {
-        let (name, label, repository) = (&self.request.database, &self.latest, &self.request.repository);
+        let (name, label, repository) = (&self.request.database, &self.latest_label, &self.request.repository);
         let backup =
             format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}` PROPERTIES (\"type\" = \"incremental\")");
         self.source.query(&backup).await?;
@@ -138,7 +138,7 @@ impl Link {
     }
 
     async fn restore(&mut self, standby: &Properties) -> Result<Row> {
-        let (name, label, repository) = (&self.request.database, &self.latest, &self.request.to_repository);
+        let (name, label, repository) = (&self.request.database, &self.latest_label, &self.request.to_repository);
         let switches = ["mirror", "purge_replaced", "reserve_colocate", "reserve_dynamic_partition_enable"];
         let mut properties = database::of(&switches.map(|key| (key, "true")));
         // The first restore replaces tables that predate the migration, so keep those tables in the recycle bin.
@@ -161,7 +161,7 @@ impl Link {
 /// A database runs only one job at a time.
 pub(super) async fn wait_until_idle(cluster: &mut Cluster, database: &str) -> Result<()> {
     let mut told = false;
-    while let Some(job) = cluster.busy(database).await? {
+    while let Some(job) = cluster.running_job(database).await? {
         if !std::mem::replace(&mut told, true) {
             screen::stderr_line(&format!("waiting for {job} at the {}", cluster.role));
         }

@@ -7,7 +7,7 @@ use super::recovery_point::RecoveryPoint;
 use crate::cli::MigrateArgs;
 use crate::migrate::database::{Properties, READ_ONLY, STANDBY, get, is_on};
 use crate::migrate::report;
-use crate::migrate::side::{Cluster, refusal};
+use crate::migrate::side::{Cluster, denied_to_invalid};
 use crate::screen;
 use coffer_stdx::{Error, ErrorKind, Result};
 use jiff::Timestamp;
@@ -26,7 +26,7 @@ pub(in crate::migrate) async fn run(
     dir: &Path,
 ) -> Result<ExitCode> {
     let name = &args.database;
-    let standby = target.properties(name).await.map_err(refusal)?;
+    let standby = target.properties(name).await.map_err(denied_to_invalid)?;
     let is_standby = is_on(&standby, STANDBY);
     if !is_standby && !marks::is_opened(&standby) {
         return Err(Error::invalid(format!("cannot promote {name}: the target has no standby of that name")));
@@ -70,7 +70,7 @@ fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
 async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
     let properties = match inspect(source, name).await {
         Ok(properties) => properties,
-        Err(error) if error.kind() == ErrorKind::Denied => return Err(refusal(error)),
+        Err(error) if error.kind() == ErrorKind::Denied => return Err(denied_to_invalid(error)),
         Err(error) => {
             screen::stderr_line(&format!("the source counts as lost: {error}"));
             return Ok(());

@@ -10,11 +10,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-const FILES_AT_ONCE: usize = 4;
+const CONCURRENT_FILES: usize = 4;
 
 /// A tablet whose files are downloaded and verified. They are removed on drop.
 #[derive(Debug)]
-pub(super) struct Downloaded {
+pub(super) struct DownloadedTablet {
     pub(super) id: u64,
     pub(super) dir: TempDir,
     pub(super) rowsets: Vec<Rowset>,
@@ -26,7 +26,7 @@ pub(super) async fn tablet(
     record: &TabletRecord,
     scratch: &Path,
     bar: &ProgressBar,
-) -> Result<Downloaded> {
+) -> Result<DownloadedTablet> {
     let deletes = record.deletes.iter().map(deletion).collect::<Result<_>>()?;
     let dir = tempfile::tempdir_in(scratch).context(|| format!("create a directory in {}", scratch.display()))?;
     let (mut rowsets, mut blobs) = (Vec::new(), Vec::new());
@@ -42,8 +42,8 @@ pub(super) async fn tablet(
         rowsets.push(Rowset { from, to, rows: rowset.rows, files, emptied: false });
     }
     let downloads = stream::iter(blobs).map(|(file, path)| blob(repository, file, path, bar));
-    downloads.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
-    Ok(Downloaded { id: record.tablet_id, dir, rowsets, deletes })
+    downloads.buffer_unordered(CONCURRENT_FILES).try_collect::<()>().await?;
+    Ok(DownloadedTablet { id: record.tablet_id, dir, rowsets, deletes })
 }
 
 fn deletion(record: &DeleteRecord) -> Result<Deletion> {

@@ -67,7 +67,7 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
     }
     let meta = select(snapshot::meta(repository, &info).await?, &args.tables)?;
     let to = std::path::absolute(&args.to).context(|| format!("--to {}", args.to.display()))?;
-    check_free(&to, &meta)?;
+    check_no_overwrite(&to, &meta)?;
     fsx::create_dir(&to)?;
     let scratch = tempfile::Builder::new().prefix(".export-").tempdir_in(&to);
     let scratch = scratch.context(|| format!("create a directory in {}", to.display()))?;
@@ -76,7 +76,7 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
     let tables: Vec<&TableMeta> = meta.tables.iter().collect();
-    let bar = progress::of_unknown("reading manifests").with_finish(indicatif::ProgressFinish::AndClear);
+    let bar = progress::spinner("reading manifests").with_finish(indicatif::ProgressFinish::AndClear);
     let tablets = match info.content {
         Content::All => Some(Tablets::read(repository, &info, &tables, scratch.path()).await?),
         Content::MetadataOnly => None,
@@ -107,7 +107,7 @@ fn select(mut meta: SnapshotMeta, wanted: &[String]) -> Result<SnapshotMeta> {
     Ok(meta)
 }
 
-fn check_free(to: &Path, meta: &SnapshotMeta) -> Result<()> {
+fn check_no_overwrite(to: &Path, meta: &SnapshotMeta) -> Result<()> {
     let all = meta.tables.iter().map(|table| &table.name).chain(meta.views.iter().map(|view| &view.name));
     match all.map(|name| to.join(names::directory(name))).find(|path| path.symlink_metadata().is_ok()) {
         Some(path) => Err(Error::invalid(format!(
@@ -124,7 +124,7 @@ async fn export_all(exporter: &Exporter<'_>, meta: &SnapshotMeta) -> Vec<Item> {
     let (mut items, mut done, mut stopped) = (Vec::new(), 0_u64, false);
     for table in &meta.tables {
         exporter.bar.set_message(table.name.escape_debug().to_string());
-        progress::at_bytes(exporter.bar, done, total);
+        progress::set_bytes(exporter.bar, done, total);
         let result = if stopped { None } else { Some(exporter.table(table).await) };
         if let Some(Err(error)) = &result {
             stopped = error.kind().is_transient() || error.kind() == ErrorKind::NoSpace;

@@ -1,6 +1,6 @@
 //! Writes the rows of a table's tablets, after deletes and merging, as numbered Parquet files. Does blocking I/O.
 
-use super::download::Downloaded;
+use super::download::DownloadedTablet;
 use coffer_rowset::{Directory, FileWriter, ReadPlan};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Result, fsx};
@@ -30,7 +30,7 @@ pub(super) struct Written {
 pub(super) fn write(
     dir: &Path,
     schema: &Schema,
-    tablets: impl Iterator<Item = Result<Downloaded>>,
+    tablets: impl Iterator<Item = Result<DownloadedTablet>>,
     limit: PartLimit,
 ) -> Result<Written> {
     // Drop the schema's history, so that columns are stored under their current names.
@@ -78,14 +78,14 @@ mod tests {
         Schema { columns: vec![id], model: Model::Duplicate, past: Past::default() }
     }
 
-    fn tablet(id: u64) -> Result<Downloaded> {
+    fn tablet(id: u64) -> Result<DownloadedTablet> {
         let (dir, schema) = (tempfile::tempdir()?, schema());
         let mut rows = BatchBuilder::new(&schema);
         rows.push(0, Some(id.to_string().as_bytes())).unwrap();
         rows.end_row();
         let files = vec![coffer_rowset::write::write_file(dir.path(), &schema, &[rows.finish()?])?];
         let rowsets = vec![Rowset { from: 2, to: 2, rows: 1, files, emptied: false }];
-        Ok(Downloaded { id, dir, rowsets, deletes: Vec::new() })
+        Ok(DownloadedTablet { id, dir, rowsets, deletes: Vec::new() })
     }
 
     #[test]

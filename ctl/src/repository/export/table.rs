@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 
 /// Maximum concurrent tablet downloads. Two more tablets use disk space: one queued and one being converted.
-const TABLETS_AT_ONCE: usize = 3;
+const CONCURRENT_TABLETS: usize = 3;
 const STATEMENT_FILE: &str = "create.sql";
 
 pub(super) struct Exporter<'a> {
@@ -73,7 +73,7 @@ impl Exporter<'_> {
             queue.send(downloaded.context(|| format!("tablet {id} of partition '{}'", partition.name))).await.is_ok()
         });
         // The converter stops at the first error, its own or a download's, which closes the channel.
-        downloads.buffer_unordered(TABLETS_AT_ONCE).all(std::future::ready).await;
+        downloads.buffer_unordered(CONCURRENT_TABLETS).all(std::future::ready).await;
         drop(sender);
         converted.await.map_err(|error| Error::bug(format!("convert the rows: {error}")))?
     }

@@ -56,7 +56,7 @@ fn readable<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 /// The partitions of the job that have no base yet.
-type Open<'a> = BTreeMap<PartitionId, (&'a Table, &'a Partition)>;
+type Unmatched<'a> = BTreeMap<PartitionId, (&'a Table, &'a Partition)>;
 
 impl Base {
     async fn read(repository: &Repository, id: SnapshotId) -> Result<Option<Base>> {
@@ -64,7 +64,7 @@ impl Base {
         Ok(info.map(|info| Base { id, info, same_lineage: false, counterparts: BTreeMap::new() }))
     }
 
-    fn match_ids(&mut self, open: &mut Open<'_>) {
+    fn match_ids(&mut self, open: &mut Unmatched<'_>) {
         for partition in self.info.tables.iter().flat_map(|table| &table.partitions) {
             if open.remove(&PartitionId(partition.id)).is_some() {
                 self.counterparts.insert(PartitionId(partition.id), partition.clone());
@@ -73,7 +73,7 @@ impl Base {
     }
 
     /// Matches partitions by name: a restored partition has new ids, but the same name and files.
-    fn match_names(&mut self, open: &mut Open<'_>) {
+    fn match_names(&mut self, open: &mut Unmatched<'_>) {
         let mut by_name = HashMap::new();
         for table in &self.info.tables {
             by_name.extend(table.partitions.iter().map(|partition| ((&table.name, &partition.name), partition)));
@@ -126,7 +126,7 @@ impl Candidates {
 
     /// Picks each partition's base: its newest backup that still exists, or else a snapshot with matching names.
     pub(crate) async fn choose(&self, repository: &Repository, job: &BackupJob) -> Result<Vec<Base>> {
-        let mut open: Open<'_> = job.loaded_partitions().map(|found| (found.1.id, found)).collect();
+        let mut open: Unmatched<'_> = job.loaded_partitions().map(|found| (found.1.id, found)).collect();
         let mut bases: Vec<Base> = Vec::new();
         // Partitions whose newest backup has been visited. If one still has no base, that backup is gone; try an older
         // one.

@@ -53,7 +53,7 @@ pub async fn estimate(
     }
     let mut calls = Vec::new();
     for (backend, tablets) in assign(job, backends)? {
-        calls.push(ask(state, backends, job, &bases, backend, tablets));
+        calls.push(estimate_on_backend(state, backends, job, &bases, backend, tablets));
     }
     for tablet in try_join_all(calls).await?.into_iter().flatten() {
         if let Some(partition) = partitions.get_mut(&PartitionId(tablet.partition_id)) {
@@ -86,7 +86,7 @@ fn assign(job: &BackupJob, backends: &Backends) -> Result<BTreeMap<BackendId, Ve
     Ok(assigned)
 }
 
-async fn ask(
+async fn estimate_on_backend(
     state: &State,
     backends: &Backends,
     job: &BackupJob,

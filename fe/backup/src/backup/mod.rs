@@ -156,12 +156,12 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
                         batch.push((tablet.id, version));
                     }
                 }
-                Availability::Next => running = true,
+                Availability::AfterTask => running = true,
                 Availability::Soon(at) => {
                     soon = soon.into_iter().chain([at]).min();
                     continue;
                 }
-                Availability::Later(_) | Availability::Not => continue,
+                Availability::Later(_) | Availability::Never => continue,
             }
             missing -= 1;
             asked = true;
@@ -409,7 +409,7 @@ fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.cleaned {
         return actions;
     }
-    let clear = common::stop_others(memory, &mut actions);
+    let clear = common::stop_tasks(memory, &mut actions);
     let released = common::release(memory, facts, &mut actions);
     // Delete objects only after the release has stopped all uploads, or late ones would be missed.
     let mut removed = job.state == BackupState::Finished;

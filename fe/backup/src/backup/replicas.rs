@@ -19,13 +19,13 @@ pub(crate) type Load = BTreeMap<BackendId, usize>;
 pub(crate) enum Availability {
     Now,
     /// Available when the backend's current task ends.
-    Next,
+    AfterTask,
     /// Available at this retry time: the backend is alive and has failed only a few times.
     Soon(u64),
     /// Possibly available at this time: the backend is down or has failed more than `LINK_TRIES` times.
     Later(u64),
     /// Unavailable for this job.
-    Not,
+    Never,
 }
 
 /// Selects replicas. Caches each backend's availability for one plan, because there may be very many tablets.
@@ -44,23 +44,26 @@ pub(crate) fn rotated_replicas(tablet: &Tablet) -> impl Iterator<Item = BackendI
 
 impl<'p> ReplicaSelector<'p> {
     pub(crate) fn new(memory: &'p Memory, facts: &'p Facts) -> ReplicaSelector<'p> {
-        let backends = facts.backends.iter().map(|(backend, health)| (*backend, can(*backend, health, memory, facts)));
+        let backends = facts
+            .backends
+            .iter()
+            .map(|(backend, health)| (*backend, backend_availability(*backend, health, memory, facts)));
         ReplicaSelector { memory, facts, backends: backends.collect() }
     }
 
     pub(crate) fn availability(&self, tablet: TabletId, backend: BackendId) -> Availability {
         if !self.memory.bad.is_empty() && self.memory.bad.contains_key(&(tablet, backend)) {
-            return Availability::Not;
+            return Availability::Never;
         }
-        self.backends.get(&backend).copied().unwrap_or(Availability::Not)
+        self.backends.get(&backend).copied().unwrap_or(Availability::Never)
     }
 
     /// For a tablet with no replica available now: when to retry, or an error if none will become available.
     pub(crate) fn retry_time(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
         let times = rotated_replicas(tablet).filter_map(|backend| match self.availability(tablet.id, backend) {
             Availability::Soon(at) | Availability::Later(at) => Some(at),
-            Availability::Now | Availability::Next => Some(self.facts.now_ms),
-            Availability::Not => None,
+            Availability::Now | Availability::AfterTask => Some(self.facts.now_ms),
+            Availability::Never => None,
         });
         times.min().ok_or_else(|| {
             let cause = rotated_replicas(tablet).last().map(|backend| self.cause(tablet.id, backend));
@@ -83,8 +86,9 @@ impl<'p> ReplicaSelector<'p> {
 
     /// Picks an available replica, preferring unstalled backends, then those with the snapshot, then the least loaded.
     pub(crate) fn choose(&self, tablet: &Tablet, version: u64, load: &Load) -> Choice {
-        let able = rotated_replicas(tablet)
-            .filter(|backend| matches!(self.availability(tablet.id, *backend), Availability::Now | Availability::Next));
+        let able = rotated_replicas(tablet).filter(|backend| {
+            matches!(self.availability(tablet.id, *backend), Availability::Now | Availability::AfterTask)
+        });
         let best = able.min_by_key(|backend| {
             let is_stalled = self.memory.stalled.avoids(*backend, self.facts.now_ms);
             (is_stalled, !self.memory.links.has(tablet.id, *backend), load.get(backend).copied().unwrap_or(0))
@@ -96,19 +100,19 @@ impl<'p> ReplicaSelector<'p> {
     }
 }
 
-fn can(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> Availability {
+fn backend_availability(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> Availability {
     let key = Key::Snapshot(backend);
     match health {
         Health::Up => match memory.readiness(key, facts.now_ms) {
             Readiness::Ready | Readiness::Done => Availability::Now,
-            Readiness::Running => Availability::Next,
+            Readiness::Running => Availability::AfterTask,
             Readiness::After(at) if memory.failures(key) <= LINK_TRIES => Availability::Soon(at),
             Readiness::After(at) => Availability::Later(at),
         },
         Health::Down { for_ms, .. } if *for_ms < GIVE_UP_AFTER_MS => {
             Availability::Later(facts.now_ms + (GIVE_UP_AFTER_MS - for_ms))
         }
-        Health::Down { .. } | Health::Gone => Availability::Not,
+        Health::Down { .. } | Health::Gone => Availability::Never,
     }
 }
 

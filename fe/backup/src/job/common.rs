@@ -65,7 +65,7 @@ pub(crate) fn start_with(
 }
 
 /// Starts each task on its backend. Returns true when all are done.
-pub(crate) fn on_each(
+pub(crate) fn start_all(
     memory: &Memory,
     facts: &Facts,
     tasks: impl IntoIterator<Item = Task>,
@@ -81,7 +81,7 @@ pub(crate) fn on_each(
 
 /// Stops all tasks except cleanup, and returns true once none is left. Running `__meta` and `__info` writes are awaited
 /// instead, because they must not complete after the cleanup has deleted the job's objects.
-pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
+pub(crate) fn stop_tasks(memory: &Memory, actions: &mut Vec<Action>) -> bool {
     let mut clear = true;
     for (key, task) in &memory.tasks {
         match key {
@@ -107,5 +107,5 @@ pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
 pub(crate) fn release(memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) -> bool {
     let there: Vec<BackendId> = facts.backends.keys().copied().filter(|backend| facts.up(*backend)).collect();
     let task = |backend| Task { key: Key::Release(backend), backend: Some(backend), tablets: Vec::new() };
-    on_each(memory, facts, there.into_iter().map(task), actions)
+    start_all(memory, facts, there.into_iter().map(task), actions)
 }

@@ -136,7 +136,7 @@ impl Memory {
         let Some(task) = self.tasks.get_mut(&key).filter(|task| files > task.stored) else { return };
         task.stored = files;
         if let Some(backend) = task.backend {
-            self.stalled.stored(backend);
+            self.stalled.record_progress(backend);
         }
     }
 
@@ -152,7 +152,7 @@ impl Memory {
     pub fn observe(&mut self, event: Event) {
         let Some(task) = self.tasks.get_mut(&event.key) else { return };
         task.running = false;
-        match event.outcome.and_then(|fact| expected(event.key, fact)) {
+        match event.outcome.and_then(|fact| check_result_kind(event.key, fact)) {
             Ok(fact) => self.succeeded(event.key, fact, event.now_ms),
             Err(error) => {
                 task.failures = task.failures.saturating_add(1);
@@ -185,7 +185,7 @@ impl Memory {
             (Key::Upload(part), Fact::Uploaded(manifest)) => {
                 self.uploaded.insert(part, manifest);
                 if let Some(backend) = task.backend {
-                    self.stalled.stored(backend);
+                    self.stalled.record_progress(backend);
                 }
             }
             (Key::Meta, Fact::Meta(name)) => self.meta = Some(name),
@@ -212,7 +212,7 @@ impl Memory {
         self.restored.insert(part, bytes);
         self.again.remove(&part);
         if let Some(backend) = task.backend {
-            self.stalled.stored(backend);
+            self.stalled.record_progress(backend);
         }
         self.done.insert(Key::Download(part));
     }
@@ -274,7 +274,7 @@ impl Memory {
 }
 
 /// Turns a result that this kind of task cannot produce into an error.
-fn expected(key: Key, fact: Fact) -> Result<Fact, Error> {
+fn check_result_kind(key: Key, fact: Fact) -> Result<Fact, Error> {
     let fits = match key {
         Key::Snapshot(_) => matches!(fact, Fact::Made { .. }),
         Key::Upload(_) => matches!(fact, Fact::Uploaded(_)),

@@ -47,7 +47,7 @@ impl StalledBackends {
     }
 
     /// Records transfer progress on a backend, which clears its failures.
-    pub(crate) fn stored(&mut self, backend: BackendId) {
+    pub(crate) fn record_progress(&mut self, backend: BackendId) {
         self.0.remove(&backend);
     }
 
@@ -90,7 +90,7 @@ mod tests {
         assert!(!stalled.avoids(B, STALLED_AFTER_MS + 1 + AVOIDED_MS));
         let words = "backend 1 could not write to the repository for 10 minutes: refused";
         assert_eq!(stalled.warnings().collect::<Vec<_>>(), [words]);
-        stalled.stored(B);
+        stalled.record_progress(B);
         assert!(!stalled.is_suspect(B, 2 * STALLED_AFTER_MS));
         stalled.failed(B, &error, 2 * STALLED_AFTER_MS);
         assert!(!stalled.avoids(B, 2 * STALLED_AFTER_MS));

@@ -76,7 +76,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
              create a separate one, set the property {REMOTE_NAME}"
         ),
     };
-    let mut warnings = misspelt(&wanted.location, &wanted.properties);
+    let mut warnings = unused_property_warnings(&wanted.location, &wanted.properties);
     warnings.extend(nested.into_iter().chain(key_file_warning(&wanted.properties, &credential)));
     let new = NewRepository {
         name: wanted.name.clone(),
@@ -242,7 +242,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         let others: Vec<String> = others.filter(|other| !properties.contains_key(*other)).cloned().collect();
         properties.extend(others.into_iter().map(|other| (other, String::new())));
     }
-    let mut warnings = misspelt(&repository.location, &properties);
+    let mut warnings = unused_property_warnings(&repository.location, &properties);
     warnings.extend(key_file_warning(&properties, &credential));
     let rekeys = !matches!(credential, Credential::None);
     if rekeys {
@@ -284,7 +284,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
 }
 
 /// Warnings for properties that are accepted but have no effect, such as misspelt ones.
-fn misspelt(location: &str, properties: &Properties) -> Vec<String> {
+fn unused_property_warnings(location: &str, properties: &Properties) -> Vec<String> {
     let given = properties.iter().filter(|(_, value)| !value.is_empty());
     if !location.starts_with("hdfs:") {
         let ignored = given.filter(|(name, _)| s3::is_ignored(name));
@@ -455,11 +455,14 @@ mod tests {
     fn misspelt_properties_of_hdfs_get_a_warning() {
         let properties = [("dfs.replicaton", "1"), ("dfs.replication", "1"), ("fs.defaultfs", ""), ("username", "dfs")];
         let properties = properties.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let warnings = misspelt("hdfs://n/p", &properties);
+        let warnings = unused_property_warnings("hdfs://n/p", &properties);
         assert_eq!(warnings, ["property dfs.replicaton has no effect: did you mean dfs.replication?"]);
-        assert!(misspelt("s3://b/p", &properties).is_empty());
+        assert!(unused_property_warnings("s3://b/p", &properties).is_empty());
         let tuning = Properties::from([("AWS_MAX_CONNECTIONS".to_owned(), "9".to_owned())]);
-        assert_eq!(misspelt("s3://b/p", &tuning), ["property AWS_MAX_CONNECTIONS has no effect in Coffer"]);
+        assert_eq!(
+            unused_property_warnings("s3://b/p", &tuning),
+            ["property AWS_MAX_CONNECTIONS has no effect in Coffer"]
+        );
     }
 
     #[test]

@@ -181,7 +181,7 @@ fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.cleaned {
         return actions;
     }
-    let clear = common::stop_others(memory, &mut actions);
+    let clear = common::stop_tasks(memory, &mut actions);
     let purge_at = on_leader_clock(job.times.finished, facts) + PURGE_AFTER_MS;
     if !job.purged.is_empty() && facts.now_ms < purge_at {
         actions.push(Action::WakeAt(purge_at));

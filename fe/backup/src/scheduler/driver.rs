@@ -59,7 +59,7 @@ async fn lead(context: &Context, board: &ProgressBoard, shutdown: &Shutdown) {
         driven.retain(|_, driver| !driver.is_finished());
         for job in context.meta.view(open_jobs) {
             driven.entry(job).or_insert_with(|| {
-                drive_one(Runner::new(context.clone(), board.clone()), job, token.clone(), shutdown)
+                spawn_driver(Runner::new(context.clone(), board.clone()), job, token.clone(), shutdown)
             });
         }
         tokio::select! {
@@ -77,7 +77,12 @@ async fn sleep_until(at_ms: Option<u64>) {
     }
 }
 
-fn drive_one(runner: Runner, job: JobId, token: CancellationToken, shutdown: &Shutdown) -> tokio::task::JoinHandle<()> {
+fn spawn_driver(
+    runner: Runner,
+    job: JobId,
+    token: CancellationToken,
+    shutdown: &Shutdown,
+) -> tokio::task::JoinHandle<()> {
     let board = runner.board.clone();
     let driver = Driver::new(runner, job);
     shutdown.spawn(async move {
@@ -179,14 +184,14 @@ impl Driver {
         let mut applied = self.runner.context.meta.applied();
         let mut changes = self.runner.context.backends.changes();
         loop {
-            self.held(failpoint::BEFORE).await;
+            self.pause_at_failpoint(failpoint::BEFORE).await;
             applied.borrow_and_update();
             changes.borrow_and_update();
             let facts = self.facts();
             self.record_progress(&facts);
             let Some((actions, seen)) = self.plan(&facts) else { return };
             let Some(wake_ms) = self.execute(actions, seen).await else { continue };
-            self.held(failpoint::BEGUN).await;
+            self.pause_at_failpoint(failpoint::BEGUN).await;
             let (meta, job) = (self.runner.context.meta.clone(), self.job);
             let moved_on = move || meta.view(|state| stamp(state, job)) != Some(seen);
             let sleep = Duration::from_millis(wake_ms.saturating_sub(self.runner.clock.now_ms()));
@@ -204,7 +209,7 @@ impl Driver {
         }
     }
 
-    async fn held(&self, when: &str) {
+    async fn pause_at_failpoint(&self, when: &str) {
         let (meta, job) = (&self.runner.context.meta, self.job);
         failpoint::wait(&self.runner.context.config.job_hold_dir, when, || {
             meta.view(|state| state.job(job).map(JobRef::state_name))

@@ -111,7 +111,7 @@ impl Reader<'_> {
 
 impl Index {
     /// Adds to `work` the `names` of the parts that list its tablets, and cached records of tablets without a peer.
-    pub(crate) fn describe(&self, names: &[String], work: &mut v1::DownloadTablets) -> Result<()> {
+    pub(crate) fn fill_task(&self, names: &[String], work: &mut v1::DownloadTablets) -> Result<()> {
         let (mut parts, mut room) = (BTreeSet::new(), TASK_RECORD_BYTES);
         for tablet in &mut work.tablets {
             let source = tablet.source_tablet_id;
@@ -149,10 +149,10 @@ mod tests {
         let names = ["m0", "m1", "m2"].map(str::to_owned);
         let mut work = task(&[1, 2, 3, 4]);
         work.tablets[0].peer = "be:1".to_owned();
-        index.describe(&names, &mut work).unwrap();
+        index.fill_task(&names, &mut work).unwrap();
         assert_eq!(has_records(&work), [false, true, true, false]);
         assert_eq!(work.manifests, ["m0", "m2"]);
-        assert!(index.describe(&names, &mut task(&[9])).unwrap_err().message().contains("tablet 9"));
+        assert!(index.fill_task(&names, &mut task(&[9])).unwrap_err().message().contains("tablet 9"));
     }
 
     /// A repository whose snapshot has `parts` manifest parts; part N lists tablet N.
@@ -184,7 +184,7 @@ mod tests {
         contents.index(&job, &id, async { Ok(repository) }).await.unwrap();
         let index = contents.index(&job, &id, down()).await.unwrap();
         let mut work = task(&[7, 5]);
-        index.describe(&job.manifests, &mut work).unwrap();
+        index.fill_task(&job.manifests, &mut work).unwrap();
         assert_eq!(work.manifests, [job.manifests[5].clone(), job.manifests[7].clone()]);
         assert_eq!((has_records(&work), index.tablets.len()), (vec![true, true], 4));
     }
@@ -195,7 +195,7 @@ mod tests {
         let (repository, names) = repository(snapshot, 3).await;
         let reader = Reader { repository, snapshot, wanted: [1, 2].into(), room: 3.into() };
         let mut work = task(&[1, 2]);
-        reader.read(&names).await.unwrap().describe(&names, &mut work).unwrap();
+        reader.read(&names).await.unwrap().fill_task(&names, &mut work).unwrap();
         assert_eq!((has_records(&work).iter().filter(|has| **has).count(), work.manifests.len()), (1, 2));
     }
 }

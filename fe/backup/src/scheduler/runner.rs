@@ -97,7 +97,7 @@ impl Runner {
             }
             (Key::Meta, _) => with_timeout(self.write_meta(job)).await.map(Fact::Meta),
             // With S3 Object Lock the commit makes two requests per pack, so only the job's timeout bounds it.
-            (Key::Info, _) if self.locks(job) => self.write_info(job).await.map(|()| Fact::Done),
+            (Key::Info, _) if self.uses_object_lock(job) => self.write_info(job).await.map(|()| Fact::Done),
             (Key::Info, _) => with_timeout(self.write_info(job)).await.map(|_| Fact::Done),
             (Key::Leftovers, _) => with_timeout(self.remove_leftovers(job)).await.map(|()| Fact::Done),
             (Key::Inventory(from), _) => self.inventory(job, from).await,
@@ -119,7 +119,7 @@ impl Runner {
         })
     }
 
-    fn locks(&self, job: JobId) -> bool {
+    fn uses_object_lock(&self, job: JobId) -> bool {
         self.properties(job).is_some_and(|properties| properties.contains_key(protection::LOCK_RETENTION))
     }
 

@@ -103,7 +103,7 @@ impl Brokers {
     }
 
     /// The (upload, download) activity under rate limit `key` of the live brokers in group `name` and of `address`.
-    pub(super) fn work(&self, name: &str, address: &str, key: &str) -> (Activity, Activity) {
+    pub(super) fn activity(&self, name: &str, address: &str, key: &str) -> (Activity, Activity) {
         let first = (name.to_owned(), String::new());
         let known = self.known();
         let of_name = known.range(first..).take_while(|((of, _), _)| of == name);
@@ -187,10 +187,10 @@ mod tests {
             brokers.pinged(name, address, said);
         }
         let work = |all, at_work, asker| Activity { all, at_work, asker };
-        assert_eq!(brokers.work("b", "busy:1", "k"), (work(3, 1, true), work(3, 1, false)));
-        assert_eq!(brokers.work("b", "reads:1", "k"), (work(3, 1, false), work(3, 1, true)));
+        assert_eq!(brokers.activity("b", "busy:1", "k"), (work(3, 1, true), work(3, 1, false)));
+        assert_eq!(brokers.activity("b", "reads:1", "k"), (work(3, 1, false), work(3, 1, true)));
         // A broker that has not been pinged yet counts as idle.
-        assert_eq!(brokers.work("b", "new:1", "k"), (work(4, 1, false), work(4, 1, false)));
-        assert_eq!(brokers.work("x", "new:1", "k"), (work(1, 0, false), work(1, 0, false)));
+        assert_eq!(brokers.activity("b", "new:1", "k"), (work(4, 1, false), work(4, 1, false)));
+        assert_eq!(brokers.activity("x", "new:1", "k"), (work(1, 0, false), work(1, 0, false)));
     }
 }

@@ -98,7 +98,7 @@ impl Hub {
         address: &str,
     ) -> Option<v1::RateLimit> {
         let (general, limits) = (self.limit(state, repository)?, repository.limits?);
-        let (up, down) = self.brokers.work(name, address, &general.key);
+        let (up, down) = self.brokers.activity(name, address, &general.key);
         let share = RateLimits { upload: up.share(limits.upload), download: down.share(limits.download) };
         Some(self.rates.announce_to(address, &general, share))
     }

@@ -262,17 +262,17 @@ impl Backends {
             let timeout = match self.hub.registry.presence(backend) {
                 Presence::Up => Duration::MAX,
                 Presence::Down { since } => DEAD_AFTER.saturating_sub(since),
-                Presence::Unknown => return Err(self.away(backend)),
+                Presence::Unknown => return Err(self.not_alive_error(backend)),
             };
             tokio::select! {
                 () = handle.changed() => (),
                 _ = changes.changed() => (),
-                () = sleep(timeout) => return Err(self.away(backend)),
+                () = sleep(timeout) => return Err(self.not_alive_error(backend)),
             }
         }
     }
 
-    fn away(&self, backend: BackendId) -> Error {
+    fn not_alive_error(&self, backend: BackendId) -> Error {
         match self.hub.registry.status(backend) {
             Some(status) => {
                 let why = if status.alive { status.disk_faults() } else { status.error };

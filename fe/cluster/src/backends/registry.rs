@@ -116,13 +116,13 @@ impl BackendEntry {
 pub struct Registry {
     known: Mutex<BTreeMap<BackendId, BackendEntry>>,
     changes: watch::Sender<u64>,
-    reported: Mutex<Reported>,
+    reported: Mutex<PendingReports>,
     report_arrived: Notify,
 }
 
 /// Tablet and job reports from backends that `reconcile` has not processed yet.
 #[derive(Debug, Default)]
-struct Reported {
+struct PendingReports {
     tablets: BTreeSet<BackendId>,
     jobs: BTreeMap<BackendId, Vec<JobId>>,
 }
@@ -144,7 +144,7 @@ impl Registry {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn reported(&self) -> MutexGuard<'_, Reported> {
+    fn reported(&self) -> MutexGuard<'_, PendingReports> {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -11,11 +11,11 @@ pub(super) type ReplicaKey = (TabletId, BackendId);
 /// The replicas that are being copied to or dropped.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaLocks {
-    places: Mutex<Marks>,
+    places: Mutex<LockTable>,
 }
 
 #[derive(Debug, Default)]
-struct Marks {
+struct LockTable {
     kept: HashMap<ReplicaKey, u32>,
     dropping: HashSet<ReplicaKey>,
 }
@@ -28,7 +28,7 @@ pub struct CopyGuard {
 }
 
 impl ReplicaLocks {
-    fn marks(&self) -> MutexGuard<'_, Marks> {
+    fn marks(&self) -> MutexGuard<'_, LockTable> {
         // Poisoning is harmless: nothing panics under the lock.
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }

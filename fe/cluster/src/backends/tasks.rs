@@ -85,7 +85,7 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.tasks.leave(self.backend, &self.id, self.serial);
+        self.tasks.release_handle(self.backend, &self.id, self.serial);
     }
 }
 
@@ -145,7 +145,7 @@ impl Tasks {
         Ok(Handle { tasks: self.clone(), backend, id, serial, state })
     }
 
-    fn leave(&self, backend: BackendId, id: &str, serial: u64) {
+    fn release_handle(&self, backend: BackendId, id: &str, serial: u64) {
         let mut inner = self.inner();
         let Some(queue) = inner.queues.get_mut(&backend) else { return };
         let Some(pending) = queue.pending.get_mut(id).filter(|pending| pending.serial == serial) else { return };

@@ -94,18 +94,18 @@ impl Grants {
             Scope::Global => {
                 left(&mut self.global);
             }
-            Scope::Database(_) => self.databases.retain(|name, held| !is(scope, name, None) || left(held)),
+            Scope::Database(_) => self.databases.retain(|name, held| !scope_matches(scope, name, None) || left(held)),
             Scope::Table(_, _) => self.tables.retain(|database, tables| {
-                tables.retain(|table, held| !is(scope, database, Some(table)) || left(held));
+                tables.retain(|table, held| !scope_matches(scope, database, Some(table)) || left(held));
                 !tables.is_empty()
             }),
-            Scope::Resource(_) => self.resources.retain(|name, held| !is(scope, name, None) || left(held)),
+            Scope::Resource(_) => self.resources.retain(|name, held| !scope_matches(scope, name, None) || left(held)),
         }
         true
     }
 }
 
-fn is(scope: &Scope, name: &str, table: Option<&str>) -> bool {
+fn scope_matches(scope: &Scope, name: &str, table: Option<&str>) -> bool {
     match scope {
         Scope::Global => false,
         Scope::Database(known) | Scope::Resource(known) => known == name,

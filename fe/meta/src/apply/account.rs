@@ -106,7 +106,7 @@ fn create_role(state: &mut State, role: &str) -> Result<Outcome> {
 }
 
 fn drop_role(state: &mut State, role: &str) -> Result<Outcome> {
-    changeable(role, "DROP ROLE")?;
+    check_not_built_in(role, "DROP ROLE")?;
     if state.roles.remove(role).is_none() {
         return Err(unknown("DROP ROLE", &format!("'{role}'")));
     }
@@ -116,7 +116,7 @@ fn drop_role(state: &mut State, role: &str) -> Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-fn changeable(role: &str, operation: &str) -> Result<()> {
+fn check_not_built_in(role: &str, operation: &str) -> Result<()> {
     match built_in_role(role) {
         Some(_) => Err(account_failed(ErrorKind::Denied, operation, &format!("'{role}'"), "this role is built in")),
         None => Ok(()),
@@ -127,7 +127,7 @@ fn grants<'a>(state: &'a mut State, grantee: &Grantee, operation: &str) -> Resul
     match grantee {
         Grantee::User(name) => user(state, name, operation).map(|user| &mut user.grants),
         Grantee::Role(role) => {
-            changeable(role, operation)?;
+            check_not_built_in(role, operation)?;
             let found = state.roles.get_mut(role).ok_or_else(|| unknown(operation, &format!("role '{role}'")))?;
             Ok(&mut found.grants)
         }

@@ -30,7 +30,7 @@ pub(super) fn set_database(state: &mut State, db: DbId, properties: &BTreeMap<St
 }
 
 pub(super) fn drop_database(state: &mut State, db: DbId) -> Result<Outcome> {
-    free_of_jobs(state, known_database(state, db)?)?;
+    check_no_running_job(state, known_database(state, db)?)?;
     state.databases.remove(&db);
     erase_recycled_children(state, db, None);
     state.transactions.retain(|_, transaction| transaction.db != db);
@@ -49,7 +49,7 @@ fn erase_recycled_children(state: &mut State, db: DbId, table: Option<TableId>) 
     }
 }
 
-pub(super) fn free_of_jobs(state: &State, database: &Database) -> Result<()> {
+pub(super) fn check_no_running_job(state: &State, database: &Database) -> Result<()> {
     match state.running_job(database.id) {
         Some(job) => Err(Error::conflict(format!(
             "database '{}' is in use by job {} with label {}; wait for it or cancel it",
@@ -64,7 +64,7 @@ pub(super) fn create_table(state: &mut State, new: &NewTable) -> Result<Outcome>
     if database.has(&new.name) {
         return Err(error::table_exists(&new.name));
     }
-    free_name(state, new.db, &new.name)?;
+    check_name_not_restoring(state, new.db, &new.name)?;
     if database.tables.len() >= limits::MAX_TABLES_PER_DATABASE {
         let most = limits::MAX_TABLES_PER_DATABASE;
         return Err(Error::limit(format!("database '{}' has {most} tables, which is the limit", database.name)));
@@ -97,7 +97,7 @@ pub(super) fn create_table(state: &mut State, new: &NewTable) -> Result<Outcome>
 
 pub(super) fn drop_table(state: &mut State, db: DbId, table: TableId) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_to_drop(state, known)?;
+    check_droppable(state, known)?;
     known_database_mut(state, db)?.tables.remove(&table);
     erase_recycled_children(state, db, Some(table));
     Ok(Outcome::Done)
@@ -112,7 +112,7 @@ pub(super) fn truncate(
     now_ms: u64,
 ) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     for (partition, placement) in partitions {
         let old = known.partitions.get(partition).ok_or_else(|| {
             Error::conflict(format!("partition {partition} of table '{}' is gone; try again", known.name))
@@ -151,7 +151,7 @@ pub(super) fn set_properties(
     if let Some((_, known)) =
         state.table_by_id(db, table).filter(|_| state.rules >= feature_version::GUARDED_PROPERTIES)
     {
-        free_of_restore(state, known)?;
+        check_not_restoring(state, known)?;
     }
     let known = known_table_mut(state, db, table)?;
     let mut merged = known.properties.clone();
@@ -208,7 +208,7 @@ pub(super) fn check_placement(state: &State, placement: &Placement) -> Result<()
 }
 
 /// Reject a change to a table that a restore will change or drop.
-pub(super) fn free_of_restore(state: &State, table: &Table) -> Result<()> {
+pub(super) fn check_not_restoring(state: &State, table: &Table) -> Result<()> {
     let state_of = format!("Table[{}]'s state(RESTORE) is not NORMAL. Do not allow doing ALTER ops", table.name);
     let mut running = state.restores.values().filter(|job| !job.state.is_over());
     if state.rules >= feature_version::GUARDED_CLEANING
@@ -219,14 +219,18 @@ pub(super) fn free_of_restore(state: &State, table: &Table) -> Result<()> {
             job.id, job.label
         )));
     }
-    not_restored(state, table, &state_of)
+    check_not_restore_target(state, table, &state_of)
 }
 
-pub(super) fn free_to_drop(state: &State, table: &Table) -> Result<()> {
-    not_restored(state, table, &format!("The table [{}]'s state is RESTORE, it cannot be dropped", table.name))
+pub(super) fn check_droppable(state: &State, table: &Table) -> Result<()> {
+    check_not_restore_target(
+        state,
+        table,
+        &format!("The table [{}]'s state is RESTORE, it cannot be dropped", table.name),
+    )
 }
 
-fn not_restored(state: &State, table: &Table, what: &str) -> Result<()> {
+fn check_not_restore_target(state: &State, table: &Table, what: &str) -> Result<()> {
     match state.restore_into(table.id) {
         Some(job) => Err(Error::conflict(format!(
             "{what}: it is being restored by job {} with label {}; wait for it or cancel it",
@@ -237,7 +241,7 @@ fn not_restored(state: &State, table: &Table, what: &str) -> Result<()> {
 }
 
 /// Reject a table name that a running restore will create.
-pub(super) fn free_name(state: &State, db: DbId, name: &str) -> Result<()> {
+pub(super) fn check_name_not_restoring(state: &State, db: DbId, name: &str) -> Result<()> {
     match state.restore_creating(db, name) {
         Some(job) => Err(Error::conflict(format!(
             "Table name[{name}] is already used (in restoring): it is being created by restore job {} with label {}; wait for \

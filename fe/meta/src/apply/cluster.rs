@@ -72,7 +72,7 @@ pub(super) fn drop_brokers(state: &mut State, name: &str, addresses: &[String]) 
         return Err(Error::not_found(format!("Broker({address}) has not in brokers.")));
     }
     if addresses.is_empty() {
-        in_use_by(state, name)?;
+        check_broker_unused(state, name)?;
         state.brokers.remove(name);
     } else {
         group.addresses.retain(|address| !addresses.contains(address));
@@ -80,7 +80,7 @@ pub(super) fn drop_brokers(state: &mut State, name: &str, addresses: &[String]) 
     Ok(Outcome::Done)
 }
 
-fn in_use_by(state: &State, broker: &str) -> Result<()> {
+fn check_broker_unused(state: &State, broker: &str) -> Result<()> {
     let user = state.repositories.values().find(|one| one.access == Access::Broker(broker.to_owned()));
     match user.and_then(|repository| state.running_job_on(repository.id).map(|job| (repository, job))) {
         Some((repository, job)) => Err(Error::conflict(format!(

@@ -1,7 +1,7 @@
 //! Applies ALTER TABLE changes to columns, indexes and comments, and REPLACE WITH TABLE.
 
-use super::catalog::{free_of_restore, known_database, known_table, known_table_mut, set_properties};
-use super::partition::take_name;
+use super::catalog::{check_not_restoring, known_database, known_table, known_table_mut, set_properties};
+use super::partition::set_table_name;
 use super::recycle_bin;
 use crate::catalog::table::Table;
 use crate::command::Outcome;
@@ -15,7 +15,7 @@ use coffer_table::Schema;
 pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome> {
     let place = (change.db, change.table);
     let known = known_table(state, place.0, place.1)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     let before = &known.schema;
     if before.past.seen() != change.seen {
         return Err(Error::conflict(format!("table '{}' was changed concurrently; try again", known.name)));
@@ -37,7 +37,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
         past.changes += 1;
     }
     if past.retired.len() > before.past.retired.len() {
-        free_of_backup(state, known)?;
+        check_not_backing_up(state, known)?;
     }
     schema.past = past;
     set_properties(state, change.db, change.table, &change.properties)?;
@@ -50,7 +50,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
 }
 
 /// Reject dropping columns during a backup: compaction would omit columns that the backup still needs.
-fn free_of_backup(state: &State, table: &Table) -> Result<()> {
+fn check_not_backing_up(state: &State, table: &Table) -> Result<()> {
     let mut running = state.backups.values().filter(|job| !job.state.is_over() && !job.metadata_only);
     match running.find(|job| job.tables.iter().any(|pinned| pinned.id == table.id)) {
         Some(job) => Err(Error::conflict(format!(
@@ -72,8 +72,8 @@ pub(super) fn replace(
     now_ms: u64,
 ) -> Result<Outcome> {
     let (old, new) = (known_table(state, db, table)?, known_table(state, db, with)?);
-    free_of_restore(state, old)?;
-    free_of_restore(state, new)?;
+    check_not_restoring(state, old)?;
+    check_not_restoring(state, new)?;
     if table == with {
         return Err(Error::invalid("Table name is same as the one it replaces"));
     }
@@ -81,9 +81,9 @@ pub(super) fn replace(
     if !swap {
         recycle_bin::recycle_table(state, db, table, now_ms)?;
     }
-    take_name(known_table_mut(state, db, with)?, &names.0);
+    set_table_name(known_table_mut(state, db, with)?, &names.0);
     if swap {
-        take_name(known_table_mut(state, db, table)?, &names.1);
+        set_table_name(known_table_mut(state, db, table)?, &names.1);
     }
     known_database(state, db).map(|_| Outcome::Done)
 }

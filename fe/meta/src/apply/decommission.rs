@@ -45,12 +45,12 @@ fn unknown_backend(backend: BackendId) -> Error {
 }
 
 fn swap(state: &mut State, swaps: &[ReplicaSwap], together: bool) -> Result<Outcome> {
-    let busy = Busy::of(state);
-    if together && !swaps.iter().all(|swap| fits(state, swap, &busy).is_some()) {
+    let busy = LoadingTables::of(state);
+    if together && !swaps.iter().all(|swap| check_swap(state, swap, &busy).is_some()) {
         return Ok(Outcome::Done);
     }
     for swap in swaps {
-        let Some(place) = fits(state, swap, &busy) else { continue };
+        let Some(place) = check_swap(state, swap, &busy) else { continue };
         let Some(partition) = partition_mut(state, place, swap) else { continue };
         let Some(tablet) = partition.tablets.iter_mut().find(|tablet| tablet.id == swap.tablet) else { continue };
         if swap.adds() {
@@ -64,16 +64,16 @@ fn swap(state: &mut State, swaps: &[ReplicaSwap], together: bool) -> Result<Outc
 }
 
 /// Tables with loads in progress.
-struct Busy {
+struct LoadingTables {
     /// Tables with open transactions.
     open: BTreeSet<TableId>,
     /// Tables with open or unpublished transactions.
     unsettled: BTreeSet<TableId>,
 }
 
-impl Busy {
-    fn of(state: &State) -> Busy {
-        let mut busy = Busy { open: BTreeSet::new(), unsettled: BTreeSet::new() };
+impl LoadingTables {
+    fn of(state: &State) -> LoadingTables {
+        let mut busy = LoadingTables { open: BTreeSet::new(), unsettled: BTreeSet::new() };
         for transaction in state.transactions.values().filter(|transaction| !transaction.state.is_over()) {
             busy.unsettled.insert(transaction.table);
             if transaction.state.is_open() {
@@ -86,13 +86,13 @@ impl Busy {
 
 /// A partition's location: a database or a recycle bin entry.
 #[derive(Debug, Clone, Copy)]
-enum Place {
+enum PartitionLocation {
     Table(DbId),
     Bin(u64),
 }
 
 /// Check whether `swap` is safe to apply now. If so, returns the location of its partition.
-fn fits(state: &State, swap: &ReplicaSwap, busy: &Busy) -> Option<Place> {
+fn check_swap(state: &State, swap: &ReplicaSwap, busy: &LoadingTables) -> Option<PartitionLocation> {
     let leaves = swap.adds() || swap.lost || state.backends.get(&swap.from)?.decommissioned;
     let stays = !state.backends.get(&swap.to)?.decommissioned;
     let busy = if swap.lost { &busy.open } else { &busy.unsettled };
@@ -101,7 +101,7 @@ fn fits(state: &State, swap: &ReplicaSwap, busy: &Busy) -> Option<Place> {
     }
     let (place, partition) = find(state, swap)?;
     let tablet = partition.tablets.iter().find(|tablet| tablet.id == swap.tablet)?;
-    let settled = swap.lost || matches!(place, Place::Bin(_)) || partition.visible_version == swap.version;
+    let settled = swap.lost || matches!(place, PartitionLocation::Bin(_)) || partition.visible_version == swap.version;
     let current = settled && partition.committed_version == swap.version;
     let wanted = match swap.adds() {
         true => partition.lacks_replicas(tablet),
@@ -110,10 +110,10 @@ fn fits(state: &State, swap: &ReplicaSwap, busy: &Busy) -> Option<Place> {
     (current && wanted && !tablet.replicas.contains(&swap.to)).then_some(place)
 }
 
-fn find<'a>(state: &'a State, swap: &ReplicaSwap) -> Option<(Place, &'a Partition)> {
+fn find<'a>(state: &'a State, swap: &ReplicaSwap) -> Option<(PartitionLocation, &'a Partition)> {
     let live = state.databases.values().find_map(|database| {
         let partition = database.tables.get(&swap.table)?.partitions.get(&swap.partition)?;
-        Some((Place::Table(database.id), partition))
+        Some((PartitionLocation::Table(database.id), partition))
     });
     live.or_else(|| {
         state.bin.iter().find_map(|(key, entry)| {
@@ -123,15 +123,15 @@ fn find<'a>(state: &'a State, swap: &ReplicaSwap) -> Option<(Place, &'a Partitio
                 Dropped::Partition { partition, .. } if partition.id == swap.partition => partition,
                 Dropped::Table { .. } | Dropped::Partition { .. } | Dropped::View { .. } => return None,
             };
-            Some((Place::Bin(*key), partition))
+            Some((PartitionLocation::Bin(*key), partition))
         })
     })
 }
 
-fn partition_mut<'a>(state: &'a mut State, place: Place, swap: &ReplicaSwap) -> Option<&'a mut Partition> {
+fn partition_mut<'a>(state: &'a mut State, place: PartitionLocation, swap: &ReplicaSwap) -> Option<&'a mut Partition> {
     let tables = match place {
-        Place::Table(db) => &mut state.databases.get_mut(&db)?.tables,
-        Place::Bin(key) => match &mut state.bin.get_mut(&key)?.what {
+        PartitionLocation::Table(db) => &mut state.databases.get_mut(&db)?.tables,
+        PartitionLocation::Bin(key) => match &mut state.bin.get_mut(&key)?.what {
             Dropped::Database(database) => &mut database.tables,
             Dropped::Table { table, .. } => return table.partitions.get_mut(&swap.partition),
             Dropped::Partition { partition, .. } => return Some(partition),

@@ -143,7 +143,7 @@ pub(super) fn advance_backup(
     now_ms: u64,
 ) -> Result<Outcome> {
     let job = backup_mut(state, id)?;
-    in_state(id, job.state.name(), from)?;
+    check_state(id, job.state.name(), from)?;
     let (at, next) = (job.state.step(), to.step());
     // These two states may repeat, because losing a backend changes the snapshot locations or the upload tasks.
     let replan = at == next && matches!(to, BackupState::UploadSnapshot { .. } | BackupState::Uploading { .. });
@@ -312,7 +312,7 @@ pub(super) fn keep_newest(state: &mut State, count: usize, matches: impl Fn(JobR
 }
 
 /// Fail unless the job's state `is` equals `expected`. This rejects commands based on an outdated view of the job.
-pub(super) fn in_state(id: JobId, is: &str, expected: &str) -> Result<()> {
+pub(super) fn check_state(id: JobId, is: &str, expected: &str) -> Result<()> {
     if is == expected { Ok(()) } else { Err(Error::conflict(format!("job {id} is {is}, not {expected}"))) }
 }
 

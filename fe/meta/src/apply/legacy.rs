@@ -5,16 +5,16 @@ use crate::catalog::table::{Partition, Table};
 use crate::error::{Error, Result};
 
 /// Maximum number of entries with the same kind, parent and name.
-const NAMESAKES: usize = 3;
+const MAX_SAME_NAME_ENTRIES: usize = 3;
 
 /// The ids to evict to make room for a new same-named entry. `by_age` has `(drop time, id)` pairs, oldest first.
-pub(super) fn pushed_out(by_age: &[(u64, u64)]) -> Vec<u64> {
-    let extra = (by_age.len() + 1).saturating_sub(NAMESAKES);
+pub(super) fn evicted(by_age: &[(u64, u64)]) -> Vec<u64> {
+    let extra = (by_age.len() + 1).saturating_sub(MAX_SAME_NAME_ENTRIES);
     by_age[..extra].iter().map(|(_, id)| *id).collect()
 }
 
 /// Reject swapping a table's partition with a recycled one while a committed load is not yet visible.
-pub(super) fn free_of_loads(table: &Table) -> Result<()> {
+pub(super) fn check_no_unpublished_load(table: &Table) -> Result<()> {
     if table.partitions.values().all(Partition::is_settled) {
         return Ok(());
     }

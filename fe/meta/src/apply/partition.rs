@@ -1,7 +1,8 @@
 //! ALTER TABLE: adds and drops partitions, and renames objects.
 
 use super::catalog::{
-    check_placement, free_name, free_of_restore, known_database, known_table, known_table_mut, make_partition,
+    check_name_not_restoring, check_not_restoring, check_placement, known_database, known_table, known_table_mut,
+    make_partition,
 };
 use super::{recycle_bin, view};
 use crate::catalog::job::RestoreJob;
@@ -22,7 +23,7 @@ pub(super) fn add(
     now_ms: u64,
 ) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if known.partition_columns.is_empty() {
         return Err(Error::invalid("Only support adding partition to range and list partitioned table"));
     }
@@ -75,7 +76,7 @@ pub(super) fn drop(
     recycle_ms: Option<u64>,
 ) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if known.partition_columns.is_empty() {
         return Err(Error::invalid(format!("Alter table [{}] failed. Not a partitioned table", known.name)));
     }
@@ -94,20 +95,20 @@ pub(super) fn drop(
 
 pub(super) fn rename_table(state: &mut State, db: DbId, table: TableId, name: &str) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if known.name == name {
         return Err(Error::invalid("Same table name"));
     }
     if known_database(state, db)?.has(name) {
         return Err(Error::already_exists(format!("Table name[{name}] is already used")).numbered(number::TABLE_EXISTS));
     }
-    free_name(state, db, name)?;
-    take_name(known_table_mut(state, db, table)?, name);
+    check_name_not_restoring(state, db, name)?;
+    set_table_name(known_table_mut(state, db, table)?, name);
     Ok(Outcome::Done)
 }
 
 /// Rename a table. The single partition of an unpartitioned table is renamed with it.
-pub(super) fn take_name(table: &mut Table, name: &str) {
+pub(super) fn set_table_name(table: &mut Table, name: &str) {
     name.clone_into(&mut table.name);
     if table.partition_columns.is_empty() {
         table.partitions.values_mut().for_each(|partition| name.clone_into(&mut partition.name));
@@ -122,7 +123,7 @@ pub(super) fn rename(
     name: &str,
 ) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if known.partition_columns.is_empty() {
         return Err(Error::invalid(format!(
             "Table [{}] is single partitioned. no need to rename partition name.",
@@ -154,7 +155,7 @@ pub(super) fn set_replicas(
     replicas: u32,
 ) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if known.group().is_some() {
         return Err(Error::not_supported(format!(
             "table '{}' is in a colocation group, whose tables have equally many replicas: take it out with \

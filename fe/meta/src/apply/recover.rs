@@ -1,8 +1,10 @@
 //! RECOVER: bring a database, table, view or partition back from the recycle bin.
 
-use super::catalog::{free_name, free_of_restore, known_database, known_database_mut, known_table, known_table_mut};
-use super::partition::{duplicate, take_name};
-use super::recycle_bin::{behind, continue_ids, put};
+use super::catalog::{
+    check_name_not_restoring, check_not_restoring, known_database, known_database_mut, known_table, known_table_mut,
+};
+use super::partition::{duplicate, set_table_name};
+use super::recycle_bin::{inherit_auto_increment, put, unpublished_partitions};
 use super::{legacy, transaction, view};
 use crate::catalog::database::Database;
 use crate::catalog::recycle_bin::Dropped;
@@ -26,7 +28,7 @@ pub(super) fn recover(
     views.map_or(Ok(()), |views| view::check_texts(state, views))?;
     let entry = state.bin.get(&id).cloned();
     let entry = entry.ok_or_else(|| Error::not_found(format!("nothing in the recycle bin has the id {id}")))?;
-    let behind = behind(&entry.what);
+    let behind = unpublished_partitions(&entry.what);
     match entry.what {
         Dropped::Database(database) => recover_database(state, database, name)?,
         Dropped::Table { db, table } => recover_table(state, db, table, name)?,
@@ -62,15 +64,15 @@ fn recover_database(state: &mut State, mut database: Database, name: Option<&str
 
 fn recover_table(state: &mut State, db: DbId, mut table: Table, name: Option<&str>) -> Result<()> {
     if let Some(name) = name {
-        take_name(&mut table, name);
+        set_table_name(&mut table, name);
     }
     let database = known_database(state, db)?;
     if database.has(&table.name) {
         return Err(error::table_exists(&table.name));
     }
-    free_name(state, db, &table.name)?;
-    has_room(database)?;
-    continue_ids(state, db, &mut table);
+    check_name_not_restoring(state, db, &table.name)?;
+    check_table_limit(database)?;
+    inherit_auto_increment(state, db, &mut table);
     known_database_mut(state, db)?.tables.insert(table.id, table);
     Ok(())
 }
@@ -83,13 +85,13 @@ fn recover_view(state: &mut State, db: DbId, mut view: View, name: Option<&str>)
     if database.has(&view.name) {
         return Err(error::table_exists(&view.name));
     }
-    free_name(state, db, &view.name)?;
-    has_room(database)?;
+    check_name_not_restoring(state, db, &view.name)?;
+    check_table_limit(database)?;
     known_database_mut(state, db)?.views.insert(view.id, view);
     Ok(())
 }
 
-fn has_room(database: &Database) -> Result<()> {
+fn check_table_limit(database: &Database) -> Result<()> {
     if database.tables.len() + database.views.len() < limits::MAX_TABLES_PER_DATABASE {
         return Ok(());
     }
@@ -108,7 +110,7 @@ fn exchange(
     now_ms: u64,
 ) -> Result<()> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if name.is_some() {
         return Err(Error::invalid(format!(
             "table '{0}' has no partitions, so AS cannot be used: RECOVER PARTITION without AS swaps the recovered \
@@ -117,7 +119,7 @@ fn exchange(
         )));
     }
     if state.rules < feature_version::WHOLE_BIN {
-        legacy::free_of_loads(known)?;
+        legacy::check_no_unpublished_load(known)?;
     }
     known.name.clone_into(&mut partition.name);
     let now: Vec<Partition> = known.partitions.values().cloned().collect();
@@ -138,7 +140,7 @@ fn recover_partition(
     name: Option<&str>,
 ) -> Result<()> {
     let known = known_table(state, db, table)?;
-    free_of_restore(state, known)?;
+    check_not_restoring(state, known)?;
     if let Some(name) = name {
         name.clone_into(&mut partition.name);
     }

@@ -3,7 +3,7 @@
 //! Backends keep the tablets of recycled objects. Entries with the same name evict each other only at a high limit, so
 //! that after several restores over one table the original is still there; it may have no backup in any repository.
 
-use super::catalog::{free_to_drop, known_database, known_database_mut, known_table};
+use super::catalog::{check_droppable, known_database, known_database_mut, known_table};
 use super::legacy;
 use crate::catalog::recycle_bin::{BinEntry, Dropped};
 use crate::catalog::table::{Partition, Table};
@@ -23,7 +23,7 @@ pub(super) fn put(state: &mut State, what: Dropped, now_ms: u64) {
     let mut by_age: Vec<(u64, u64)> = namesakes.map(|(id, entry)| (entry.dropped_ms, *id)).collect();
     by_age.sort_unstable();
     if state.rules < feature_version::WHOLE_BIN {
-        forget(state, &legacy::pushed_out(&by_age));
+        forget(state, &legacy::evicted(&by_age));
     } else if by_age.len() >= limits::MAX_NAMESAKES_IN_BIN {
         forget(state, &[by_age[by_age.len() / 2].1]);
     }
@@ -32,7 +32,7 @@ pub(super) fn put(state: &mut State, what: Dropped, now_ms: u64) {
 
 /// Before a table takes a name, raise its AUTO_INCREMENT counter to the highest of the other tables with that name, so
 /// that their ids are not reissued. These are the table that it replaces and those in the recycle bin.
-pub(super) fn continue_ids(state: &State, db: DbId, table: &mut Table) {
+pub(super) fn inherit_auto_increment(state: &State, db: DbId, table: &mut Table) {
     let Some(own) = table.next_id().filter(|_| state.rules >= feature_version::RECOVERY) else { return };
     let Some(database) = state.databases.get(&db) else { return };
     let dropped = state.bin.values().filter_map(|entry| match &entry.what {
@@ -61,7 +61,7 @@ pub(super) fn is_settled(what: &Dropped) -> bool {
 
 pub(super) fn recycle_table(state: &mut State, db: DbId, table: TableId, now_ms: u64) -> Result<Outcome> {
     let known = known_table(state, db, table)?;
-    free_to_drop(state, known)?;
+    check_droppable(state, known)?;
     if !known.partitions.values().all(Partition::is_settled) {
         return Err(unpublished_loads_error("table", &known.name));
     }
@@ -73,7 +73,7 @@ pub(super) fn recycle_table(state: &mut State, db: DbId, table: TableId, now_ms:
 
 pub(super) fn recycle_database(state: &mut State, db: DbId, now_ms: u64) -> Result<Outcome> {
     let database = known_database(state, db)?;
-    super::catalog::free_of_jobs(state, database)?;
+    super::catalog::check_no_running_job(state, database)?;
     if !database.tables.values().all(|table| table.partitions.values().all(Partition::is_settled)) {
         return Err(unpublished_loads_error("database", &database.name));
     }
@@ -106,14 +106,14 @@ fn forget(state: &mut State, entries: &[u64]) {
 }
 
 /// The visible version of each partition in `what` that has committed loads that are not visible yet.
-pub(super) fn behind(what: &Dropped) -> BTreeMap<PartitionId, u64> {
+pub(super) fn unpublished_partitions(what: &Dropped) -> BTreeMap<PartitionId, u64> {
     let behind = what.partitions().filter(|partition| !partition.is_settled());
     behind.map(|partition| (partition.id, partition.visible_version)).collect()
 }
 
 /// Like [`unpublished_partitions`], for all entries in the bin.
-pub(super) fn all_behind(state: &State) -> BTreeMap<PartitionId, u64> {
-    state.bin.values().flat_map(|entry| behind(&entry.what)).collect()
+pub(super) fn all_unpublished_partitions(state: &State) -> BTreeMap<PartitionId, u64> {
+    state.bin.values().flat_map(|entry| unpublished_partitions(&entry.what)).collect()
 }
 
 /// Recycle the objects that a restore replaced, as before [`feature_version::WHOLE_BIN`]: an object with an unpublished

@@ -1,7 +1,7 @@
 //! Restore jobs: assigns ids to the planned tables, and installs them all atomically in one log entry (the *switch*).
 
 use super::catalog::known_database;
-use super::job::{check_tablets, forget_old_jobs, in_state, invalid_transition, unknown};
+use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
 use super::recycle_bin;
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
@@ -29,7 +29,7 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
     }
     for (at, target) in new.targets.iter().enumerate() {
         if !new.options.mirror {
-            free_place(database, target)?;
+            check_table_slot(database, target)?;
         }
         check_target(state, target)?;
         if new.targets[..at].iter().any(|other| other.table.name == target.table.name) {
@@ -38,7 +38,7 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
     }
     for (at, target) in new.views.iter().enumerate() {
         if !new.options.mirror {
-            free_for_view(database, target)?;
+            check_view_name(database, target)?;
         }
         let name = &target.view.name;
         let table = new.targets.iter().any(|other| other.table.name == *name);
@@ -107,7 +107,7 @@ fn check_target(state: &State, target: &RestoreTarget) -> Result<()> {
 }
 
 /// Check that the table that `target` extends or replaces exists, or for a new table that its name is unused.
-fn free_place(database: &Database, target: &RestoreTarget) -> Result<()> {
+fn check_table_slot(database: &Database, target: &RestoreTarget) -> Result<()> {
     let name = &target.table.name;
     match target.into.or(target.replaces) {
         None if database.has(name) => Err(error::table_exists(name)),
@@ -117,7 +117,7 @@ fn free_place(database: &Database, target: &RestoreTarget) -> Result<()> {
 }
 
 /// Check that a view's name is unused, or belongs to a view that may be replaced.
-fn free_for_view(database: &Database, target: &RestoreView) -> Result<()> {
+fn check_view_name(database: &Database, target: &RestoreView) -> Result<()> {
     let name = &target.view.name;
     if database.table(name).is_some() || (!target.replaces && database.view(name).is_some()) {
         return Err(error::table_exists(name));
@@ -147,7 +147,7 @@ fn with_ids(state: &mut State, target: &RestoreTarget) -> RestoreTarget {
 
 pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep, now_ms: u64) -> Result<Outcome> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
-    in_state(id, job.state.name(), from)?;
+    check_state(id, job.state.name(), from)?;
     let next = match to {
         RestoreStep::Snapshoting => RestoreState::Snapshoting,
         RestoreStep::Download => RestoreState::Download,
@@ -178,8 +178,8 @@ pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep,
 fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
-    let mut targets: Vec<RestoreTarget> = job.targets.iter().map(|target| placed(job, target)).collect();
-    targets.iter_mut().for_each(|target| recycle_bin::continue_ids(state, db, &mut target.table));
+    let mut targets: Vec<RestoreTarget> = job.targets.iter().map(|target| with_moved_replicas(job, target)).collect();
+    targets.iter_mut().for_each(|target| recycle_bin::inherit_auto_increment(state, db, &mut target.table));
     let database = state.databases.get_mut(&db).ok_or_else(|| error::unknown_database(&db.to_string()))?;
     let (mut gone, mut gone_views) = (Vec::new(), Vec::new());
     if options.mirror {
@@ -194,7 +194,9 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
         // Turn off partition retention if it would drop restored partitions, unless a `mirror` must match its source.
         let mut spare = |table: &mut Table| {
             warnings.extend(
-                (!options.mirror).then(|| partition_retention::spare_restored(table, &restored, now_ms)).flatten(),
+                (!options.mirror)
+                    .then(|| partition_retention::disable_if_restored_expire(table, &restored, now_ms))
+                    .flatten(),
             );
         };
         for partition in target.table.partitions.values_mut() {
@@ -247,7 +249,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
 fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (options, database) = (&job.options, known_database(state, job.db)?);
-    let is_spared = options.purge && state.rules >= feature_version::RECOVERY && is_own_data(database, &gone);
+    let is_spared = options.purge && state.rules >= feature_version::RECOVERY && has_local_data(database, &gone);
     if options.purge && !is_spared {
         purge(state, id, gone);
         return Ok(());
@@ -276,7 +278,7 @@ fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Res
 
 /// Whether `gone` has data that a standby did not get from its source: this is its first restore, or it was loaded
 /// since the last one. A restore gives a table and its partitions equal timestamps, and any load changes them.
-fn is_own_data(database: &Database, gone: &[Dropped]) -> bool {
+fn has_local_data(database: &Database, gone: &[Dropped]) -> bool {
     let was_loaded = |one: &Dropped| {
         let Dropped::Table { table, .. } = one else { return false };
         table.partitions.values().any(|partition| partition.visible_ms != table.created_ms || !partition.is_settled())
@@ -300,7 +302,7 @@ fn prepare_for(existing: &mut Table, restored: &Table, rules: u32) {
 /// Check that the restored tables and views still fit the database. `alone` means that no old partition is kept.
 fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[RestoreView], alone: bool) -> Result<()> {
     for target in targets {
-        free_place(database, target).map_err(|error| match target.into.or(target.replaces) {
+        check_table_slot(database, target).map_err(|error| match target.into.or(target.replaces) {
             Some(_) => Error::conflict(format!("table '{}' was dropped during its restore", target.table.name)),
             None => error,
         })?;
@@ -308,7 +310,7 @@ fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[Restore
             check_still_compatible(existing, target, alone)?;
         }
     }
-    views.iter().try_for_each(|target| free_for_view(database, target))
+    views.iter().try_for_each(|target| check_view_name(database, target))
 }
 
 /// Hands the objects that a restore replaced or dropped to its job for erasure, bypassing the recycle bin.
@@ -345,7 +347,7 @@ fn unpublished_load_warning(gone: &Dropped) -> String {
 }
 
 /// A copy of `target` with its replicas on the backends that `job.moves` assigns them to.
-fn placed(job: &RestoreJob, target: &RestoreTarget) -> RestoreTarget {
+fn with_moved_replicas(job: &RestoreJob, target: &RestoreTarget) -> RestoreTarget {
     let mut target = target.clone();
     if !job.moves.is_empty() {
         for tablet in target.table.partitions.values_mut().flat_map(|partition| &mut partition.tablets) {
@@ -448,7 +450,7 @@ pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32], bytes: 
 /// installed yet, and the job keeps the tablets that are already active from being deleted.
 pub(super) fn download_again(state: &mut State, id: JobId, done: &[u32]) -> Result<Outcome> {
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
-    in_state(id, job.state.name(), RestoreState::Commit.name())?;
+    check_state(id, job.state.name(), RestoreState::Commit.name())?;
     job.state = RestoreState::Downloading { done: done.to_vec() };
     job.repeats += 1;
     Ok(Outcome::Done)

@@ -99,23 +99,23 @@ pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
     let (db, labels) = (database.id, std::mem::take(&mut database.pending_labels));
     // Free the labels of loads whose rows the restore erased: local loads and, on the first restore, loads copied from
     // an earlier source. A label that is copied again starts a new retention period.
-    let stays = |old: &Transaction| is_copied(old) && !is_first && !labels.contains_key(&old.label);
+    let stays = |old: &Transaction| is_label_placeholder(old) && !is_first && !labels.contains_key(&old.label);
     state.transactions.retain(|_, old| old.db != db || !old.state.is_over() || stays(old));
     for label in labels.keys() {
         let id = TransactionId(state.take_id());
-        state.transactions.insert(id, copied(id, db, label, now_ms));
+        state.transactions.insert(id, label_placeholder(id, db, label, now_ms));
     }
 }
 
 /// The table id of placeholder transactions; no real table has it.
 const NO_TABLE: TableId = TableId(0);
 
-fn is_copied(transaction: &Transaction) -> bool {
+fn is_label_placeholder(transaction: &Transaction) -> bool {
     transaction.table == NO_TABLE
 }
 
 /// Builds a finished placeholder transaction that only reserves a label.
-fn copied(id: TransactionId, db: DbId, label: &str, now_ms: u64) -> Transaction {
+fn label_placeholder(id: TransactionId, db: DbId, label: &str, now_ms: u64) -> Transaction {
     Transaction {
         id,
         label: label.to_owned(),

@@ -288,7 +288,7 @@ pub(super) fn describe_broker_load(state: &mut State, id: TransactionId, job: &B
 }
 
 pub(super) fn purge(state: &mut State, before_ms: u64) -> Result<Outcome> {
-    let behind = recycle_bin::all_behind(state);
+    let behind = recycle_bin::all_unpublished_partitions(state);
     state.transactions.retain(|_, transaction| match &transaction.state {
         TransactionState::Prepared | TransactionState::Precommitted { .. } | TransactionState::Committed { .. } => true,
         TransactionState::Visible { versions, at_ms, .. } => {

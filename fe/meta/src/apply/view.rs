@@ -1,6 +1,6 @@
 //! Creates, replaces and drops views, and rewrites their queries when a database is renamed.
 
-use super::catalog::{free_name, known_database, known_database_mut};
+use super::catalog::{check_name_not_restoring, known_database, known_database_mut};
 use super::recycle_bin;
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::view::View;
@@ -19,7 +19,7 @@ pub(super) fn create(state: &mut State, new: &NewView) -> Result<Outcome> {
     if before.is_none() && database.has(name) {
         return Err(error::table_exists(name));
     }
-    free_name(state, new.db, name)?;
+    check_name_not_restoring(state, new.db, name)?;
     if database.tables.len() + database.views.len() >= limits::MAX_TABLES_PER_DATABASE {
         let most = limits::MAX_TABLES_PER_DATABASE;
         return Err(Error::limit(format!("database '{}' has {most} tables, which is the limit", database.name)));

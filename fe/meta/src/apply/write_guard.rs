@@ -18,7 +18,7 @@ pub(super) fn check(state: &State, command: &Command) -> Result<()> {
         Command::BeginTransaction { db, label, .. } => {
             state.check_writable(*db).or_else(|refusal| state.transaction_by_label(*db, label).map(drop).ok_or(refusal))
         }
-        _ => written(state, command).map_or(Ok(()), |db| state.check_writable(db)),
+        _ => written_database(state, command).map_or(Ok(()), |db| state.check_writable(db)),
     }
 }
 
@@ -46,7 +46,7 @@ fn check_owner(database: &Database, owner: &str) -> Result<()> {
 }
 
 /// The database whose tables, views or name a command changes.
-fn written(state: &State, command: &Command) -> Option<DbId> {
+fn written_database(state: &State, command: &Command) -> Option<DbId> {
     match command {
         Command::DropDatabase { db }
         | Command::DropTable { db, .. }
@@ -56,7 +56,7 @@ fn written(state: &State, command: &Command) -> Option<DbId> {
         Command::Write(Write::CreateTableAs { table, .. }) => Some(table.db),
         Command::CreateTable(new) => Some(new.db),
         Command::CreateRestore(new) => Some(new.db),
-        Command::Define(definition) => defined(state, definition),
+        Command::Define(definition) => defined_database(state, definition),
         // The nested commands are checked when they are applied.
         Command::Once { .. } | Command::Group(_) => None,
         Command::Bootstrap { .. }
@@ -104,7 +104,7 @@ fn written(state: &State, command: &Command) -> Option<DbId> {
     }
 }
 
-fn defined(state: &State, definition: &Definition) -> Option<DbId> {
+fn defined_database(state: &State, definition: &Definition) -> Option<DbId> {
     match definition {
         Definition::AddPartitions { db, .. }
         | Definition::DropPartition { db, .. }

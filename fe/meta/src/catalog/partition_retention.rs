@@ -39,7 +39,7 @@ pub fn expired(table: &Table, now_ms: u64) -> Vec<PartitionId> {
 }
 
 /// Turns retention off if it would drop one of the `restored` partitions, and then returns a warning.
-pub(crate) fn spare_restored(table: &mut Table, restored: &[PartitionId], now_ms: u64) -> Option<String> {
+pub(crate) fn disable_if_restored_expire(table: &mut Table, restored: &[PartitionId], now_ms: u64) -> Option<String> {
     let (key, count) = limit(&table.properties)?;
     expired(table, now_ms).iter().find(|id| restored.contains(id))?;
     table.properties.retain(|key, _| !KEYS.contains(&key.as_str()));
@@ -70,8 +70,8 @@ mod tests {
             table.properties = BTreeMap::from([(key.to_owned(), count.to_owned())]);
             assert_eq!(expired(&table, during_day_3), gone, "{key} {count}");
         }
-        assert_eq!(spare_restored(&mut table, &ids[2..], during_day_3), None);
-        assert!(spare_restored(&mut table, &ids[1..], during_day_3).unwrap().contains(LIVE_NUMBER));
+        assert_eq!(disable_if_restored_expire(&mut table, &ids[2..], during_day_3), None);
+        assert!(disable_if_restored_expire(&mut table, &ids[1..], during_day_3).unwrap().contains(LIVE_NUMBER));
         assert_eq!(expired(&table, during_day_3), []);
     }
 }

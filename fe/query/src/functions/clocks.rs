@@ -218,7 +218,7 @@ fn between(one: Moment, other: Moment) -> Option<i64> {
 
 /// Converts a local time from zone `from` to zone `to`.
 fn converted(micros: i64, from: &str, to: &str) -> Option<i64> {
-    let (from, to) = (zone(&offset(from)?).ok()?, zone(&offset(to)?).ok()?);
+    let (from, to) = (zone(&normalize_offset(from)?).ok()?, zone(&normalize_offset(to)?).ok()?);
     match to_utc_seconds(micros, from).filter(|seconds| CONVERTED_S.contains(seconds)) {
         Some(seconds) => to_local(seconds * SECOND_US + micros.rem_euclid(SECOND_US), to),
         None => Some(micros),
@@ -226,7 +226,7 @@ fn converted(micros: i64, from: &str, to: &str) -> Option<i64> {
 }
 
 /// Normalizes an offset such as `+5:30` to `+05:30`. Zone names are unchanged, and an invalid offset gives `None`.
-fn offset(name: &str) -> Option<String> {
+fn normalize_offset(name: &str) -> Option<String> {
     let name = name.trim();
     if !name.starts_with(['+', '-']) {
         return (!name.is_empty()).then(|| name.to_owned());

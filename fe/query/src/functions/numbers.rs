@@ -83,26 +83,30 @@ fn formatted(numbers: &ArrayRef, places: &ArrayRef) -> Result<StringArray> {
     Ok(match numbers.data_type() {
         DataType::Float64 => {
             let rows = numbers.as_primitive::<Float64Type>().iter().zip(places);
-            rows.map(|(number, places)| real(number?, places?)).collect()
+            rows.map(|(number, places)| format_double(number?, places?)).collect()
         }
         DataType::Utf8 => {
             let rows = numbers.as_string::<i32>().iter().zip(places);
-            rows.map(|(text, places)| real(leading_number(text?), places?)).collect()
+            rows.map(|(text, places)| format_double(leading_number(text?), places?)).collect()
         }
-        _ => to_text(numbers, None)?.iter().zip(places).map(|(text, places)| Some(exact(text?, places?))).collect(),
+        _ => to_text(numbers, None)?
+            .iter()
+            .zip(places)
+            .map(|(text, places)| Some(format_decimal(text?, places?)))
+            .collect(),
     })
 }
 
 /// Formats a DOUBLE, rounding half to even.
-fn real(number: f64, places: usize) -> Option<String> {
+fn format_double(number: f64, places: usize) -> Option<String> {
     let factor = 10_f64.powi(places as i32);
     let scaled = (number * factor).round_ties_even();
     let rounded = if scaled.is_finite() { scaled / factor } else { number };
-    number.is_finite().then(|| exact(&rounded.to_string(), places))
+    number.is_finite().then(|| format_decimal(&rounded.to_string(), places))
 }
 
 /// Formats a decimal string, rounding half away from zero.
-fn exact(text: &str, places: usize) -> String {
+fn format_decimal(text: &str, places: usize) -> String {
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let kept = fraction.bytes().chain(std::iter::repeat(b'0')).take(places);
@@ -203,7 +207,7 @@ mod tests {
             ("0", 3, "0.000"),
             ("99999999999999999999999999999999999999", 1, "99,999,999,999,999,999,999,999,999,999,999,999,999.0"),
         ] {
-            assert_eq!(exact(text, places), expected, "{text} {places}");
+            assert_eq!(format_decimal(text, places), expected, "{text} {places}");
         }
         for (number, places, expected) in [
             (2.5, 0, "2"),
@@ -215,10 +219,10 @@ mod tests {
             (0.300_000_000_000_000_04, 20, "0.30000000000000004000"),
             (123_456_789_012_345_678.0, 3, "123,456,789,012,345,680.000"),
         ] {
-            assert_eq!(real(number, places).as_deref(), Some(expected), "{number} {places}");
+            assert_eq!(format_double(number, places).as_deref(), Some(expected), "{number} {places}");
         }
-        assert_eq!(real(1e300, 30).map(|text| text.len()), Some(301 + 100 + 31));
-        assert_eq!(real(f64::NAN, 1), None);
+        assert_eq!(format_double(1e300, 30).map(|text| text.len()), Some(301 + 100 + 31));
+        assert_eq!(format_double(f64::NAN, 1), None);
     }
 
     /// Expected values come from a MariaDB server.

@@ -55,7 +55,7 @@ impl Definition {
     }
 
     pub(crate) fn function(&'static self) -> ScalarUDF {
-        ScalarUDF::from(Defined { definition: self, signature: Signature::user_defined(Volatility::Immutable) })
+        ScalarUDF::from(DefinedFunction { definition: self, signature: Signature::user_defined(Volatility::Immutable) })
     }
 }
 
@@ -74,12 +74,12 @@ impl Hash for Definition {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Defined {
+struct DefinedFunction {
     definition: &'static Definition,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Defined {
+impl ScalarUDFImpl for DefinedFunction {
     fn name(&self) -> &str {
         self.definition.name
     }

@@ -133,7 +133,7 @@ impl ExprPlanner for Division {
         } else {
             (expr.left, expr.right)
         };
-        let right = if is_plain_number(&right) { right } else { null_for_zero(right)? };
+        let right = if is_nonzero_literal(&right) { right } else { null_for_zero(right)? };
         let result = Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)));
         let cut = expr.op == BinaryOperator::MyIntegerDivide;
         Ok(PlannerResult::Planned(if cut { cast(result, DataType::Int64) } else { result }))
@@ -141,12 +141,12 @@ impl ExprPlanner for Division {
 }
 
 /// Whether `expr` is a non-zero, non-NULL literal.
-fn is_plain_number(expr: &Expr) -> bool {
+fn is_nonzero_literal(expr: &Expr) -> bool {
     match expr {
         Expr::Literal(value, _) => {
             !value.is_null() && ScalarValue::new_zero(&value.data_type()).is_ok_and(|zero| zero != *value)
         }
-        Expr::Cast(inner) => is_plain_number(&inner.expr),
+        Expr::Cast(inner) => is_nonzero_literal(&inner.expr),
         _ => false,
     }
 }

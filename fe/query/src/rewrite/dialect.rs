@@ -155,13 +155,13 @@ impl VisitorMut for Partitions {
 
 /// Rejects constructs that DataFusion would misread or report confusingly: bit literals such as `b'101'`, numbers too
 /// large for a DOUBLE, BITMAP and HLL functions, and `INTERSECT ALL` and `EXCEPT ALL`, which mishandle duplicates.
-pub(crate) struct BadLiterals;
+pub(crate) struct RejectUnsupported;
 
-impl VisitorMut for BadLiterals {
+impl VisitorMut for RejectUnsupported {
     type Break = Error;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
-        match counts_rows(&query.body) {
+        match unsupported_all_operator(&query.body) {
             Some(what) => ControlFlow::Break(Error::not_supported(format!("{what} ALL is not supported"))),
             None => ControlFlow::Continue(()),
         }
@@ -194,10 +194,10 @@ impl VisitorMut for BadLiterals {
     }
 }
 
-fn counts_rows(body: &SetExpr) -> Option<SetOperator> {
+fn unsupported_all_operator(body: &SetExpr) -> Option<SetOperator> {
     let SetExpr::SetOperation { op, set_quantifier, left, right } = body else { return None };
     let all = *op != SetOperator::Union && *set_quantifier == SetQuantifier::All;
-    all.then_some(*op).or_else(|| counts_rows(left)).or_else(|| counts_rows(right))
+    all.then_some(*op).or_else(|| unsupported_all_operator(left)).or_else(|| unsupported_all_operator(right))
 }
 
 pub(crate) struct Functions;

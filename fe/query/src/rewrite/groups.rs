@@ -68,12 +68,12 @@ pub(crate) fn reshape(select: &mut Select) {
     }
     for group in groups {
         if let Expr::Rollup(lists) | Expr::Cube(lists) | Expr::GroupingSets(lists) = group {
-            lists.iter_mut().flatten().for_each(|expr| by_number(expr, &select.projection));
+            lists.iter_mut().flatten().for_each(|expr| resolve_ordinal(expr, &select.projection));
         }
     }
 }
 
-fn by_number(group: &mut Expr, selected: &[SelectItem]) {
+fn resolve_ordinal(group: &mut Expr, selected: &[SelectItem]) {
     let Expr::Value(value) = &*group else { return };
     let Value::Number(digits, _) = &value.value else { return };
     let item = digits.parse::<usize>().ok().and_then(|number| selected.get(number.checked_sub(1)?));

@@ -31,13 +31,17 @@ impl VisitorMut for Having {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let grouped = !matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
-        if grouped || select.having.is_none() || has_aggregates(&select.projection) || has_aggregates(&select.having) {
+        if grouped
+            || select.having.is_none()
+            || has_aggregate_or_volatile(&select.projection)
+            || has_aggregate_or_volatile(&select.having)
+        {
             return ControlFlow::Continue(());
         }
         if let Some(mut condition) = select.having.take() {
             let _ = VisitMut::visit(
                 &mut condition,
-                &mut AliasExpander { selected: &select.projection, depth: 0, room: MAX_COPIED_BYTES },
+                &mut AliasExpander { selected: &select.projection, depth: 0, bytes_left: MAX_COPIED_BYTES },
             );
             select.selection = match select.selection.take() {
                 Some(first) => filled("(_1 AND _2)", &[first, condition]),
@@ -49,7 +53,7 @@ impl VisitorMut for Having {
 }
 
 /// Whether `part` calls an aggregate or a `VOLATILE` function outside its subqueries.
-fn has_aggregates(part: &impl Visit) -> bool {
+fn has_aggregate_or_volatile(part: &impl Visit) -> bool {
     part.visit(&mut AggregateFinder { depth: 0 }).is_break()
 }
 
@@ -85,7 +89,7 @@ struct AliasExpander<'a> {
     selected: &'a [SelectItem],
     depth: usize,
     /// Remaining expansion budget in bytes. An alias may occur often and expand to a large expression.
-    room: usize,
+    bytes_left: usize,
 }
 
 impl VisitorMut for AliasExpander<'_> {
@@ -109,11 +113,11 @@ impl VisitorMut for AliasExpander<'_> {
             _ => None,
         });
         if let Some(meant) = meant.filter(|_| self.depth == 0) {
-            let Some(room) = self.room.checked_sub(meant.to_string().len()) else {
+            let Some(room) = self.bytes_left.checked_sub(meant.to_string().len()) else {
                 // The budget is used up. Leave the alias in place; DataFusion reports it as an unknown column.
                 return ControlFlow::Break(());
             };
-            self.room = room;
+            self.bytes_left = room;
             *expr = Expr::Nested(Box::new(meant.clone()));
         }
         ControlFlow::Continue(())

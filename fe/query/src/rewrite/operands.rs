@@ -140,16 +140,16 @@ fn mark_arguments(function: &mut Function) {
 }
 
 fn mark(expr: &mut Expr, target: Target) {
-    if !is_already(expr, target) {
+    if !needs_no_conversion(expr, target) {
         *expr = call(&target.name(), vec![taken(expr)]);
     }
 }
 
 /// Whether the syntax alone shows that no conversion is needed. Skipping the marker keeps operator chains shallow.
-fn is_already(expr: &Expr, target: Target) -> bool {
+fn needs_no_conversion(expr: &Expr, target: Target) -> bool {
     use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
     match expr {
-        Expr::Nested(inner) => is_already(inner, target),
+        Expr::Nested(inner) => needs_no_conversion(inner, target),
         Expr::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship, .. }
         | Expr::UnaryOp { op: UnaryOperator::Not, .. }
         | Expr::Between { .. }

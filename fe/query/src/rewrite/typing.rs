@@ -230,7 +230,7 @@ fn having(filter: &Filter) -> Result<Option<LogicalPlan>> {
 }
 
 /// Whether an argument is an INT or smaller, converted to BIGINT.
-fn is_small(value: &Expr, schema: &DFSchema) -> bool {
+fn is_widened_integer(value: &Expr, schema: &DFSchema) -> bool {
     let Expr::ScalarFunction(call) = value else { return false };
     call.func.inner().downcast_ref::<Conversion>().is_some() && kind(&call.args[0], schema).is_signed_integer()
 }
@@ -241,7 +241,7 @@ fn prepare(call: &mut Expr, schema: &DFSchema) -> Finish {
         Expr::AggregateFunction(call) => (call.func.name(), &mut call.params.args),
         // Do not widen: distinct INT values cannot overflow, and DataFusion's sliding distinct sum needs BIGINT.
         Expr::WindowFunction(call)
-            if call.params.distinct && call.params.args.iter().all(|arg| is_small(arg, schema)) =>
+            if call.params.distinct && call.params.args.iter().all(|arg| is_widened_integer(arg, schema)) =>
         {
             return Finish::Nothing;
         }

@@ -31,7 +31,7 @@ pub(crate) struct ScanSpec {
     /// The columns, in output order. May be empty.
     pub(crate) schema: SchemaRef,
     /// The table's schema as JSON if ALTER TABLE has changed its columns, otherwise empty.
-    pub(crate) changed: String,
+    pub(crate) altered_schema: String,
     /// Only the rows loaded after this version; 0 for all.
     pub(crate) after_version: u64,
     pub(crate) limit: Option<usize>,
@@ -41,7 +41,7 @@ pub(crate) struct ScanSpec {
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
     /// Unreachable backends, which are tried last. Detecting a dead machine takes seconds, which must not be repeated
     /// for each tablet.
-    pub(crate) away: UnreachableBackends,
+    pub(crate) unreachable: UnreachableBackends,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -64,7 +64,7 @@ impl UnreachableBackends {
 impl ScanSpec {
     /// The pushed-down condition combined with the current values of the dynamic filters.
     fn condition_now(&self) -> Option<ScanCondition> {
-        let hints = self.hints.iter().flat_map(|hint| hint.now(&self.schema));
+        let hints = self.hints.iter().flat_map(|hint| hint.current_conditions(&self.schema));
         all(self.condition.iter().cloned().chain(hints).collect())
     }
 }
@@ -159,7 +159,7 @@ impl Reader {
     }
 
     async fn open_next(&mut self) -> Result<()> {
-        self.spec.away.sort(&mut self.tablet.replicas[self.next..]);
+        self.spec.unreachable.sort(&mut self.tablet.replicas[self.next..]);
         let Some(backend) = self.tablet.replicas.get(self.next).copied() else { return Err(self.exhausted()) };
         self.next += 1;
         self.skip = self.done;
@@ -175,7 +175,7 @@ impl Reader {
     }
 
     /// The replica tried last.
-    fn asked(&self) -> Option<BackendId> {
+    fn last_tried(&self) -> Option<BackendId> {
         self.tablet.replicas.get(self.next.checked_sub(1)?).copied()
     }
 
@@ -187,9 +187,9 @@ impl Reader {
             columns: self.spec.schema.fields().iter().map(|field| field.name().clone()).collect(),
             limit: self.spec.limit.unwrap_or(0) as u64,
             layout: self.layout.clone(),
-            schema: self.spec.changed.clone(),
+            schema: self.spec.altered_schema.clone(),
             condition: self.condition.clone(),
-            narrow: self.spec.changed.is_empty(),
+            narrow: self.spec.altered_schema.is_empty(),
             after_version: self.spec.after_version,
         }
     }
@@ -205,8 +205,8 @@ impl Reader {
             | ErrorKind::Limit
             | ErrorKind::Corrupt => {
                 tracing::info!(tablet = %self.tablet.tablet, %error, "a replica cannot be read, trying another");
-                if let (ErrorKind::Unavailable | ErrorKind::Timeout, Some(asked)) = (error.kind(), self.asked()) {
-                    self.spec.away.add(asked);
+                if let (ErrorKind::Unavailable | ErrorKind::Timeout, Some(asked)) = (error.kind(), self.last_tried()) {
+                    self.spec.unreachable.add(asked);
                 }
                 self.failures.push(error);
                 Ok(())
@@ -293,12 +293,12 @@ mod tests {
             table: TableId(1),
             table_name: "t".to_owned(),
             schema: ints(&[]).schema(),
-            changed: String::new(),
+            altered_schema: String::new(),
             limit,
             condition: None,
             hints: Vec::new(),
             addresses: Arc::new(addresses),
-            away: UnreachableBackends::default(),
+            unreachable: UnreachableBackends::default(),
         })
     }
 

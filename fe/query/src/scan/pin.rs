@@ -83,8 +83,8 @@ impl Pinned {
     ) -> Result<Pinned> {
         let rights = state.rights(who)?;
         let mut pinned = Pinned::default();
-        names.iter().try_for_each(|name| not_of_mysql(state, name))?;
-        names.iter().try_for_each(|name| may_read(&rights, &real(name, parts), current, who))?;
+        names.iter().try_for_each(|name| reject_mysql_system_table(state, name))?;
+        names.iter().try_for_each(|name| may_read(&rights, &real_name(name, parts), current, who))?;
         pinned.add(state, names, parts, current)?;
         if let Some(current) = current.and_then(|name| state.find_database(name)) {
             pinned.databases.entry(current.name.clone()).or_default();
@@ -102,7 +102,7 @@ impl Pinned {
     ) -> Result<()> {
         for name in names {
             let part = parts.get(&name.name);
-            let real = real(name, parts);
+            let real = real_name(name, parts);
             let database = state.database_or_current(real.database.as_deref(), current)?;
             if let Some(view) = database.view(&real.name) {
                 if part.is_some() {
@@ -133,7 +133,7 @@ impl Pinned {
     /// the tables in `names`.
     pub(crate) fn everything(state: &State, names: &[ObjectName], current: Option<&str>, who: &Who) -> Result<Pinned> {
         let rights = state.rights(who)?;
-        names.iter().try_for_each(|name| not_of_mysql(state, name))?;
+        names.iter().try_for_each(|name| reject_mysql_system_table(state, name))?;
         names.iter().try_for_each(|name| may_read(&rights, name, current, who))?;
         let named: BTreeSet<&String> = names.iter().map(|name| &name.name).collect();
         let unfinished: Vec<_> = state.unfinished_tables().collect();
@@ -157,12 +157,12 @@ impl Pinned {
 }
 
 /// Resolves a synthetic table name, which replaced a PARTITION clause, to the real table. Other names are unchanged.
-fn real(name: &ObjectName, parts: &BTreeMap<String, Part>) -> ObjectName {
+fn real_name(name: &ObjectName, parts: &BTreeMap<String, Part>) -> ObjectName {
     let table = parts.get(&name.name).map_or(&name.name, |part| &part.table);
     ObjectName { database: name.database.clone(), name: table.clone() }
 }
 
-fn not_of_mysql(state: &State, name: &ObjectName) -> Result<()> {
+fn reject_mysql_system_table(state: &State, name: &ObjectName) -> Result<()> {
     match name.database.as_deref() {
         Some(database) if MYSQL_DATABASES.contains(&database) && state.find_database(database).is_none() => {
             Err(unknown_table(&format!("{database}.{}", name.name)))

@@ -38,7 +38,7 @@ impl Allowed {
         let tests = conditions.iter().filter_map(|condition| Test::new(columns, condition)).collect();
         let mut allowed = Allowed { columns: vec![vec![ALL]; columns.len()], tests };
         for condition in conditions {
-            if let Some((column, spans)) = understand(columns, condition) {
+            if let Some((column, spans)) = allowed_spans(columns, condition) {
                 allowed.columns[column] = intersect(&allowed.columns[column], &spans);
             }
         }
@@ -68,8 +68,8 @@ impl Allowed {
 }
 
 /// Whether a condition constrains a partition column.
-pub(crate) fn is_useful(columns: &[KeyColumn<'_>], condition: &Expr) -> bool {
-    understand(columns, condition).is_some()
+pub(crate) fn can_prune(columns: &[KeyColumn<'_>], condition: &Expr) -> bool {
+    allowed_spans(columns, condition).is_some()
 }
 
 fn number(bound: Bound) -> i128 {
@@ -92,17 +92,17 @@ fn intersect(a: &[Span], b: &[Span]) -> Vec<Span> {
     pairs.filter(|span| span.low <= span.high).collect()
 }
 
-fn understand(columns: &[KeyColumn<'_>], condition: &Expr) -> Option<(usize, Vec<Span>)> {
+fn allowed_spans(columns: &[KeyColumn<'_>], condition: &Expr) -> Option<(usize, Vec<Span>)> {
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
-            match (understand(columns, left), understand(columns, right)) {
+            match (allowed_spans(columns, left), allowed_spans(columns, right)) {
                 (Some((a, left)), Some((b, right))) if a == b => Some((a, intersect(&left, &right))),
                 (Some(known), _) | (None, Some(known)) => Some(known),
                 (None, None) => None,
             }
         }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
-            let ((a, mut left), (b, right)) = (understand(columns, left)?, understand(columns, right)?);
+            let ((a, mut left), (b, right)) = (allowed_spans(columns, left)?, allowed_spans(columns, right)?);
             left.extend(right);
             (a == b && left.len() <= MAX_RANGES).then_some((a, left))
         }
@@ -205,7 +205,7 @@ mod tests {
             col("id").eq(lit(1.5)),
             (col("id") + lit(1)).eq(lit(1)),
         ] {
-            assert!(!is_useful(&[ID], &condition));
+            assert!(!can_prune(&[ID], &condition));
             assert_eq!(read(condition), [0, 1, 2]);
         }
     }

@@ -31,7 +31,7 @@ const MAX_KEYS: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Keys {
-    noted: Mutex<Collected>,
+    collected: Mutex<Collected>,
 }
 
 #[derive(Debug)]
@@ -47,11 +47,11 @@ struct Collected {
 impl Keys {
     pub(crate) fn new(parts: usize, columns: usize) -> Arc<Keys> {
         let noted = Collected { parts, hashes: vec![Some(Vec::new()); columns], sketches: None };
-        Arc::new(Keys { noted: Mutex::new(noted) })
+        Arc::new(Keys { collected: Mutex::new(noted) })
     }
 
     fn lock(&self) -> MutexGuard<'_, Collected> {
-        self.noted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.collected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn add(&self, columns: &[ArrayRef]) {
@@ -115,7 +115,7 @@ pub(crate) struct Hint {
 
 impl Hint {
     /// The conditions that the filter implies at this point of the execution, to send with a scan request.
-    pub(crate) fn now(&self, schema: &Schema) -> Vec<ScanCondition> {
+    pub(crate) fn current_conditions(&self, schema: &Schema) -> Vec<ScanCondition> {
         let filter = self.filter.as_ref().downcast_ref::<DynamicFilterPhysicalExpr>();
         let current = filter.and_then(|filter| filter.current().ok());
         let limits = current.and_then(|current| implied(&current, schema));

@@ -89,9 +89,9 @@ impl Reports {
 
 /// The [`Reports`] that a query worker has received from the frontend for the current statement.
 #[derive(Default)]
-pub(crate) struct Relayed(Mutex<Reports>);
+pub(crate) struct RelayedReports(Mutex<Reports>);
 
-impl Relayed {
+impl RelayedReports {
     pub(crate) fn add(&self, more: Reports) {
         let mut reports = self.lock();
         reports.alive.extend(more.alive);
@@ -107,7 +107,7 @@ impl Relayed {
     }
 }
 
-impl Health for Relayed {
+impl Health for RelayedReports {
     fn alive(&self, backend: BackendId) -> bool {
         self.lock().alive.contains(&backend)
     }

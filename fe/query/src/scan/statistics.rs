@@ -57,7 +57,7 @@ impl StatisticsCache {
         for (tablet, place) in tablets.iter().zip(&places).filter(|(_, place)| !found.contains_key(place)) {
             missing.entry(*tablet.replicas.first()?).or_default().push(*place);
         }
-        let asked = missing.into_iter().map(|(backend, places)| ask(source, table, backend, places));
+        let asked = missing.into_iter().map(|(backend, places)| fetch_statistics(source, table, backend, places));
         let new: Vec<_> = join_all(asked).await.into_iter().flatten().flatten().collect();
         // Skip caching if only the row count is exact: column statistics may become exact after checksum verification.
         let last = |facts: &TabletFacts| facts.columns_exact || !facts.rows_exact;
@@ -72,7 +72,7 @@ impl StatisticsCache {
     }
 }
 
-async fn ask(
+async fn fetch_statistics(
     source: &Arc<dyn Source>,
     table: &PinnedTable,
     backend: BackendId,

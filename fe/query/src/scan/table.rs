@@ -8,7 +8,7 @@ use super::exec::{Facts, ScanExec};
 use super::fetch::{ScanSpec, UnreachableBackends};
 use super::key_columns::KeyColumn;
 use super::pin::{PinnedTable, TabletRead};
-use super::prune::{Allowed, is_useful};
+use super::prune::{Allowed, can_prune};
 use super::source::Source;
 use super::statistics::{StatisticsCache, statistics};
 use crate::encode::FRACTION;
@@ -37,19 +37,19 @@ pub(crate) struct CofferTable {
     pinned: PinnedTable,
     schema: SchemaRef,
     source: Arc<dyn Source>,
-    known: Arc<StatisticsCache>,
+    statistics_cache: Arc<StatisticsCache>,
     /// Unreachable backends, shared by the statement's scans of this table.
-    away: UnreachableBackends,
+    unreachable: UnreachableBackends,
 }
 
 impl CofferTable {
     pub(crate) fn new(pinned: PinnedTable, source: Arc<dyn Source>, known: Arc<StatisticsCache>) -> CofferTable {
         CofferTable {
-            schema: declared(&pinned.table.schema),
+            schema: arrow_schema(&pinned.table.schema),
             pinned,
             source,
-            known,
-            away: UnreachableBackends::default(),
+            statistics_cache: known,
+            unreachable: UnreachableBackends::default(),
         }
     }
 
@@ -68,14 +68,14 @@ impl CofferTable {
 
     /// Splits filters into those that backends apply and those that the frontend applies, which DataFusion rewrote
     /// after they were accepted as exact. Filters that only prune partitions are omitted; DataFusion reapplies them.
-    fn pushed(&self, filters: &[Expr]) -> Result<(Conditions, Conditions)> {
+    fn split_filters(&self, filters: &[Expr]) -> Result<(Conditions, Conditions)> {
         let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
         let columns = key_columns(&self.pinned.table);
         let (mut pushed, mut left) = (Vec::new(), Vec::new());
         for filter in filters {
             match physical(filter, &schema) {
                 Some(filter) if self.is_exact(&filter) => pushed.push(filter),
-                _ if is_useful(&columns, filter) => {}
+                _ if can_prune(&columns, filter) => {}
                 Some(filter) => left.push(filter),
                 None => return internal_err!("scan of table '{}': nobody applies {filter}", self.pinned.table.name),
             }
@@ -89,7 +89,7 @@ impl CofferTable {
             table: self.pinned.table.id,
             table_name: self.pinned.table.name.clone(),
             schema: project_schema(&self.schema, projection)?,
-            changed: match self.is_changed() {
+            altered_schema: match self.is_changed() {
                 // A schema is plain data, so serializing it cannot fail.
                 true => serde_json::to_string(&self.pinned.table.schema).unwrap_or_default(),
                 false => String::new(),
@@ -99,13 +99,13 @@ impl CofferTable {
             condition: None,
             hints: Vec::new(),
             addresses: Arc::clone(&self.pinned.addresses),
-            away: self.away.clone(),
+            unreachable: self.unreachable.clone(),
         })
     }
 
     /// Estimated statistics of the rows in `tablets` that satisfy `pushed`.
     async fn statistics(&self, tablets: &[&TabletRead], pushed: &[Arc<dyn PhysicalExpr>]) -> Result<Statistics> {
-        let statistics = match self.known.of(&self.source, &self.pinned, tablets).await {
+        let statistics = match self.statistics_cache.of(&self.source, &self.pinned, tablets).await {
             Some(facts) => statistics(&self.schema, &facts),
             None => {
                 let rows = self.rows(tablets).map_or(Precision::Absent, Precision::Inexact);
@@ -131,7 +131,7 @@ impl CofferTable {
 }
 
 /// The Arrow schema, with each DATETIME's declared fractional digits in the field metadata.
-fn declared(schema: &coffer_table::Schema) -> SchemaRef {
+fn arrow_schema(schema: &coffer_table::Schema) -> SchemaRef {
     let arrow = schema.arrow();
     let fields = schema.columns.iter().zip(arrow.fields()).map(|(column, field)| match column.kind {
         ColumnType::DateTime { scale } => {
@@ -167,7 +167,7 @@ impl TableProvider for CofferTable {
         let answer = |filter: &&Expr| {
             if physical(filter, &schema).is_some_and(|filter| self.is_exact(&filter)) {
                 TableProviderFilterPushDown::Exact
-            } else if is_useful(&columns, filter) {
+            } else if can_prune(&columns, filter) {
                 TableProviderFilterPushDown::Inexact
             } else {
                 TableProviderFilterPushDown::Unsupported
@@ -183,12 +183,12 @@ impl TableProvider for CofferTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (pushed, left) = self.pushed(filters)?;
+        let (pushed, left) = self.split_filters(filters)?;
         if let Some(condition) = conjunction_opt(left) {
             let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
             let columns = key_columns(&self.pinned.table);
             let is_exact = |filter: &Expr| physical(filter, &schema).is_some_and(|filter| self.is_exact(&filter));
-            let known = |filter: &&Expr| is_exact(filter) || is_useful(&columns, filter);
+            let known = |filter: &&Expr| is_exact(filter) || can_prune(&columns, filter);
             let others: Vec<Expr> = filters.iter().filter(known).cloned().collect();
             let all = FilterExec::try_new(condition, self.scan(state, None, &others, None).await?)?;
             let Some(wanted) = projection else { return Ok(Arc::new(all)) };

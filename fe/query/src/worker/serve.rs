@@ -7,7 +7,7 @@ use super::batches::{self, Encoder};
 use super::protocol::{self, Action, Command, MAX_COMMAND_BYTES, Reply, Setup, read_frame, write_frame};
 use crate::lookup::{Lookup, Metadata};
 use crate::scan::pin::Pinned;
-use crate::scan::source::{Flight, Relayed};
+use crate::scan::source::{Flight, RelayedReports};
 use crate::thread_pool::QueryRuntime;
 use crate::{Executor, PLAN_STACK_BYTES, Request};
 use arrow::array::RecordBatch;
@@ -29,7 +29,7 @@ pub fn run_worker(version: &'static str) -> Result<()> {
         let (mut input, output) = UnixStream::from_std(socket)?.into_split();
         let setup: Setup = protocol::decode(&read_frame(&mut input, MAX_COMMAND_BYTES).await?)?;
         coffer_stdx::telemetry::start(&setup.log);
-        confine(setup.memory_bytes);
+        set_resource_limits(setup.memory_bytes);
         setup.credentials.install()?;
         let (sender, commands) = mpsc::channel(1);
         let frontend =
@@ -48,7 +48,7 @@ pub fn run_worker(version: &'static str) -> Result<()> {
 }
 
 /// Sets resource limits. Failure is not fatal, because the frontend also measures and limits the worker's memory.
-fn confine(memory_bytes: usize) {
+fn set_resource_limits(memory_bytes: usize) {
     // Leave headroom, because RLIMIT_DATA also counts untouched pages: thread stacks and spare buffer capacity.
     let data = memory_bytes.saturating_mul(2).saturating_add(QueryRuntime::stack_bytes() + 2 * PLAN_STACK_BYTES);
     for (resource, limit) in [(Resource::Data, data as u64), (Resource::Core, 0)] {
@@ -85,7 +85,7 @@ async fn serve(frontend: &Arc<Frontend>, executor: &Executor, version: &'static 
         frontend.send(&last.unwrap_or_else(|error| Reply::Failed(error.into())), None).await?;
         frontend.reports.clear();
         // Wait before reporting `Ready`: after an error or a LIMIT, branches of the plan may still be computing.
-        executor.lane.idle().await;
+        executor.runtime.idle().await;
     }
 }
 
@@ -110,7 +110,7 @@ async fn run(frontend: &Arc<Frontend>, executor: &Executor, action: Action, requ
 struct Frontend {
     output: Mutex<OwnedWriteHalf>,
     commands: Mutex<mpsc::Receiver<Command>>,
-    reports: Arc<Relayed>,
+    reports: Arc<RelayedReports>,
 }
 
 impl Frontend {

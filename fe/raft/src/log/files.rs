@@ -74,7 +74,7 @@ pub(super) struct Files {
     filled: u64,
     /// Index of the last entry in the newest segment.
     last_entry: u64,
-    next: u64,
+    next_batch: u64,
     /// Whether the newest segment has no records yet, so the next batch must repeat the vote and the last purged id.
     pub(super) fresh: bool,
 }
@@ -124,7 +124,7 @@ fn load(dir: &Path, cut: bool) -> Result<Loaded> {
             end: scanned.end,
             filled: if scanned.torn { scanned.end } else { bytes.len() as u64 },
             last_entry,
-            next: scanned.next,
+            next_batch: scanned.next,
             fresh: scanned.records.is_empty(),
         });
     }
@@ -155,7 +155,7 @@ fn check_number(path: &Path, head: Head, before: Option<&Files>) -> Result<()> {
         return Err(damaged(path, 0, "it has the name of another file"));
     }
     match before {
-        Some(before) if before.next != head.first => {
+        Some(before) if before.next_batch != head.first => {
             Err(damaged(path, 0, "the file before it is missing or was cut short"))
         }
         _ => Ok(()),
@@ -184,7 +184,7 @@ impl Files {
                     end: HEAD_BYTES as u64,
                     filled: HEAD_BYTES as u64,
                     last_entry: 0,
-                    next: FIRST_BATCH,
+                    next_batch: FIRST_BATCH,
                     fresh: true,
                 };
                 Ok((book, files))
@@ -207,7 +207,7 @@ impl Files {
         // Trim the zero fill, and sync the last batch's acknowledgement marker.
         let closed = old.file.set_len(self.end).and_then(|()| old.file.sync_all());
         closed.map_err(|error| failed(&old.path, &error))?;
-        let (newest, salt) = create(&self.dir, self.next)?;
+        let (newest, salt) = create(&self.dir, self.next_batch)?;
         self.older.push_back((std::mem::replace(&mut self.newest, newest), self.last_entry));
         (self.salt, self.last_entry, self.fresh) = (salt, 0, true);
         (self.end, self.filled) = (HEAD_BYTES as u64, HEAD_BYTES as u64);
@@ -217,16 +217,16 @@ impl Files {
     /// Writes and syncs a batch, and returns its offset. `last_entry` is the index of its last entry.
     pub(super) fn write(&mut self, batch: Batch, last_entry: Option<u64>) -> Result<u64> {
         let start = self.end;
-        let bytes = batch.seal(self.salt, self.next);
+        let bytes = batch.seal(self.salt, self.next_batch);
         self.fill(start + (bytes.len() + MARK_BYTES) as u64)?;
         let file = &self.newest.file;
         let acknowledged_at = start + bytes.len() as u64;
-        let acknowledgement = frame::acknowledgement(self.salt, self.next);
+        let acknowledgement = frame::acknowledgement(self.salt, self.next_batch);
         file.write_all_at(&bytes, start)
             .and_then(|()| file.sync_data())
             .and_then(|()| file.write_all_at(&acknowledgement, acknowledged_at))
             .map_err(|error| failed(&self.newest.path, &error))?;
-        (self.end, self.next, self.fresh) = (acknowledged_at + MARK_BYTES as u64, self.next + 1, false);
+        (self.end, self.next_batch, self.fresh) = (acknowledged_at + MARK_BYTES as u64, self.next_batch + 1, false);
         self.last_entry = self.last_entry.max(last_entry.unwrap_or(0));
         Ok(start)
     }

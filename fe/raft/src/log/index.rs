@@ -81,7 +81,7 @@ impl<P: Clone> LogContents<P> {
     }
 
     /// Records an entry's location once it is durable, unless another entry has replaced it.
-    pub(crate) fn durable(&mut self, entry: &Arc<Entry>, place: P) {
+    pub(crate) fn mark_durable(&mut self, entry: &Arc<Entry>, place: P) {
         if let Some(slot) = self.slots.get_mut(&entry.log_id.index)
             && slot.entry.as_ref().is_some_and(|now| Arc::ptr_eq(now, entry))
         {
@@ -110,7 +110,7 @@ impl<P: Clone> LogContents<P> {
     }
 
     /// The exclusive end of the longest prefix of `from..to` that fits in `bytes`, but has at least one entry.
-    pub(crate) fn within(&self, from: u64, to: u64, bytes: usize) -> u64 {
+    pub(crate) fn prefix_end(&self, from: u64, to: u64, bytes: usize) -> u64 {
         let mut left = bytes;
         for (index, slot) in self.slots.range(from..to.max(from)) {
             if slot.bytes > left && *index != from {
@@ -202,15 +202,15 @@ mod tests {
             book.range(0, 9).into_iter().filter(|(_, slot)| slot.entry.is_some()).map(|(index, _)| index).collect()
         };
         assert_eq!(in_memory(&book), [1, 2, 3]);
-        all[..2].iter().for_each(|entry| book.durable(entry, 0));
+        all[..2].iter().for_each(|entry| book.mark_durable(entry, 0));
         assert_eq!(in_memory(&book), [3]);
         // An entry that replaces another at the same index must not get the old one's location.
         book.truncate(3);
         book.append(entry(3), 1);
-        book.durable(&all[2], 0);
+        book.mark_durable(&all[2], 0);
         assert!(book.last().unwrap().1.place.is_none());
-        assert_eq!((book.within(1, 4, 10), book.within(1, 4, usize::MAX)), (2, 4));
-        assert_eq!(book.within(3, 4, 0), 4);
+        assert_eq!((book.prefix_end(1, 4, 10), book.prefix_end(1, 4, usize::MAX)), (2, 4));
+        assert_eq!(book.prefix_end(3, 4, 0), 4);
         book.purge(id(3));
         assert_eq!((indexes(&book), book.cached_bytes), (vec![], 0));
     }

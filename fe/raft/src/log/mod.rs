@@ -207,7 +207,7 @@ impl Writer {
             if let Err(error) = &result {
                 self.failed.get_or_insert_with(|| error.clone());
             }
-            group.into_iter().for_each(|job| job.done.tell(&result));
+            group.into_iter().for_each(|job| job.done.notify(&result));
         }
     }
 
@@ -219,8 +219,8 @@ impl Writer {
             (book.committed, self.files.fresh.then_some((book.vote, book.purged)))
         };
         if let Some((vote, purged)) = marks {
-            vote.map(|vote| mark(&mut batch, Kind::Vote, &vote)).transpose()?;
-            purged.map(|purged| mark(&mut batch, Kind::Purge, &purged)).transpose()?;
+            vote.map(|vote| add_json_record(&mut batch, Kind::Vote, &vote)).transpose()?;
+            purged.map(|purged| add_json_record(&mut batch, Kind::Purge, &purged)).transpose()?;
         }
         let mut entries: Vec<(&Arc<Entry>, (usize, usize))> = Vec::new();
         let (mut last_entry, mut purged, mut bytes) = (None, None, 0);
@@ -248,13 +248,13 @@ impl Writer {
             return Ok(());
         }
         if let Some(committed) = committed.filter(|committed| self.committed != Some(*committed)) {
-            mark(&mut batch, Kind::Committed, &committed)?;
+            add_json_record(&mut batch, Kind::Committed, &committed)?;
             self.committed = Some(committed);
         }
         let start = self.files.write(batch, last_entry)?;
         let mut book = self.shared.book();
         for (entry, place) in &entries {
-            book.durable(entry, self.files.place(start, *place));
+            book.mark_durable(entry, self.files.place(start, *place));
         }
         drop(book);
         let counters = &self.shared.counters;
@@ -265,7 +265,7 @@ impl Writer {
     }
 }
 
-fn mark<T: serde::Serialize>(batch: &mut Batch, kind: Kind, value: &T) -> Result<()> {
+fn add_json_record<T: serde::Serialize>(batch: &mut Batch, kind: Kind, value: &T) -> Result<()> {
     batch.add(kind, (&json(value)?, b""));
     Ok(())
 }
@@ -275,7 +275,7 @@ fn json<T: serde::Serialize>(value: &T) -> Result<Vec<u8>> {
 }
 
 impl Done {
-    fn tell(self, result: &Result<()>) {
+    fn notify(self, result: &Result<()>) {
         match self {
             Done::Flushed(callback) => callback.log_io_completed(match result {
                 Ok(()) => Ok(()),
@@ -287,11 +287,11 @@ impl Done {
     }
 }
 
-fn reading(error: Error) -> Stop {
+fn read_error(error: Error) -> Stop {
     stop(ErrorSubject::Logs, ErrorVerb::Read, &error)
 }
 
-fn writing(error: Error) -> Stop {
+fn write_error(error: Error) -> Stop {
     stop(ErrorSubject::Logs, ErrorVerb::Write, &error)
 }
 
@@ -310,12 +310,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        self.entries(from, to).map_err(reading)
+        self.entries(from, to).map_err(read_error)
     }
 
     async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> std::result::Result<Vec<Entry>, Stop> {
-        let to = self.shared.book().within(from, to, limits::LOG_READ_BYTES);
-        self.entries(from, to).map_err(reading)
+        let to = self.shared.book().prefix_end(from, to, limits::LOG_READ_BYTES);
+        self.entries(from, to).map_err(read_error)
     }
 }
 
@@ -323,12 +323,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> std::result::Result<LogState<TypeConfig>, Stop> {
-        self.write(Work::Barrier).await.map_err(writing)?;
+        self.write(Work::Barrier).await.map_err(write_error)?;
         let (last_purged_log_id, last) = {
             let book = self.shared.book();
             (book.purged, book.last())
         };
-        let last = last.map(|(index, slot)| entry_of(index, slot)).transpose().map_err(reading)?;
+        let last = last.map(|(index, slot)| entry_of(index, slot)).transpose().map_err(read_error)?;
         Ok(LogState { last_purged_log_id, last_log_id: last.map(|entry| entry.log_id).or(last_purged_log_id) })
     }
 
@@ -365,14 +365,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let encoded: Result<Vec<(Arc<Entry>, Vec<u8>)>> =
             entries.into_iter().map(|entry| json(&entry).map(|json| (Arc::new(entry), json))).collect();
-        let encoded = encoded.map_err(writing)?;
+        let encoded = encoded.map_err(write_error)?;
         self.shared.remember(&encoded);
-        self.send(Job { work: Work::Append(encoded), done: Done::Flushed(callback) }).await.map_err(writing)
+        self.send(Job { work: Work::Append(encoded), done: Done::Flushed(callback) }).await.map_err(write_error)
     }
 
     async fn truncate(&mut self, from: LogId) -> std::result::Result<(), Stop> {
         self.shared.book().truncate(from.index);
-        self.write(Work::Truncate(from.index)).await.map_err(writing)
+        self.write(Work::Truncate(from.index)).await.map_err(write_error)
     }
 
     async fn purge(&mut self, to: LogId) -> std::result::Result<(), Stop> {
@@ -380,11 +380,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let covered = snapshot.wait_for(|last| *last >= Some(to)).await.is_ok();
             if !covered {
                 let text = format!("cannot purge the log up to entry {}: its snapshot was not installed", to.index);
-                return Err(writing(Error::unavailable(text)));
+                return Err(write_error(Error::unavailable(text)));
             }
         }
-        let record = json(&to).map_err(writing)?;
+        let record = json(&to).map_err(write_error)?;
         self.shared.book().purge(to);
-        self.write(Work::Purge(to.index, record)).await.map_err(writing)
+        self.write(Work::Purge(to.index, record)).await.map_err(write_error)
     }
 }

@@ -153,7 +153,7 @@ impl Node {
     }
 
     /// Starts an election after the election timeout.
-    pub(super) fn stand(&mut self, rng: &mut StdRng) -> Sends {
+    pub(super) fn start_election(&mut self, rng: &mut StdRng) -> Sends {
         let vote = Vote::new(self.term() + 1, self.id);
         if !self.persist(&[Write::Vote(vote)], rng) {
             return Vec::new();
@@ -167,7 +167,7 @@ impl Node {
     }
 
     /// Returns the last log index, and the state with the log applied up to `index`.
-    pub(super) fn everything(&self, index: u64) -> (u64, State) {
+    pub(super) fn replay_to(&self, index: u64) -> (u64, State) {
         let mut state = self.state.clone();
         for entry in self.log.iter().filter(|entry| (self.applied + 1..=index).contains(&entry.log_id.index)) {
             if let EntryPayload::Normal(command) = &entry.payload {

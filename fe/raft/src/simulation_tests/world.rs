@@ -101,7 +101,7 @@ impl World {
                 self.after(at, sends);
             } else if node.up && self.now >= self.election_deadlines[at] {
                 self.election_deadlines[at] = self.now + self.rng.random_range(15..45);
-                let sends = node.stand(&mut self.rng);
+                let sends = node.start_election(&mut self.rng);
                 self.after(at, sends);
             }
         }
@@ -217,7 +217,7 @@ impl World {
             assert!(self.nodes[at].state == state);
             self.start(at);
             // The log may end with entries that no node has applied yet.
-            let (last, everything) = self.nodes[at].everything(self.truth.len() as u64);
+            let (last, everything) = self.nodes[at].replay_to(self.truth.len() as u64);
             assert!(last >= self.truth.len() as u64 && everything == state);
         }
     }

@@ -82,7 +82,7 @@ fn job_to_cancel(state: &State, current: Option<&str>, what: &Cancel, kind: JobK
     let database = state.database_or_current(what.database.as_deref(), current)?;
     let word = kind.name();
     let fits =
-        |job: &RunningJob| job.kind == kind && what.label.as_ref().is_none_or(|label| is_label(label, &job.label));
+        |job: &RunningJob| job.kind == kind && what.label.as_ref().is_none_or(|label| label_matches(label, &job.label));
     state.running_job(database.id).filter(fits).map(|job| job.id).ok_or_else(|| {
         let under = what.label.as_ref().map(|label| format!(" under label '{}'", label.value)).unwrap_or_default();
         Error::not_found(format!("No {word} job is currently running in database '{}'{under}", database.name))
@@ -90,7 +90,7 @@ fn job_to_cancel(state: &State, current: Option<&str>, what: &Cancel, kind: JobK
 }
 
 /// Whether a label matches a condition. Labels compare exactly: `s1` differs from `S1`, and `7` from `007`.
-fn is_label(wanted: &RowCondition, label: &str) -> bool {
+fn label_matches(wanted: &RowCondition, label: &str) -> bool {
     match wanted.operator {
         RowOperator::Like => like_exactly(&wanted.value, label),
         _ => wanted.value == label,

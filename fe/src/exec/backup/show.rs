@@ -64,7 +64,7 @@ pub(in crate::exec) fn rows(
 
 /// Whether a label passes the WHERE of SHOW BACKUP or SHOW RESTORE, which can only test labels.
 pub(in crate::exec) fn is_wanted(filter: &RowFilter, label: &str) -> bool {
-    filter.conditions.iter().all(|condition| super::is_label(condition, label))
+    filter.conditions.iter().all(|condition| super::label_matches(condition, label))
 }
 
 fn row(context: &Context, job: &BackupJob) -> Vec<Option<String>> {
@@ -146,7 +146,8 @@ fn unfinished(
             open.map(|(number, part)| (Key::Upload(*number), Some(part.backend))).collect()
         }
         BackupState::Snapshoting => {
-            let awaited = awaited(job, alive).into_iter().map(|backend| (Key::Snapshot(backend), Some(backend)));
+            let awaited =
+                blocking_dead_backends(job, alive).into_iter().map(|backend| (Key::Snapshot(backend), Some(backend)));
             tasks.chain(awaited).collect::<BTreeMap<_, _>>().into_iter().collect()
         }
         _ => tasks.collect(),
@@ -154,7 +155,7 @@ fn unfinished(
 }
 
 /// The dead backends that the backup waits for, because they hold a tablet that has no live replica.
-fn awaited(job: &BackupJob, alive: impl Fn(BackendId) -> bool) -> BTreeSet<BackendId> {
+fn blocking_dead_backends(job: &BackupJob, alive: impl Fn(BackendId) -> bool) -> BTreeSet<BackendId> {
     let tablets = job.tables.iter().filter(|_| !job.metadata_only).flat_map(|table| table.tablets());
     let filled = tablets.filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
     // Cache the liveness check, so that it runs once per backend rather than per tablet.

@@ -27,17 +27,17 @@ pub(in crate::exec) async fn rows(
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {
-        return list_all(&context.backup(), &repository).await.map(|(_, found)| with_strays(found));
+        return list_all(&context.backup(), &repository).await.map(|(_, found)| list_with_unreadable(found));
     }
     within(REPOSITORY, async {
         let open = context.backup().open(&repository).await?;
         match (label, timestamp) {
-            (Some(label), None) => open.overview(Some(label)).await.map(with_strays),
+            (Some(label), None) => open.overview(Some(label)).await.map(list_with_unreadable),
             (Some(label), Some(timestamp)) => {
                 let id = SnapshotId::new(label, timestamp)?;
                 let of_label = open.summaries(vec![label.to_owned()]).await?;
                 let listed = of_label.iter().find(|one| one.entry.timestamp == timestamp);
-                match described(&open, &id).await {
+                match read_details(&open, &id).await {
                     Ok((info, directory)) => details(&id, listed, Ok((&info, directory))),
                     Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => {
                         details(&id, listed, Err(&error))
@@ -54,7 +54,7 @@ pub(in crate::exec) async fn rows(
 }
 
 /// The snapshot rows, followed by a row for each unreadable entry that may be a snapshot.
-fn with_strays((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
+fn list_with_unreadable((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
     let mut set = list(found);
     for stray in strays {
         let status = format!("ERROR: Cannot read '{}': {}", stray.path, stray.problem);
@@ -144,7 +144,7 @@ fn lines(group: &[&Listed], value: impl Fn(&Listed) -> Option<String>) -> Option
     any.then(|| values.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\n"))
 }
 
-async fn described(repository: &Repository, id: &SnapshotId) -> Result<(SnapshotInfo, Directory)> {
+async fn read_details(repository: &Repository, id: &SnapshotId) -> Result<(SnapshotInfo, Directory)> {
     let info = repository.read_info(id).await?;
     let directory = Directory::read(repository, id, &info).await?;
     Ok((info, directory))

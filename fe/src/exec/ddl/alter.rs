@@ -13,7 +13,11 @@ use coffer_table::{Aggregate, Column, ColumnType, Model, Schema};
 
 /// The schema after `changes`, and the properties that change with it. `now_us` is the CURRENT_TIMESTAMP value for
 /// existing rows.
-pub(super) fn changed(table: &Table, changes: &[ColumnChange], now_us: i64) -> Result<(Schema, Properties)> {
+pub(super) fn apply_column_changes(
+    table: &Table,
+    changes: &[ColumnChange],
+    now_us: i64,
+) -> Result<(Schema, Properties)> {
     let mut altered = Altered { table, schema: table.schema.clone(), properties: table.properties.clone(), now_us };
     changes.iter().try_for_each(|change| altered.change(change))?;
     model::check_columns(&altered.schema)?;
@@ -69,7 +73,7 @@ impl Altered<'_> {
     }
 
     /// Refuses a type change that would invalidate partition bounds, move rows between buckets or break colocation.
-    fn keeps_rows_in_place(&self, column: &Column, to: ColumnType) -> Result<()> {
+    fn check_rows_stay(&self, column: &Column, to: ColumnType) -> Result<()> {
         let (name, from) = (&column.name, column.kind);
         let is = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
         let hashes_alike = match (from, to) {
@@ -197,7 +201,7 @@ impl Altered<'_> {
                     before.kind, wanted.kind
                 )));
             }
-            self.keeps_rows_in_place(&before, wanted.kind)?;
+            self.check_rows_stay(&before, wanted.kind)?;
             if before.key {
                 columns::check_key(wanted)?;
             }
@@ -305,7 +309,7 @@ mod tests {
         let Statement::Table(TableStatement::AlterTable { change: TableChange::Columns(changes), .. }) = parsed else {
             panic!("{sql}")
         };
-        let (schema, properties) = changed(table, &changes, 0)?;
+        let (schema, properties) = apply_column_changes(table, &changes, 0)?;
         let mut after = table.clone();
         after.schema = schema;
         for (key, value) in properties {

@@ -3,7 +3,7 @@
 //! The statement is planned against a copy of the state and proposed as one command. `apply` rechecks anything that may
 //! have changed since. A crash before the command is logged has no effect.
 
-use super::alter::{changed, with_index, without_index};
+use super::alter::{apply_column_changes, with_index, without_index};
 use super::{as_warning, chosen_partitions, partition, table_not_view, wait_for_visible_loads};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
@@ -46,7 +46,7 @@ pub(in crate::exec) async fn alter_table(
     let definition = match change {
         TableChange::Columns(changes) => {
             let now_us = i64::try_from(now * 1_000).unwrap_or(i64::MAX);
-            let (schema, properties) = changed(table, changes, now_us)?;
+            let (schema, properties) = apply_column_changes(table, changes, now_us)?;
             Definition::ChangeTable(Box::new(Changing { schema, properties, ..unchanged() }))
         }
         TableChange::AddIndex { index, if_not_exists } => {
@@ -148,7 +148,7 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
         if let Some(spec) = spec {
             spec::fits(&spec, table.partitioning.list, &table.partition_kinds())?;
         }
-        dynamic::check_number(&merged, most)?;
+        dynamic::check_partition_count(&merged, most)?;
         if let Some((buckets, replicas)) = colocate::group_of(table).and(table.new_buckets().zip(table.new_replicas()))
         {
             colocate::check_dynamic_partitions(&merged, buckets, replicas)?;

@@ -50,7 +50,7 @@ use std::time::Duration;
 
 pub async fn create_table(context: &Context, session: &Session, statement: &CreateTable) -> Result<Answer> {
     let name = &statement.table.name;
-    let (db, exists) = place_of(context, session, &statement.table)?;
+    let (db, exists) = resolve_new_table(context, session, &statement.table)?;
     let known = error::table_exists(name);
     if exists {
         return if statement.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };
@@ -64,7 +64,11 @@ pub async fn create_table(context: &Context, session: &Session, statement: &Crea
 }
 
 /// The new table's database, and whether the name is taken. Fails if a running CREATE TABLE AS SELECT has the name.
-pub(in crate::exec) fn place_of(context: &Context, session: &Session, name: &ObjectName) -> Result<(DbId, bool)> {
+pub(in crate::exec) fn resolve_new_table(
+    context: &Context,
+    session: &Session,
+    name: &ObjectName,
+) -> Result<(DbId, bool)> {
     context.meta.view(|state| {
         let database = state.database_or_current(name.database.as_deref(), session.database.as_deref())?;
         database.table(&name.name).map_or(Ok(()), |table| state.check_created(table))?;
@@ -91,7 +95,7 @@ pub(in crate::exec) fn new_table(
 ) -> Result<(NewTable, Vec<String>)> {
     let name = &statement.table.name;
     let mut plan = Plan::new(statement, context.config.default_buckets.get_u32())?;
-    dynamic::check_number(&plan.properties, context.config.max_dynamic_partition_num.get())?;
+    dynamic::check_partition_count(&plan.properties, context.config.max_dynamic_partition_num.get())?;
     // Use a copy of the state, so that counting replicas in a large catalog does not block changes.
     let state = context.meta.view(State::clone);
     let mut places = living(&context.backends, &state);
@@ -103,7 +107,7 @@ pub(in crate::exec) fn new_table(
     let mut partitions = Vec::with_capacity(plan.ranges.len());
     for (partition, range) in &plan.ranges {
         let own = plan.own_replicas.get(partition).copied().unwrap_or(replicas);
-        let placement = match group.clone().or_else(|| shared_place(&plan, &partitions)) {
+        let placement = match group.clone().or_else(|| first_placement(&plan, &partitions)) {
             Some(placement) => placement,
             None => places.place(plan.buckets_of(partition), own)?,
         };
@@ -129,12 +133,16 @@ pub(in crate::exec) fn new_table(
         partitions,
         now_ms: now_ms(),
     };
-    let few = few_replicas(plan.replication_num.is_none(), replicas, context.config.default_replication_num.get_u32());
+    let few = few_replicas_warning(
+        plan.replication_num.is_none(),
+        replicas,
+        context.config.default_replication_num.get_u32(),
+    );
     Ok((new, plan.note.into_iter().chain(few).collect()))
 }
 
 /// The warning for a table that got fewer replicas than the default, because too few backends are alive.
-fn few_replicas(by_default: bool, replicas: u32, usual: u32) -> Option<String> {
+fn few_replicas_warning(by_default: bool, replicas: u32, usual: u32) -> Option<String> {
     let few = by_default && replicas < usual;
     few.then(|| {
         format!(
@@ -160,7 +168,7 @@ fn colocated(state: &State, db: DbId, plan: &Plan, replicas: u32) -> Result<Opti
 }
 
 /// In the first table of a colocation group, the first partition's placement, which its other partitions must share.
-fn shared_place(plan: &Plan, made: &[NewPartition]) -> Option<Placement> {
+fn first_placement(plan: &Plan, made: &[NewPartition]) -> Option<Placement> {
     plan.properties.contains_key(COLOCATE_WITH).then(|| made.first().map(|first| first.placement.clone())).flatten()
 }
 

@@ -81,7 +81,8 @@ pub(super) async fn delete(source: &Source, target: Target<'_>, selection: &Sele
     }
     let names: Vec<String> =
         found.partitions.iter().filter_map(|id| Some(table.partitions.get(id)?.name.clone())).collect();
-    let predicate = found.keys.as_ref().map(|keys| cover(&table.schema, keys)).transpose()?.unwrap_or(Predicate::ALL);
+    let predicate =
+        found.keys.as_ref().map(|keys| covering_predicate(&table.schema, keys)).transpose()?.unwrap_or(Predicate::ALL);
     let rows = match found.keys.filter(|_| predicate != Predicate::ALL) {
         Some(keys) => {
             without(source.rows(&table.schema, Vec::new(), target.matching(&names, &predicate)).await?, &keys)?
@@ -92,14 +93,14 @@ pub(super) async fn delete(source: &Source, target: Target<'_>, selection: &Sele
 }
 
 /// The rows that a DELETE selects.
-struct Found {
+struct SelectedRows {
     rows: u64,
     partitions: BTreeSet<PartitionId>,
     /// The rows' keys; `None` if they exceed `MAX_LISTED_ROWS` or `MAX_LISTED_BYTES`.
     keys: Option<RecordBatch>,
 }
 
-async fn find(source: &Source, target: Target<'_>, selection: &Selection) -> Result<Found> {
+async fn find(source: &Source, target: Target<'_>, selection: &Selection) -> Result<SelectedRows> {
     let table = target.table;
     let schema = Schema { columns: target.keys().to_vec(), ..table.schema.clone() };
     let mut router = Router::new(&schema, &table.layout())?;
@@ -122,11 +123,11 @@ async fn find(source: &Source, target: Target<'_>, selection: &Selection) -> Res
         }
     }
     let keys = listed.map(|listed| concat_batches(&schema.for_input().arrow(), &listed)).transpose().map_err(defect)?;
-    Ok(Found { rows, partitions, keys })
+    Ok(SelectedRows { rows, partitions, keys })
 }
 
 /// A predicate that matches at least `keys`. It omits binary columns and columns with a NULL, which IN cannot list.
-fn cover(schema: &Schema, keys: &RecordBatch) -> Result<Predicate> {
+fn covering_predicate(schema: &Schema, keys: &RecordBatch) -> Result<Predicate> {
     let mut conditions = Vec::new();
     for (column, values) in schema.columns.iter().zip(keys.columns()) {
         if values.null_count() == 0 && !matches!(column.kind, ColumnType::Binary { .. }) {

@@ -88,12 +88,12 @@ fn convert(array: &ArrayRef, column: &Column, before: u64) -> Result<ArrayRef> {
                 | ColumnType::Nested(_) => read(&texts_of(array)?, column, before)?,
                 _ if is_number(array.data_type()) => numbers(array, column.kind)?,
                 _ if has_date(array.data_type()) => {
-                    let fraction = if is_whole(column.kind) { 0 } else { MAX_FRACTION };
+                    let fraction = if is_integer(column.kind) { 0 } else { MAX_FRACTION };
                     numbers(&to_number(array, fraction).map_err(|error| defect(&error))?, column.kind)?
                 }
                 _ => read(&texts_of(array)?, column, before)?,
             };
-            all_kept(array, &converted, column, before)?;
+            check_no_new_nulls(array, &converted, column, before)?;
             converted
         }
     };
@@ -154,15 +154,15 @@ fn numbers(array: &ArrayRef, kind: ColumnType) -> Result<ArrayRef> {
             });
             Ok(std::sync::Arc::new(kept.collect::<arrow::array::Float32Array>()))
         }
-        (DataType::Float16 | DataType::Float32 | DataType::Float64, kind) if is_whole(kind) => {
+        (DataType::Float16 | DataType::Float32 | DataType::Float64, kind) if is_integer(kind) => {
             let wide = cast(array, &DataType::Float64)?;
             let rounded: Float64Array = wide.as_primitive::<Float64Type>().unary(f64::round);
             cast(&(std::sync::Arc::new(rounded) as ArrayRef), &target)
         }
-        (DataType::Decimal128(_, scale), kind) if *scale > 0 && is_whole(kind) => {
+        (DataType::Decimal128(_, scale), kind) if *scale > 0 && is_integer(kind) => {
             cast(&cast(array, &DataType::Decimal128(38, 0))?, &target)
         }
-        (DataType::Decimal256(_, _), kind) if is_whole(kind) => {
+        (DataType::Decimal256(_, _), kind) if is_integer(kind) => {
             cast(&cast(array, &DataType::Decimal128(38, 0))?, &target)
         }
         (DataType::Decimal128(_, _), ColumnType::Boolean) => {
@@ -177,7 +177,7 @@ fn numbers(array: &ArrayRef, kind: ColumnType) -> Result<ArrayRef> {
     }
 }
 
-fn is_whole(kind: ColumnType) -> bool {
+fn is_integer(kind: ColumnType) -> bool {
     use ColumnType::{BigInt, Int, LargeInt, SmallInt, TinyInt};
     matches!(kind, TinyInt | SmallInt | Int | BigInt | LargeInt)
 }
@@ -221,7 +221,7 @@ fn cast(array: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
 }
 
 /// Fails if the conversion turned a non-NULL value into NULL.
-fn all_kept(from: &ArrayRef, to: &ArrayRef, column: &Column, before: u64) -> Result<()> {
+fn check_no_new_nulls(from: &ArrayRef, to: &ArrayRef, column: &Column, before: u64) -> Result<()> {
     if to.null_count() <= from.null_count() {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use super::{Guard, Source, append, new_label, timeout_s};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
-use crate::exec::ddl::{as_warning, new_table, place_of};
+use crate::exec::ddl::{as_warning, new_table, resolve_new_table};
 use crate::exec::query::caller;
 use crate::exec::session::Session;
 use coffer_fe_meta::error::{self, Error, Result};
@@ -20,7 +20,7 @@ pub(super) async fn create_as(
     query: String,
 ) -> Result<Answer> {
     let name = create.table.name.clone();
-    let (db, exists) = place_of(context, session, &create.table)?;
+    let (db, exists) = resolve_new_table(context, session, &create.table)?;
     if exists {
         let known = error::table_exists(&name);
         return if create.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };

@@ -154,7 +154,7 @@ enum Chunk {
 impl Reader {
     /// Reads the first chunk eagerly, so that most errors are reported before a transaction is opened.
     async fn rows(self: Arc<Self>, source: String) -> Result<Rows> {
-        let step = self.rows_at_a_time();
+        let step = self.rows_per_batch();
         let mut chunks = blocking(move || Ok(chunks(source, step))).await?;
         let first = self.read(chunks.next().unwrap_or_default(), 0).await?;
         let rows = futures::stream::try_unfold(
@@ -174,7 +174,7 @@ impl Reader {
     }
 
     /// How many rows fit a batch once the columns that the source leaves out are filled in.
-    fn rows_at_a_time(&self) -> usize {
+    fn rows_per_batch(&self) -> usize {
         let cells =
             self.schema.columns.iter().map(|column| CELL_BYTES + column.default.as_ref().map_or(0, String::len));
         BATCH_BYTES.div_ceil(cells.sum::<usize>().max(1))
@@ -190,7 +190,7 @@ impl Reader {
         let source = self.source.engine.query_at(&self.source.caller, &query, self.source.now_ms).await?;
         let origins = origins(&self.schema, &self.source.table, &self.named, source.columns.len())?;
         let columns = Arc::new(Columns::new(&self.schema, &origins)?);
-        let rows = source.into_slices(self.rows_at_a_time()).and_then(move |batch| {
+        let rows = source.into_slices(self.rows_per_batch()).and_then(move |batch| {
             let (columns, first) = (Arc::clone(&columns), before);
             before += batch.num_rows() as u64;
             blocking(move || columns.rows(&batch, first))

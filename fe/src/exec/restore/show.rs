@@ -95,7 +95,7 @@ fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
     let running = !job.state.is_over();
     let open = if running { unfinished(job, &progress) } else { Vec::new() };
     let shown = if running { TaskCells::of(context, &open, &progress) } else { TaskCells::default() };
-    let transfer = Transfer::new(done(job, &open, &progress), job.bytes, &progress);
+    let transfer = Transfer::new(bytes_done(job, &open, &progress), job.bytes, &progress);
     let property = |name: &str| {
         let found = job.properties.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.to_ascii_lowercase())
@@ -155,7 +155,7 @@ fn unfinished(job: &RestoreJob, progress: &JobProgress) -> Vec<(Key, Option<Back
 }
 
 /// Bytes downloaded so far. A new leader estimates earlier downloads from the fraction of finished tasks.
-fn done(job: &RestoreJob, open: &[(Key, Option<BackendId>)], progress: &JobProgress) -> u64 {
+fn bytes_done(job: &RestoreJob, open: &[(Key, Option<BackendId>)], progress: &JobProgress) -> u64 {
     match &job.state {
         RestoreState::Pending | RestoreState::Snapshoting | RestoreState::Download | RestoreState::Cancelled => 0,
         RestoreState::Commit | RestoreState::Committing | RestoreState::Finished => job.bytes,

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 enum ReplicaHealth {
     Healthy,
     Behind,
-    Gone,
+    Unavailable,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Counts {
         replicas.for_each(|seen| match seen {
             ReplicaHealth::Healthy => whole += 1,
             ReplicaHealth::Behind => behind += 1,
-            ReplicaHealth::Gone => gone += 1,
+            ReplicaHealth::Unavailable => gone += 1,
         });
         self.tablets += 1;
         match (whole, behind, gone) {
@@ -68,7 +68,7 @@ fn rows(state: &State, alive: &BTreeSet<BackendId>, replica: &dyn Fn(TabletId, B
     ]);
     let seen = |partition: &Partition, tablet: &Tablet, backend: BackendId| {
         if !alive.contains(&backend) {
-            return ReplicaHealth::Gone;
+            return ReplicaHealth::Unavailable;
         }
         match replica(tablet.id, backend) {
             _ if partition.visible_version <= FIRST_VERSION => ReplicaHealth::Healthy,
@@ -76,7 +76,7 @@ fn rows(state: &State, alive: &BTreeSet<BackendId>, replica: &dyn Fn(TabletId, B
             // The backend has not reported yet, so assume that the replica is healthy.
             Replica::Unknown => ReplicaHealth::Healthy,
             Replica::At(_) => ReplicaHealth::Behind,
-            Replica::Missing | Replica::Bad => ReplicaHealth::Gone,
+            Replica::Missing | Replica::Bad => ReplicaHealth::Unavailable,
         }
     };
     let count = |database: &Database| {
@@ -84,7 +84,7 @@ fn rows(state: &State, alive: &BTreeSet<BackendId>, replica: &dyn Fn(TabletId, B
         for (partition, tablet) in database.tables.values().flat_map(Table::tablets) {
             let to_come = (partition.replication_num as usize).saturating_sub(tablet.replicas.len());
             let there = tablet.replicas.iter().map(|backend| seen(partition, tablet, *backend));
-            counts.add(there.chain(std::iter::repeat_n(ReplicaHealth::Gone, to_come)));
+            counts.add(there.chain(std::iter::repeat_n(ReplicaHealth::Unavailable, to_come)));
         }
         counts
     };
@@ -109,16 +109,16 @@ mod tests {
 
     #[test]
     fn a_tablet_is_as_healthy_as_its_replicas() {
-        use ReplicaHealth::{Behind, Gone, Healthy};
+        use ReplicaHealth::{Behind, Healthy, Unavailable};
         let of = |seen: &[ReplicaHealth]| {
             let mut counts = Counts::default();
             counts.add(seen.iter().copied());
             (counts.healthy, counts.missing, counts.incomplete, counts.unrecoverable)
         };
         assert_eq!(of(&[Healthy, Healthy]), (1, 0, 0, 0));
-        assert_eq!(of(&[Healthy, Gone, Behind]), (0, 1, 0, 0));
+        assert_eq!(of(&[Healthy, Unavailable, Behind]), (0, 1, 0, 0));
         assert_eq!(of(&[Healthy, Behind]), (0, 0, 1, 0));
-        assert_eq!(of(&[Behind, Gone]), (0, 0, 0, 1));
+        assert_eq!(of(&[Behind, Unavailable]), (0, 0, 0, 1));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const TOP: [&str; 10] = [
+const ROOT_ENTRIES: [&str; 10] = [
     "backends",
     "brokers",
     "cluster_health",
@@ -36,7 +36,7 @@ pub(super) fn show(state: &State, backends: &Backends, path: &str) -> Result<Row
     let parts: Vec<&str> = path.split('/').map(str::trim).filter(|part| !part.is_empty()).collect();
     let wrong = || no_path(path);
     match parts.as_slice() {
-        [] => Ok(names("name", &TOP)),
+        [] => Ok(names("name", &ROOT_ENTRIES)),
         ["dbs"] => Ok(databases(state, backends)),
         ["dbs", db, rest @ ..] => {
             let id: u64 = db.parse().map_err(|_| wrong())?;
@@ -267,7 +267,7 @@ mod tests {
     fn every_path_leads_from_the_top_to_a_replica() {
         let (state, backends) = (sample::state(), Backends::disconnected(Arc::new(Config::default())));
         let at = |path: &str| show(&state, &backends, path);
-        assert!(at("/").unwrap().rows.len() == TOP.len());
+        assert!(at("/").unwrap().rows.len() == ROOT_ENTRIES.len());
         let (db, table) = state.table(&ObjectName { database: Some("db".into()), name: "t".into() }, None).unwrap();
         let partition = table.partition("p2").unwrap();
         let mut path = "/dbs".to_owned();

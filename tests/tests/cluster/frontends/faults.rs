@@ -45,7 +45,7 @@ pub(crate) fn others(cluster: &Cluster, node: &Node) -> Sql {
 }
 
 /// Wait until a frontend other than `node` is the leader.
-pub(crate) async fn replaced(cluster: &Cluster, node: &Node) -> Outcome {
+pub(crate) async fn wait_for_new_leader(cluster: &Cluster, node: &Node) -> Outcome {
     eventually("another frontend leads", READY_LIMIT, || async {
         let rows = others(cluster, node).query("SHOW FRONTENDS").await?;
         let port = format!(":{}", node.mysql.rsplit_once(':').context("host:port")?.1);

@@ -1,7 +1,7 @@
 //! Several clients create, drop and look up the same names through all frontends while the leader is killed, frozen or
 //! partitioned. The results must be linearizable ([`super::linear`]).
 
-use super::faults::{Fault, replaced};
+use super::faults::{Fault, wait_for_new_leader};
 use super::linear::{Act, MAX_OPS, Op, is_linearizable};
 use super::proxy::Network;
 use super::soak;
@@ -97,7 +97,7 @@ async fn under(fault: Fault, frontends: usize) -> Outcome {
     for _ in 0..if soak() { 10 } else { 1 } {
         let leader = cluster.leader().await?;
         fault.inject(leader, &network)?;
-        replaced(&cluster, leader).await?;
+        wait_for_new_leader(&cluster, leader).await?;
         fault.undo(&cluster, leader, &network).await?;
     }
     eventually("the clients have done enough", READY_LIMIT, || async {

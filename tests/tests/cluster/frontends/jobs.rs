@@ -2,7 +2,7 @@
 //!
 //! A file in `job_hold_dir` pauses the job in a state until the fault is injected and another frontend is the leader.
 
-use super::faults::{Fault, others, replaced};
+use super::faults::{Fault, others, wait_for_new_leader};
 use super::proxy::Network;
 use super::soak;
 use anyhow::Context;
@@ -18,7 +18,7 @@ const BEGUN: &str = ".begun";
 const BACKUP: [&str; 6] = ["PENDING", "SNAPSHOTING", "UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO"];
 const RESTORE: [&str; 6] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING"];
 
-struct Stage {
+struct Fixture {
     cluster: Cluster,
     network: Network,
     hold: PathBuf,
@@ -26,8 +26,8 @@ struct Stage {
     before: Vec<String>,
 }
 
-impl Stage {
-    async fn new() -> anyhow::Result<Stage> {
+impl Fixture {
+    async fn new() -> anyhow::Result<Fixture> {
         let hold_dir = tempfile::tempdir()?;
         let network = Network::new(3).await?;
         let hold = format!("job_hold_dir = \"{}\"", hold_dir.path().display());
@@ -40,7 +40,7 @@ impl Stage {
         let location = cluster.location("r");
         sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
         let before = fingerprint(&mut sql, "d.t").await?;
-        Ok(Stage { cluster, network, hold: hold_dir.path().to_owned(), _hold_dir: hold_dir, before })
+        Ok(Fixture { cluster, network, hold: hold_dir.path().to_owned(), _hold_dir: hold_dir, before })
     }
 
     /// Submits a job, injects a leader fault while the job is paused, and waits for it to end under the next leader.
@@ -54,7 +54,7 @@ impl Stage {
         sql.run(submit).await?;
         let job = in_state(&mut sql, show, state).await?;
         fault.inject(leader, &self.network)?;
-        replaced(&self.cluster, leader).await?;
+        wait_for_new_leader(&self.cluster, leader).await?;
         let mut sql = others(&self.cluster, leader);
         let now = in_state(&mut sql, show, state).await?;
         assert_eq!(now.get("JobId"), job.get("JobId"), "{fault:?} at {hold}");
@@ -123,7 +123,7 @@ async fn in_state(sql: &mut Sql, show: &str, state: &str) -> anyhow::Result<Row>
 }
 
 async fn run(fault: Fault, backups: &[&str], restores: &[&str]) -> Outcome {
-    let stage = Stage::new().await?;
+    let stage = Fixture::new().await?;
     for state in backups {
         stage.backup(fault, state).await?;
     }
@@ -167,7 +167,7 @@ fn activated(cluster: &Cluster) -> anyhow::Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_next_leader() -> Outcome {
-    let stage = Stage::new().await?;
+    let stage = Fixture::new().await?;
     let (cluster, show) = (&stage.cluster, "SHOW RESTORE FROM d");
     let mut sql = cluster.sql();
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
@@ -190,7 +190,7 @@ async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_
     sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
     in_state(&mut sql, show, "COMMIT").await?;
     Fault::Kill.inject(leader, &stage.network)?;
-    replaced(cluster, leader).await?;
+    wait_for_new_leader(cluster, leader).await?;
     let mut sql = others(cluster, leader);
     eventually("all but the loads is ready", READY_LIMIT, || async {
         anyhow::ensure!(activated(cluster)?, "files wait to be moved into place");
@@ -222,7 +222,7 @@ async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_writes_nothing_when_it_resumes() -> Outcome {
-    let stage = Stage::new().await?;
+    let stage = Fixture::new().await?;
     let held = stage.hold.join("UPLOAD_INFO");
     std::fs::write(&held, "")?;
     let leader = stage.cluster.leader().await?;
@@ -231,7 +231,7 @@ async fn a_deposed_leader_writes_nothing_when_it_resumes() -> Outcome {
     in_state(&mut sql, show, "UPLOAD_INFO").await?;
     // Freeze the leader just before the write that would commit the backup.
     leader.pause()?;
-    replaced(&stage.cluster, leader).await?;
+    wait_for_new_leader(&stage.cluster, leader).await?;
     let mut sql = others(&stage.cluster, leader);
     sql.run("CANCEL BACKUP FROM d").await?;
     let end = sql.job_end(show).await?;

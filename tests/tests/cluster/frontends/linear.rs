@@ -32,7 +32,7 @@ impl Act {
         }
     }
 
-    fn is_sure(self) -> bool {
+    fn has_known_result(self) -> bool {
         !matches!(self, Act::MaybeCreate | Act::MaybeDrop)
     }
 }
@@ -50,7 +50,8 @@ pub(crate) const MAX_OPS: usize = 128;
 /// Whether the operations have a valid order, starting from a name that does not exist.
 pub(crate) fn is_linearizable(ops: &[Op]) -> bool {
     assert!(ops.len() <= MAX_OPS, "{} operations of one name", ops.len());
-    let sure = ops.iter().enumerate().filter(|(_, op)| op.act.is_sure()).fold(0_u128, |bits, (at, _)| bits | 1 << at);
+    let sure =
+        ops.iter().enumerate().filter(|(_, op)| op.act.has_known_result()).fold(0_u128, |bits, (at, _)| bits | 1 << at);
     let mut seen = HashSet::new();
     let mut open = vec![(0_u128, false)];
     while let Some((done, there)) = open.pop() {
@@ -61,7 +62,8 @@ pub(crate) fn is_linearizable(ops: &[Op]) -> bool {
             continue;
         }
         let left = || ops.iter().enumerate().filter(|(at, _)| done & (1 << at) == 0);
-        let first_end = left().filter(|(_, op)| op.act.is_sure()).map(|(_, op)| op.end).min().unwrap_or(u64::MAX);
+        let first_end =
+            left().filter(|(_, op)| op.act.has_known_result()).map(|(_, op)| op.end).min().unwrap_or(u64::MAX);
         for (at, op) in left().filter(|(_, op)| op.start <= first_end) {
             open.extend(op.act.apply(there).map(|there| (done | 1 << at, there)));
         }

@@ -1,6 +1,6 @@
 //! Frontends join and leave, and each of them accepts every statement.
 
-use super::faults::{others, replaced};
+use super::faults::{others, wait_for_new_leader};
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -185,7 +185,7 @@ async fn five_frontends_survive_two_failures_and_wait_without_a_majority() -> Ou
     let cluster = Cluster::builder().frontends(5).backends(1).brokers(0).start().await?;
     let first = cluster.leader().await?;
     first.kill();
-    replaced(&cluster, first).await?;
+    wait_for_new_leader(&cluster, first).await?;
     others(&cluster, first).run("CREATE DATABASE after_one").await?;
     let rows = others(&cluster, first).query("SHOW FRONTENDS").await?;
     let port = rows.iter().find(|row| row.get("IsMaster") == "true").context("a leader")?.get("QueryPort").to_owned();

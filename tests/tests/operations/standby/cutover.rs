@@ -1,6 +1,6 @@
 //! Tests of `--cutover`: waiting for loads, rolling back, being killed, and finding a difference.
 
-use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, ended, is_writable, job_reaches, load};
+use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, is_writable, job_reaches, load, wait_for_exit};
 use anyhow::{Context, ensure};
 use coffer_tests::data::{csv, fingerprint};
 use coffer_tests::http::end_load;
@@ -25,7 +25,7 @@ async fn commit(pair: &Pair, label: &str) -> Outcome {
 }
 
 /// Starts a cutover, and returns when it has made the source read-only.
-async fn paused(pair: &Pair) -> anyhow::Result<Child> {
+async fn start_paused_cutover(pair: &Pair) -> anyhow::Result<Child> {
     let before = definition(&pair.source).await?;
     let child = pair.spawn(&["--cutover"])?;
     eventually("the source is paused", TIMEOUT, || async {
@@ -53,16 +53,16 @@ async fn a_cutover_waits_for_open_loads_and_rolls_back_when_it_cannot_finish() -
     assert!(said.contains("ROLLED BACK") && said.contains("load open, which is PRECOMMITTED"), "{said}");
     assert_eq!(writable(&pair).await?, [true, false]);
 
-    let child = paused(&pair).await?;
+    let child = start_paused_cutover(&pair).await?;
     signal(&child, Signal::TERM)?;
-    assert!(ended(child, 1).await?.contains("ROLLED BACK: terminated"));
+    assert!(wait_for_exit(child, 1).await?.contains("ROLLED BACK: terminated"));
     assert_eq!(writable(&pair).await?, [true, false]);
 
-    let child = paused(&pair).await?;
+    let child = start_paused_cutover(&pair).await?;
     let refused = load(pair.source.frontend(), "new").send(csv(1, 0, 1)).await?;
     assert!(refused["Status"] == "Fail" && refused["Message"].to_string().contains("read-only"), "{refused}");
     commit(&pair, "open").await?;
-    ended(child, 0).await?;
+    wait_for_exit(child, 0).await?;
     assert_eq!(writable(&pair).await?, [false, true]);
     let report = pair.file("report.json")?;
     let passes = report["passes"].as_array().context("passes")?;
@@ -92,7 +92,7 @@ async fn a_killed_cutover_is_finished_by_the_next_run() -> Outcome {
             let (mut child, hold);
             if in_pause {
                 precommit(&pair, &label, FIRST_ROWS + 10 * number).await?;
-                child = paused(&pair).await?;
+                child = start_paused_cutover(&pair).await?;
                 hold = pair.hold(side, state)?;
                 commit(&pair, &label).await?;
             } else {
@@ -126,7 +126,7 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
 
     // Modify the standby between the last restore and its verification, by making it writable briefly.
     precommit(&pair, "open", FIRST_ROWS).await?;
-    let child = paused(&pair).await?;
+    let child = start_paused_cutover(&pair).await?;
     let hold = pair.hold("target", "COMMITTING")?;
     commit(&pair, "open").await?;
     job_reaches(&pair.target, "RESTORE", "COMMITTING").await?;
@@ -134,7 +134,7 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
     target.run("CREATE VIEW shop.stray AS SELECT 1 AS n").await?;
     target.run("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"true\")").await?;
     std::fs::remove_file(hold)?;
-    assert!(ended(child, 1).await?.contains("ROLLED BACK: stray has another definition"));
+    assert!(wait_for_exit(child, 1).await?.contains("ROLLED BACK: stray has another definition"));
     assert_eq!(writable(&pair).await?, [true, false]);
 
     // Run a DELETE after the cutover's first snapshot, so that the second comparison reads the whole partition.
@@ -143,7 +143,7 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
     job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
     source.run("DELETE FROM shop.sales PARTITION p01 WHERE id < 200").await?;
     std::fs::remove_file(hold)?;
-    ended(child, 0).await?;
+    wait_for_exit(child, 0).await?;
     let left: u64 = target.scalar("SELECT count(*) FROM shop.sales PARTITION (p01)").await?.parse()?;
     assert_eq!(pair.file("report.json")?["passes"][1]["verified"]["rows_read"], left);
     Ok(())
@@ -170,7 +170,7 @@ async fn a_target_with_the_same_versions_and_other_rows_is_not_opened() -> Outco
         target.run(statement).await?;
     }
     signal(&child, Signal::CONT)?;
-    let said = ended(child, 1).await?;
+    let said = wait_for_exit(child, 1).await?;
     assert!(said.contains("ROLLED BACK") && said.contains("differs on the target in: id"), "{said}");
     assert_eq!(writable(&pair).await?, [true, false]);
 

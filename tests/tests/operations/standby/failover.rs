@@ -1,7 +1,7 @@
 //! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed. Also
 //! migrations after a failure: back to the old source, and from a source that has lost a backend.
 
-use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, ended, is_writable, job_reaches, load};
+use super::pair::{FIRST_ROWS, Pair, TIMEOUT, definition, is_writable, job_reaches, load, wait_for_exit};
 use anyhow::{Context, ensure};
 use coffer_test_servers::Hdfs;
 use coffer_tests::data::csv;
@@ -106,8 +106,8 @@ async fn migrate(create_repository: &str) -> Outcome {
         kill_leader(&pair.source, backup).await?;
         job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
         kill_leader(&pair.target, restore).await?;
-        ended(cutover, 0).await.context("the cutover")?;
-        ended(follower, 0).await.context("the follower")?;
+        wait_for_exit(cutover, 0).await.context("the cutover")?;
+        wait_for_exit(follower, 0).await.context("the follower")?;
         writers.went_on().await?;
         writers.stop.set(true);
         Ok(())
@@ -163,9 +163,9 @@ async fn what_a_database_held_before_it_became_a_standby_can_be_recovered() -> O
     pair.next_pass().await?;
     assert_eq!(target.query("SHOW CATALOG RECYCLE BIN").await?.len(), 1, "later passes add nothing");
     let second = pair.follow(&[])?;
-    ended(first, 6).await?;
+    wait_for_exit(first, 6).await?;
     pair.run(&["--cutover"], 0).await?;
-    ended(second, 0).await?;
+    wait_for_exit(second, 0).await?;
     target.run("RECOVER TABLE shop.sales AS old_sales").await?;
     assert_eq!(target.table("SELECT k FROM shop.old_sales").await?, [["7"]]);
     Ok(())

@@ -1,6 +1,6 @@
 //! `--follow` and `--promote`.
 
-use super::pair::{FIRST_ROWS, Pair, READ_ONLY, TIMEOUT, definition, ended, is_writable, job_reaches, load};
+use super::pair::{FIRST_ROWS, Pair, READ_ONLY, TIMEOUT, definition, is_writable, job_reaches, load, wait_for_exit};
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, csv};
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
@@ -18,7 +18,7 @@ async fn contents(cluster: &Cluster) -> anyhow::Result<Vec<Vec<String>>> {
 }
 
 /// Runs statements on the source, and waits until the standby equals it.
-async fn carry(pair: &Pair, statements: &[&str]) -> Outcome {
+async fn run_and_compare(pair: &Pair, statements: &[&str]) -> Outcome {
     for statement in statements {
         pair.source.sql().run(statement).await?;
     }
@@ -48,7 +48,7 @@ async fn a_standby_follows_every_kind_of_change_and_nothing_piles_up() -> Outcom
         "INSERT INTO shop.stock SELECT * FROM shop.sales WHERE id < 50",
         "INSERT INTO shop.keyed (city, j, m) VALUES ('a', '1', '{1:[x]}'), ('a', '2', NULL), ('b', '3', '{}')",
     ];
-    carry(&pair, &[&stock, dynamic, keyed, rows[0], rows[1], view]).await?;
+    run_and_compare(&pair, &[&stock, dynamic, keyed, rows[0], rows[1], view]).await?;
     for write in [
         "INSERT INTO shop.sales (id, day) VALUES (1, '2024-01-01')",
         "DELETE FROM shop.sales WHERE id = 1",
@@ -75,7 +75,7 @@ async fn a_standby_follows_every_kind_of_change_and_nothing_piles_up() -> Outcom
         "SET PASSWORD FOR app = PASSWORD('two')",
         "DROP USER gone",
     ];
-    carry(&pair, &changes).await?;
+    run_and_compare(&pair, &changes).await?;
     let shown = definition(&pair.target).await?;
     assert!(shown.contains("\"tier\" = \"gold\"") && !shown.contains("team"), "{shown}");
     Sql::new(&pair.target.frontend().mysql).as_user("app", "two").scalar("SELECT count(*) FROM shop.sales").await?;
@@ -119,7 +119,7 @@ async fn compaction_causes_no_copy(pair: &Pair) -> Outcome {
     })
     .await?;
     std::fs::remove_file(hold)?;
-    carry(pair, &[]).await?;
+    run_and_compare(pair, &[]).await?;
     let size = pair.next_pass().await?["pass"]["bytes"].as_u64().context("bytes")?;
     for ((mut sql, kind, column), start) in
         [(source, "BACKUP", "NewBytes"), (target, "RESTORE", "DownloadedBytes")].into_iter().zip(starts)
@@ -164,7 +164,7 @@ async fn promotion_opens_the_standby_with_exactly_the_loads_of_its_recovery_poin
     let finished =
         target.query("SHOW RESTORE FROM shop").await?.into_iter().rfind(|job| job.get("State") == "FINISHED");
     assert_eq!(pair.file("report.json")?["recovery_point"]["snapshot"], finished.context("no restore")?.get("Label"));
-    ended(follower, 0).await?;
+    wait_for_exit(follower, 0).await?;
     assert_eq!(
         load(pair.target.frontend(), "first").send(csv(5, 0, FIRST_ROWS)).await?["Status"],
         "Label Already Exists"
@@ -243,7 +243,7 @@ async fn a_standby_follows_a_moved_frontend_but_not_a_rolled_back_one() -> Outco
     tool("export").await?;
     tool("import").await?;
     let mut follower = pair.follow(&[])?;
-    carry(&pair, &["INSERT INTO shop.sales (id, day) VALUES (-1, '2024-01-01')"]).await?;
+    run_and_compare(&pair, &["INSERT INTO shop.sales (id, day) VALUES (-1, '2024-01-01')"]).await?;
 
     let only_copy = contents(&pair.target).await?;
     tool("import").await?;

@@ -75,7 +75,7 @@ impl Pair {
 
     /// Runs the tool to its end, and checks its exit code.
     pub(super) async fn run(&self, options: &[&str], code: i32) -> anyhow::Result<String> {
-        ended(self.spawn(options)?, code).await
+        wait_for_exit(self.spawn(options)?, code).await
     }
 
     pub(super) fn spawn(&self, options: &[&str]) -> anyhow::Result<Child> {
@@ -114,7 +114,7 @@ impl Pair {
 }
 
 /// Waits for the tool to exit with `code`, and returns its output. On a timeout, kills it and fails with its output.
-pub(super) async fn ended(mut child: Child, code: i32) -> anyhow::Result<String> {
+pub(super) async fn wait_for_exit(mut child: Child, code: i32) -> anyhow::Result<String> {
     let (stderr, stdout) = (read_all(child.stderr.take()), read_all(child.stdout.take()));
     let exit = async {
         let status = tokio::time::timeout(RUN_TIMEOUT, child.wait()).await;

@@ -35,10 +35,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
     function("concat", 1, usize::MAX, concat),
     function("curdate", 0, 0, |_, clock| Ok(day(clock.now()))),
     function("current_date", 0, 0, |_, clock| Ok(day(clock.now()))),
-    function("current_timestamp", 0, 0, |_, clock| Ok(moment(clock.now()))),
+    function("current_timestamp", 0, 0, |_, clock| Ok(datetime_value(clock.now()))),
     function("date", 1, 1, |args, clock| time(&args[0], clock).map(day)),
     function("date_format", 2, 2, |args, clock| {
-        Ok(maybe(date_format::format(time(&args[0], clock)?, &text(&args[1]))))
+        Ok(text_or_null(date_format::format(time(&args[0], clock)?, &text(&args[1]))))
     }),
     function("day", 1, 1, |args, clock| part(&args[0], clock, |date, _| i64::from(date.2))),
     function("floor", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.ceil_or_floor(false)))),
@@ -52,7 +52,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
     function("minute", 1, 1, |args, clock| part(&args[0], clock, |_, seconds| seconds / 60 % 60)),
     function("mod", 2, 2, |args, _| calculated(args, Operation::Remainder)),
     function("month", 1, 1, |args, clock| part(&args[0], clock, |date, _| i64::from(date.1))),
-    function("now", 0, 0, |_, clock| Ok(moment(clock.now()))),
+    function("now", 0, 0, |_, clock| Ok(datetime_value(clock.now()))),
     function("replace", 3, 3, replaced),
     function("right", 2, 2, right),
     function("round", 1, 2, rounded),
@@ -88,7 +88,7 @@ fn text(value: &Value) -> String {
     value.as_text().unwrap_or_default()
 }
 
-fn maybe(text: Option<String>) -> Value {
+fn text_or_null(text: Option<String>) -> Value {
     text.map_or(Value::Null, Value::Text)
 }
 
@@ -152,7 +152,7 @@ fn rounded(args: &[Value], _: &Clock) -> Answer {
 fn split_part(args: &[Value], _: &Clock) -> Answer {
     let (text, between) = (text(&args[0]), text(&args[1]));
     let at = length(&args[2])?.checked_sub(1).filter(|_| !between.is_empty());
-    Ok(maybe(at.and_then(|at| text.split(&between).nth(at).map(str::to_owned))))
+    Ok(text_or_null(at.and_then(|at| text.split(&between).nth(at).map(str::to_owned))))
 }
 
 /// `substr(text, from [, length])`; a negative start counts from the end.
@@ -171,7 +171,7 @@ fn time(value: &Value, clock: &Clock) -> Result<i64, Problem> {
 }
 
 /// Format a time, with six fractional digits unless it is a whole second.
-fn moment(micros: i64) -> Value {
+fn datetime_value(micros: i64) -> Value {
     Value::Text(format_datetime(micros, if micros.rem_euclid(SECOND_US) == 0 { 0 } else { 6 }))
 }
 
@@ -193,7 +193,7 @@ fn part(value: &Value, clock: &Clock, of: fn((i32, u32, u32), i64) -> i64) -> An
 fn str_to_date(args: &[Value], _: &Clock) -> Answer {
     let (text, form) = (text(&args[0]), text(&args[1]));
     let found = date_format::parse(&text, &form);
-    found.map(moment).ok_or_else(|| Problem(format!("'{text}' is no date in the form '{form}'")))
+    found.map(datetime_value).ok_or_else(|| Problem(format!("'{text}' is no date in the form '{form}'")))
 }
 
 fn from_unixtime(args: &[Value], clock: &Clock) -> Answer {
@@ -201,7 +201,7 @@ fn from_unixtime(args: &[Value], clock: &Clock) -> Answer {
     let local = seconds.and_then(|seconds| zone::to_local(seconds.checked_mul(SECOND_US)?, clock.zone));
     let calendar = i64::from(FIRST_DAY) * DAY_US..(i64::from(LAST_DAY) + 1) * DAY_US;
     let Some(local) = local.filter(|local| calendar.contains(local)) else { return Ok(Value::Null) };
-    Ok(args.get(1).map_or_else(|| moment(local), |form| maybe(date_format::format(local, &text(form)))))
+    Ok(args.get(1).map_or_else(|| datetime_value(local), |form| text_or_null(date_format::format(local, &text(form)))))
 }
 
 fn unix_timestamp(args: &[Value], clock: &Clock) -> Answer {

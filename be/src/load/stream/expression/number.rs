@@ -51,7 +51,7 @@ impl Number {
             return None;
         }
         let units = if fraction.is_empty() { whole.parse() } else { [whole, fraction].concat().parse() };
-        fitting(units.ok()?, u32::try_from(fraction.len()).ok()?)
+        exact_if_fits(units.ok()?, u32::try_from(fraction.len()).ok()?)
     }
 
     fn to_float(self) -> f64 {
@@ -161,23 +161,23 @@ fn exactly(left: Number, operation: Operation, right: Number) -> Option<Number> 
     if let (Operation::Multiply, Number::Exact { units: one, scale: a }, Number::Exact { units: two, scale: b }) =
         (operation, left, right)
     {
-        return fitting(one.checked_mul(two)?, a + b);
+        return exact_if_fits(one.checked_mul(two)?, a + b);
     }
     let (left, right, scale) = aligned(left, right)?;
     match operation {
-        Operation::Add => fitting(left.checked_add(right)?, scale),
-        Operation::Subtract => fitting(left.checked_sub(right)?, scale),
-        Operation::Remainder => fitting(left.checked_rem(right)?, scale),
-        Operation::DivideWhole => fitting(left.checked_div(right)?, 0),
+        Operation::Add => exact_if_fits(left.checked_add(right)?, scale),
+        Operation::Subtract => exact_if_fits(left.checked_sub(right)?, scale),
+        Operation::Remainder => exact_if_fits(left.checked_rem(right)?, scale),
+        Operation::DivideWhole => exact_if_fits(left.checked_div(right)?, 0),
         Operation::Divide => (0..=QUOTIENT_DIGITS).find_map(|digits| {
             let grown = left.checked_mul(10_i128.pow(digits))?;
-            if grown.checked_rem(right)? == 0 { fitting(grown / right, digits) } else { None }
+            if grown.checked_rem(right)? == 0 { exact_if_fits(grown / right, digits) } else { None }
         }),
         Operation::Multiply => None,
     }
 }
 
-fn fitting(units: i128, scale: u32) -> Option<Number> {
+fn exact_if_fits(units: i128, scale: u32) -> Option<Number> {
     let fits = scale <= MAX_DIGITS && units.unsigned_abs() < 10_u128.pow(MAX_DIGITS);
     fits.then_some(Number::Exact { units, scale })
 }

@@ -12,7 +12,7 @@ const BARE: [&str; 2] = ["current_timestamp", "current_date"];
 
 pub(super) fn parse(text: &str, names: &[String], constants: &[(String, Option<String>)]) -> Result<Part> {
     let mut parser = Parser { words: Words::new("columns", text), names, constants, parts: 0 };
-    let root = parser.any()?;
+    let root = parser.disjunction()?;
     if parser.words.at_end() { Ok(root) } else { Err(parser.words.unexpected("an operator or the end")) }
 }
 
@@ -41,16 +41,16 @@ impl Parser<'_> {
         if self.words.eat_keyword(word) { Ok(()) } else { Err(self.words.unexpected(word)) }
     }
 
-    fn any(&mut self) -> Result<Part> {
-        let mut left = self.all()?;
+    fn disjunction(&mut self) -> Result<Part> {
+        let mut left = self.conjunction()?;
         while self.words.eat_keyword("OR") {
             self.count()?;
-            left = Part::Or([left, self.all()?].map(Box::new));
+            left = Part::Or([left, self.conjunction()?].map(Box::new));
         }
         Ok(left)
     }
 
-    fn all(&mut self) -> Result<Part> {
+    fn conjunction(&mut self) -> Result<Part> {
         let mut left = self.negation()?;
         while self.words.eat_keyword("AND") {
             self.count()?;
@@ -106,7 +106,7 @@ impl Parser<'_> {
     }
 
     fn product(&mut self) -> Result<Part> {
-        let mut left = self.single()?;
+        let mut left = self.primary()?;
         loop {
             let operation = if self.words.eat_sign("*") {
                 Operation::Multiply
@@ -119,18 +119,18 @@ impl Parser<'_> {
             } else {
                 return Ok(left);
             };
-            left = Part::Calculate(operation, [left, self.single()?].map(Box::new));
+            left = Part::Calculate(operation, [left, self.primary()?].map(Box::new));
         }
     }
 
-    fn single(&mut self) -> Result<Part> {
+    fn primary(&mut self) -> Result<Part> {
         self.count()?;
         if self.words.eat_sign("-") {
             let zero = Part::Value(Value::Number(Number::whole(0)));
-            return Ok(Part::Calculate(Operation::Subtract, [zero, self.single()?].map(Box::new)));
+            return Ok(Part::Calculate(Operation::Subtract, [zero, self.primary()?].map(Box::new)));
         }
         if self.words.eat_sign("(") {
-            let inner = self.any()?;
+            let inner = self.disjunction()?;
             return self.need_sign(")").map(|()| inner);
         }
         if let Some(text) = self.words.maybe_quoted()? {
@@ -172,11 +172,11 @@ impl Parser<'_> {
             if cases.is_empty() {
                 self.need_keyword("WHEN")?;
             }
-            let condition = self.any()?;
+            let condition = self.disjunction()?;
             self.need_keyword("THEN")?;
-            cases.push((condition, self.any()?));
+            cases.push((condition, self.disjunction()?));
         }
-        let last = if self.words.eat_keyword("ELSE") { self.any()? } else { Part::Value(Value::Null) };
+        let last = if self.words.eat_keyword("ELSE") { self.disjunction()? } else { Part::Value(Value::Null) };
         self.need_keyword("END")?;
         Ok(Part::Choose(cases, Box::new(last)))
     }
@@ -188,7 +188,7 @@ impl Parser<'_> {
             return Ok(parts);
         }
         loop {
-            parts.push(self.any()?);
+            parts.push(self.disjunction()?);
             if !self.words.eat_sign(",") {
                 return self.need_sign(")").map(|()| parts);
             }

@@ -26,7 +26,7 @@ pub struct JsonParser {
     /// The field names of a row.
     names: Vec<String>,
     /// For each field, the value to use if a row omits it: the column's default.
-    absent: Vec<Option<String>>,
+    defaults: Vec<Option<String>>,
     /// Indexes of the fields that are loaded into JSON columns. Each is appended to the row again, as JSON text.
     as_json: Vec<usize>,
     /// Whether each document that `splitter` yields holds an array of rows rather than one row.
@@ -73,7 +73,7 @@ impl JsonParser {
             nested: json.strip_outer_array && frame != Frame::Elements,
             json,
             names,
-            absent,
+            defaults: absent,
             as_json,
             schema,
             total: 0,
@@ -105,7 +105,7 @@ impl JsonParser {
             let shape = Shape {
                 json: &self.json,
                 names: &self.names,
-                absent: &self.absent,
+                defaults: &self.defaults,
                 as_json: &self.as_json,
                 nested: self.nested,
             };
@@ -142,7 +142,7 @@ impl JsonParser {
 struct Shape<'a> {
     json: &'a Json,
     names: &'a [String],
-    absent: &'a [Option<String>],
+    defaults: &'a [Option<String>],
     as_json: &'a [usize],
     nested: bool,
 }
@@ -209,7 +209,7 @@ impl Shape<'_> {
 
     fn field<'t>(&self, at: usize, found: Option<Value<'t>>) -> Option<Cow<'t, [u8]>> {
         match found {
-            None => self.absent[at].clone().map(|text| Cow::Owned(text.into_bytes())),
+            None => self.defaults[at].clone().map(|text| Cow::Owned(text.into_bytes())),
             Some(Value::Null) => None,
             Some(Value::Plain(text) | Value::Object(text) | Value::Array(text)) => Some(Cow::Borrowed(text.as_bytes())),
             Some(Value::Text(Cow::Borrowed(text))) => Some(Cow::Borrowed(text.as_bytes())),

@@ -25,17 +25,17 @@ pub struct Splitter {
     /// Offset of the next document in `buffer`.
     start: usize,
     /// Offset up to which `buffer` has been scanned.
-    seen: usize,
+    scanned: usize,
     began: bool,
     ended: bool,
     /// The number of documents found so far.
     count: u64,
-    array: Array,
+    array: ScanState,
 }
 
 /// The scanner's bracket and string state within the outer array, or within a multi-line document.
 #[derive(Debug, Default)]
-struct Array {
+struct ScanState {
     opened: bool,
     closed: bool,
     /// The number of open brackets within the current element or document.
@@ -52,17 +52,17 @@ impl Splitter {
             frame,
             buffer: Vec::new(),
             start: 0,
-            seen: 0,
+            scanned: 0,
             began: false,
             ended: false,
             count: 0,
-            array: Array::default(),
+            array: ScanState::default(),
         }
     }
 
     pub fn feed(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.start);
-        self.seen -= self.start;
+        self.scanned -= self.start;
         self.start = 0;
         self.buffer.extend_from_slice(chunk);
     }
@@ -89,7 +89,7 @@ impl Splitter {
                     if self.count == 0
                         && self.buffer[from..to].trim_ascii().iter().all(|byte| b"[{ ".contains(byte)) =>
                 {
-                    (self.frame, self.start, self.seen) = (Frame::Whole, from, from);
+                    (self.frame, self.start, self.scanned) = (Frame::Whole, from, from);
                     self.whole()?
                 }
                 line => line,
@@ -115,15 +115,15 @@ impl Splitter {
     /// The byte range of the next top-level object or array or, at the end of the input, of any remaining text.
     fn whole(&mut self) -> Result<Option<(usize, usize)>> {
         self.array.opened = true;
-        while let Some(byte) = self.buffer.get(self.seen).copied() {
-            self.seen += 1;
+        while let Some(byte) = self.buffer.get(self.scanned).copied() {
+            self.scanned += 1;
             match byte {
                 _ if self.array.skips(byte) => {}
                 b'{' | b'[' => self.array.depth += 1,
                 b'}' | b']' if self.array.depth > 1 => self.array.depth -= 1,
                 b'}' | b']' => {
                     self.array.depth = 0;
-                    return Ok(Some((std::mem::replace(&mut self.start, self.seen), self.seen)));
+                    return Ok(Some((std::mem::replace(&mut self.start, self.scanned), self.scanned)));
                 }
                 _ => {}
             }
@@ -136,23 +136,23 @@ impl Splitter {
             let number = self.count + 1;
             return Err(Error::invalid(format!("not JSON: document {number} does not end; the file may be truncated")));
         }
-        Ok(Some((std::mem::replace(&mut self.start, self.seen), self.seen)))
+        Ok(Some((std::mem::replace(&mut self.start, self.scanned), self.scanned)))
     }
 
     /// The byte range of the next line that is not blank.
     fn line(&mut self) -> Option<(usize, usize)> {
         loop {
-            let end = self.buffer[self.seen..].iter().position(|byte| *byte == b'\n').map(|at| self.seen + at);
+            let end = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n').map(|at| self.scanned + at);
             let (from, to) = match end {
                 Some(end) => (self.start, end),
                 None if self.ended && self.start < self.buffer.len() => (self.start, self.buffer.len()),
                 None => {
-                    self.seen = self.buffer.len();
+                    self.scanned = self.buffer.len();
                     return None;
                 }
             };
             self.start = (to + 1).min(self.buffer.len());
-            self.seen = self.start;
+            self.scanned = self.start;
             if !self.buffer[from..to].trim_ascii().is_empty() {
                 return Some((from, to));
             }
@@ -160,9 +160,9 @@ impl Splitter {
     }
 
     fn element(&mut self) -> Result<Option<(usize, usize)>> {
-        while let Some(byte) = self.buffer.get(self.seen).copied() {
-            let at = self.seen;
-            self.seen += 1;
+        while let Some(byte) = self.buffer.get(self.scanned).copied() {
+            let at = self.scanned;
+            self.scanned += 1;
             if self.array.skips(byte) {
                 continue;
             }
@@ -180,13 +180,13 @@ impl Splitter {
                         ));
                     }
                     self.array.opened = true;
-                    self.start = self.seen;
+                    self.start = self.scanned;
                 }
                 b'{' | b'[' => self.array.depth += 1,
                 b'}' | b']' if self.array.depth > 0 => self.array.depth -= 1,
                 b']' | b',' if self.array.depth == 0 => {
                     let from = self.start;
-                    self.start = self.seen;
+                    self.start = self.scanned;
                     self.array.closed = byte == b']';
                     let empty = self.buffer[from..at].trim_ascii().is_empty();
                     let first = !std::mem::replace(&mut self.array.wants_element, byte == b',');
@@ -207,7 +207,7 @@ impl Splitter {
     }
 }
 
-impl Array {
+impl ScanState {
     /// Track string state; returns whether `byte` is part of a string.
     fn skips(&mut self, byte: u8) -> bool {
         if self.in_string {

@@ -8,7 +8,7 @@ use super::link::{Link, alter, inspect};
 use super::marks::{self, Phase};
 use super::pass::wait_until_idle;
 use crate::cli::MigrateArgs;
-use crate::migrate::side::refusal;
+use crate::migrate::side::denied_to_invalid;
 use crate::{interrupt, screen};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use verify::{Catalog, Verified};
 
 /// Catching up ends when a pass takes more than this fraction of the previous pass's time.
-const CONVERGED: f64 = 0.75;
+const CONVERGED_RATIO: f64 = 0.75;
 const MAX_CATCH_UP_ROUNDS: usize = 10;
 /// Time between checks for open loads.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
@@ -31,7 +31,7 @@ const ALTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
     // If an earlier cutover left the source read-only, skip `prepare`: ending the write pause takes priority.
-    let source = link.source.properties(&args.database).await.map_err(refusal)?;
+    let source = link.source.properties(&args.database).await.map_err(denied_to_invalid)?;
     if !matches!(marks::phase(&source).0, Phase::Paused | Phase::Committed) {
         link.prepare().await?;
     }
@@ -139,7 +139,7 @@ impl Driver {
                 self.link.clean_up(false).await;
             }
             let took = begun.elapsed().as_secs_f64();
-            if took > previous * CONVERGED {
+            if took > previous * CONVERGED_RATIO {
                 break;
             }
             previous = took;

@@ -60,10 +60,10 @@ impl Runner {
         {
             return Ok(None);
         }
-        self.shared.leasing.bases.get_or_try_init(|| with_timeout(self.secure_bases(id))).await.map(Some)
+        self.shared.leasing.bases.get_or_try_init(|| with_timeout(self.lease_bases(id))).await.map(Some)
     }
 
-    async fn secure_bases(&self, id: JobId) -> Result<Bases> {
+    async fn lease_bases(&self, id: JobId) -> Result<Bases> {
         let job = self.backup(id)?;
         let repository = self.open_for_lease(id, job.repository).await?;
         let candidates = self.context.meta.view(|state| Candidates::of(state, &job));

@@ -41,7 +41,7 @@ impl Runner {
         let index =
             self.shared.restore.contents.index(record, &SnapshotId::new(&work.label, &work.timestamp)?, open).await?;
         // Drop the index on failure, so that the retry rereads a part that seemed damaged.
-        index.describe(&record.manifests, &mut work).inspect_err(|_| self.shared.restore.contents.forget())?;
+        index.fill_task(&record.manifests, &mut work).inspect_err(|_| self.shared.restore.contents.forget())?;
         let (storage, name) = self.storage(job, task.key, record.repository, backend)?;
         (work.storage, work.repository) = (Some(storage), name);
         // A backend answers a repeated task id from its cache, so a repeated download needs a new id.

@@ -107,7 +107,7 @@ impl Runner {
             job.completed_cycle().map(|cycle| Verified { since_ms: cycle.since_ms, committed_ms: cycle.committed_ms });
         let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified });
         let inventory = Arc::clone(&*self.shared.verification.inventory.lock().await);
-        let examiner = OnBackends { runner: self, job: &job, unavailable: Mutex::default() };
+        let examiner = BackendExaminer { runner: self, job: &job, unavailable: Mutex::default() };
         let repository = self.open(id, Key::Conclude, job.spec.repository).await?;
         let mut report = repository.conclude(&inventory, suspects, &examiner, stamp).await?;
         if read_only {
@@ -135,13 +135,13 @@ fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Resu
 }
 
 /// Diagnoses packs that failed their check, on any backend. A repair then asks each backend in turn for the lost data.
-struct OnBackends<'a> {
+struct BackendExaminer<'a> {
     runner: &'a Runner,
     job: &'a VerifyJob,
     unavailable: Mutex<BTreeMap<BackendId, Error>>,
 }
 
-impl Examiner for OnBackends<'_> {
+impl Examiner for BackendExaminer<'_> {
     fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>> {
         let batches = batches::split(packs, EXAMINATIONS, |pack| (0, pack.blobs.len())).into_iter().enumerate();
         let tasks: Vec<_> = batches.map(|(number, packs)| self.examine_batch(number, packs).boxed()).collect();
@@ -149,7 +149,7 @@ impl Examiner for OnBackends<'_> {
     }
 }
 
-impl OnBackends<'_> {
+impl BackendExaminer<'_> {
     async fn examine_batch(&self, number: usize, mut packs: Vec<PackContents>) -> Result<Vec<PackDamage>> {
         let mut backends = self.runner.all_backends();
         let first = number % backends.len().max(1);

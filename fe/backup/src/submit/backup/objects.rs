@@ -19,7 +19,7 @@ pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<Str
             return Ok((Vec::new(), warnings));
         }
         Objects::OnKinds { tables, views, named } => {
-            let mut chosen: Chosen = named.iter().map(|named| on(database, named)).collect::<Result<_>>()?;
+            let mut chosen: Chosen = named.iter().map(|named| resolve_named(database, named)).collect::<Result<_>>()?;
             let all_tables = database.tables.values().filter(|_| *tables).map(|table| &table.name);
             let all_views = database.views.values().filter(|_| *views).map(|view| &view.name);
             let mut rest: Vec<&String> = all_tables.chain(all_views).collect();
@@ -29,15 +29,15 @@ pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<Str
             chosen.extend(rest);
             chosen
         }
-        Objects::On(tables) => tables.iter().map(|named| on(database, named)).collect::<Result<Chosen>>()?,
+        Objects::On(tables) => tables.iter().map(|named| resolve_named(database, named)).collect::<Result<Chosen>>()?,
         Objects::Exclude(tables) => {
             for view in tables.iter().filter(|named| database.view(&named.table).is_some()) {
                 view.check_as_view()?;
             }
-            warnings = tables.iter().flat_map(|named| nothing_excluded(database, named)).collect();
+            warnings = tables.iter().flat_map(|named| unknown_exclude_warnings(database, named)).collect();
             let mut all: Vec<&Table> = database.tables.values().collect();
             all.sort_by(|left, right| left.name.cmp(&right.name));
-            let mut chosen: Chosen = all.into_iter().filter_map(|table| without(table, tables)).collect();
+            let mut chosen: Chosen = all.into_iter().filter_map(|table| after_exclude(table, tables)).collect();
             let kept = database.views.values().filter(|view| !tables.iter().any(|named| named.table == view.name));
             let mut views: Vec<(String, Vec<String>)> = kept.map(|view| (view.name.clone(), Vec::new())).collect();
             views.sort();
@@ -65,7 +65,7 @@ pub fn tablet_count(database: &Database, chosen: &Chosen) -> usize {
     partitions.map(|partition| partition.tablets.len()).sum()
 }
 
-fn nothing_excluded(database: &Database, named: &TableRef) -> Vec<String> {
+fn unknown_exclude_warnings(database: &Database, named: &TableRef) -> Vec<String> {
     if database.view(&named.table).is_some() {
         return Vec::new();
     }
@@ -76,7 +76,7 @@ fn nothing_excluded(database: &Database, named: &TableRef) -> Vec<String> {
     unknown.map(|name| format!("EXCLUDE: there is no partition '{name}' in table '{}'", table.name)).collect()
 }
 
-fn on(database: &Database, named: &TableRef) -> Result<(String, Vec<String>)> {
+fn resolve_named(database: &Database, named: &TableRef) -> Result<(String, Vec<String>)> {
     if let Some(view) = database.view(&named.table) {
         named.check_as_view()?;
         return Ok((view.name.clone(), Vec::new()));
@@ -90,7 +90,7 @@ fn on(database: &Database, named: &TableRef) -> Result<(String, Vec<String>)> {
 }
 
 /// The part of a table that remains after EXCLUDE. Unknown names are ignored.
-fn without(table: &Table, excluded: &[TableRef]) -> Option<(String, Vec<String>)> {
+fn after_exclude(table: &Table, excluded: &[TableRef]) -> Option<(String, Vec<String>)> {
     let Some(named) = excluded.iter().find(|named| named.table == table.name) else {
         return Some((table.name.clone(), Vec::new()));
     };

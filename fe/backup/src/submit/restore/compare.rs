@@ -32,10 +32,11 @@ fn first_difference(existing: &Table, wanted: &TableMeta) -> Option<String> {
         return Some(format!("the key model is {model} KEY here and {other} KEY in the snapshot"));
     }
     let differs = here.iter().zip(there).position(|(here, there)| {
-        describe(here) != describe(there) || here.auto_increment().is_some() != there.auto_increment().is_some()
+        compared_attributes(here) != compared_attributes(there)
+            || here.auto_increment().is_some() != there.auto_increment().is_some()
     });
     if let Some(at) = differs {
-        let (here, there) = (shown(&here[at]), shown(&there[at]));
+        let (here, there) = (column_text(&here[at]), column_text(&there[at]));
         return Some(format!("column {} is {here} here and {there} in the snapshot", at + 1));
     }
     if here.len() != there.len() {
@@ -65,11 +66,11 @@ fn indexes(properties: &BTreeMap<String, String>) -> BTreeSet<String> {
 }
 
 /// The column attributes that must match for restored files to be valid.
-fn describe(column: &Column) -> (String, coffer_table::ColumnType, bool, bool, Option<Aggregate>) {
+fn compared_attributes(column: &Column) -> (String, coffer_table::ColumnType, bool, bool, Option<Aggregate>) {
     (column.name.to_ascii_lowercase(), column.kind, column.nullable, column.key, column.aggregate)
 }
 
-fn shown(column: &Column) -> String {
+fn column_text(column: &Column) -> String {
     let null = if column.nullable { "" } else { " not null" };
     let key = if column.key { " key" } else { "" };
     let aggregate = column.aggregate.map_or_else(String::new, |aggregate| format!(" {aggregate}"));

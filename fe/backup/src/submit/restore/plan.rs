@@ -82,7 +82,7 @@ fn target(
     let alive = cluster.places.len();
     let found = database.table(&wanted.name);
     if database.view(&wanted.name).is_some() {
-        return Err(other_kind(&wanted.name));
+        return Err(table_view_conflict(&wanted.name));
     }
     if let Some(existing) = found.filter(|_| options.overwrite != Overwrite::Anything) {
         let whole = options.overwrite == Overwrite::Table;
@@ -166,7 +166,7 @@ fn check_colocation(table: &Table, replaces: Option<TableId>, database: &Databas
     colocate::check(&others, group, &shape)
 }
 
-fn other_kind(name: &str) -> Error {
+fn table_view_conflict(name: &str) -> Error {
     Error::conflict(format!(
         "The local table {name} with the same name but a different type of backup meta. A table cannot replace a \
          view, nor a view a table; restore it under another name with AS"
@@ -183,7 +183,7 @@ pub fn plan_views(
     let mut made = Vec::with_capacity(selected.len());
     for SelectedView { view, name } in selected {
         if database.table(&name).is_some() {
-            return Err(other_kind(&name));
+            return Err(table_view_conflict(&name));
         }
         let view = View {
             id: TableId(0),

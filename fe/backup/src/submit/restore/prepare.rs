@@ -58,7 +58,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let RestoreRequest { repository, open, snapshot, source, target, objects, properties, options, mut warnings } =
         request;
     let label = snapshot.label();
-    let Described { open, info, meta, listed } = read(context, &repository, open, &snapshot).await?;
+    let SnapshotMetadata { open, info, meta, listed } = read(context, &repository, open, &snapshot).await?;
     check_source(&info, label, source)?;
     let damage = listed.as_ref().and_then(|listed| listed.health.damage());
     warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
@@ -268,7 +268,7 @@ fn view_warnings(
     warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 
-struct Described {
+struct SnapshotMetadata {
     open: coffer_repo::Repository,
     info: SnapshotInfo,
     meta: SnapshotMeta,
@@ -280,7 +280,7 @@ async fn read(
     repository: &Repository,
     open: Option<coffer_repo::Repository>,
     snapshot: &SnapshotId,
-) -> Result<Described> {
+) -> Result<SnapshotMetadata> {
     let reading = async {
         let open = match open {
             Some(open) => open,
@@ -290,7 +290,7 @@ async fn read(
         let meta = open.read_meta(&info).await?;
         let of_label = open.summaries(vec![info.label.clone()]).await?;
         let listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
-        Ok::<_, Error>(Described { open, info, meta, listed })
+        Ok::<_, Error>(SnapshotMetadata { open, info, meta, listed })
     };
     within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
 }

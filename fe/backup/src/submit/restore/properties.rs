@@ -73,8 +73,9 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     if number.is_some() && allocation.is_some() {
         return Err(Error::invalid("only one of replication_num and replication_allocation may be given"));
     }
-    let reserve_replica = switch("reserve_replica", left.remove("reserve_replica"))?;
-    let reserve_dynamic = switch("reserve_dynamic_partition_enable", left.remove("reserve_dynamic_partition_enable"))?;
+    let reserve_replica = parse_bool("reserve_replica", left.remove("reserve_replica"))?;
+    let reserve_dynamic =
+        parse_bool("reserve_dynamic_partition_enable", left.remove("reserve_dynamic_partition_enable"))?;
     let timeout_s = timeout(left.remove("timeout"), default_timeout_s)?;
     if let Some(value) = left.remove("meta_version")
         && value.parse::<i64>().is_err()
@@ -83,7 +84,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     }
     // Accept this key without parsing it: the state machine reads and validates it from the job's properties.
     left.remove(STANDBY_OWNER);
-    let mut flag = |key: &str| switch(key, left.remove(key));
+    let mut flag = |key: &str| parse_bool(key, left.remove(key));
     let (allow_load, reserve_colocate) = (flag("allow_load")?, flag("reserve_colocate")?);
     let (clean_tables, clean_partitions) = (flag("clean_tables")?, flag("clean_partitions")?);
     let (mirror, purge_replaced, force_download) = (flag("mirror")?, flag("purge_replaced")?, flag("force_download")?);
@@ -138,7 +139,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     })
 }
 
-fn switch(key: &str, value: Option<String>) -> Result<bool> {
+fn parse_bool(key: &str, value: Option<String>) -> Result<bool> {
     match value {
         None => Ok(false),
         Some(value) if value.eq_ignore_ascii_case("true") => Ok(true),

@@ -45,7 +45,7 @@ pub async fn by_label<'a>(
     let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
     let target = context.meta.view(|state| match statement.label.database.as_deref() {
         Some(name) => target(state, name, label),
-        None => idle(state, state.database_or_current(None, current)?.id, label),
+        None => target_if_idle(state, state.database_or_current(None, current)?.id, label),
     })?;
     let (open, snapshot) = if options.timestamp.is_empty() {
         let listing = async {
@@ -106,7 +106,7 @@ fn repository_and_options(context: &Context, name: &str, given: &Properties) -> 
 /// Resolves the target database by name. A missing one is created later.
 fn target(state: &State, name: &str, label: &str) -> Result<Target> {
     if let Some(database) = state.find_database(name) {
-        return idle(state, database.id, label);
+        return target_if_idle(state, database.id, label);
     }
     coffer_fe_sql::names::check_database(name)?;
     coffer_fe_sql::names::check_not_reserved(name)?;
@@ -114,7 +114,7 @@ fn target(state: &State, name: &str, label: &str) -> Result<Target> {
 }
 
 /// The database as a target. Fails if a job is running in it.
-fn idle(state: &State, db: DbId, label: &str) -> Result<Target> {
+fn target_if_idle(state: &State, db: DbId, label: &str) -> Result<Target> {
     match state.running_job(db) {
         Some(job) => Err(job_conflict(&job, label)),
         None => Ok(Target::Existing(db)),

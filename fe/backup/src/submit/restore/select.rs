@@ -42,8 +42,8 @@ pub fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Result<(Vec
             let (mut tables, mut views) = (Vec::new(), Vec::new());
             for named in named {
                 match meta.view(&named.table) {
-                    Some(view) => views.push(on_view(view, named)?),
-                    None => tables.push(on(&meta, named, label)?),
+                    Some(view) => views.push(select_view(view, named)?),
+                    None => tables.push(select_table(&meta, named, label)?),
                 }
             }
             (tables, views)
@@ -54,7 +54,7 @@ pub fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Result<(Vec
             }
             let kept = |view: &ViewMeta| !named.iter().any(|named| named.table == view.name);
             (
-                meta.tables.into_iter().filter_map(|table| without(table, named)).collect(),
+                meta.tables.into_iter().filter_map(|table| after_exclude(table, named)).collect(),
                 meta.views.into_iter().filter(kept).map(same).collect(),
             )
         }
@@ -65,7 +65,7 @@ pub fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Result<(Vec
     Ok((tables, views))
 }
 
-fn on_view(view: &ViewMeta, named: &TableRef) -> Result<SelectedView> {
+fn select_view(view: &ViewMeta, named: &TableRef) -> Result<SelectedView> {
     named.check_as_view()?;
     Ok(SelectedView { name: named.alias.clone().unwrap_or_else(|| view.name.clone()), view: view.clone() })
 }
@@ -94,7 +94,7 @@ fn whole(table: TableMeta) -> Selected {
     Selected { name: table.name.clone(), table, without_rows: false }
 }
 
-fn on(meta: &SnapshotMeta, named: &TableRef, label: &str) -> Result<Selected> {
+fn select_table(meta: &SnapshotMeta, named: &TableRef, label: &str) -> Result<Selected> {
     let missing = || Error::not_found(format!("Table {} does not exist in snapshot {label}", named.table));
     let mut table = meta.table(&named.table).ok_or_else(missing)?.clone();
     let unknown = |name: &&String| !table.partitions.iter().any(|other| other.name.eq_ignore_ascii_case(name));
@@ -112,7 +112,7 @@ fn on(meta: &SnapshotMeta, named: &TableRef, label: &str) -> Result<Selected> {
 }
 
 /// The part of a table that remains after EXCLUDE. Unknown names are ignored.
-fn without(mut table: TableMeta, excluded: &[TableRef]) -> Option<Selected> {
+fn after_exclude(mut table: TableMeta, excluded: &[TableRef]) -> Option<Selected> {
     if let Some(named) = excluded.iter().find(|named| named.table == table.name) {
         if named.partitions.is_empty() {
             return None;

@@ -108,7 +108,7 @@ impl Admission {
         meta.propose(Command::Settle(settlement.clone())).await?;
         let state = meta.view(State::clone);
         for (id, mut client) in earlier {
-            let overtaken = plan::overtaken(&settlement, &complete[&id]);
+            let overtaken = plan::behind_settlement(&settlement, &complete[&id]);
             client.set_aside(&overtaken).await?;
             let tablets: BTreeSet<TabletId> = overtaken.iter().map(|copy| copy.tablet).collect();
             let mut survey = client.survey(&state).await?;

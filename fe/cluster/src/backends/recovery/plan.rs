@@ -164,7 +164,7 @@ pub(super) fn earlier_holders(state: &State) -> BTreeSet<BackendId> {
 }
 
 /// The replicas of an already reconciled backend that are behind the newer version that `settlement` adopts.
-pub(super) fn overtaken<'a>(settlement: &Settlement, inventory: &'a Inventory) -> Vec<&'a Copy> {
+pub(super) fn behind_settlement<'a>(settlement: &Settlement, inventory: &'a Inventory) -> Vec<&'a Copy> {
     let versions: BTreeMap<PartitionId, u64> =
         settlement.forward.iter().map(|one| (one.partition, one.version)).collect();
     let is_behind = |copy: &&Copy| versions.get(&copy.partition).is_some_and(|version| copy.version < *version);

@@ -77,7 +77,7 @@ struct Drain {
     free: HashMap<BackendId, Instant>,
     /// The earliest retry time and the failure count of each failed `Round` of moves.
     after: HashMap<Key, (Instant, u32)>,
-    spared: HashMap<BackendId, Instant>,
+    cooldown_until: HashMap<BackendId, Instant>,
     passes: u64,
     found_work: bool,
 }
@@ -92,7 +92,7 @@ impl Drain {
             removing: HashSet::new(),
             free: HashMap::new(),
             after: HashMap::new(),
-            spared: HashMap::new(),
+            cooldown_until: HashMap::new(),
             passes: 0,
             found_work: true,
         }
@@ -122,7 +122,7 @@ impl Drain {
         if leaving.is_empty() && !self.found_work && !self.passes.is_multiple_of(SEARCH_EVERY_PASSES) {
             return;
         }
-        self.spared.retain(|_, until| *until > now);
+        self.cooldown_until.retain(|_, until| *until > now);
         let plan = self.plan(now);
         self.found_work = plan != Plan::default() || !self.keys.is_empty();
         self.after.retain(|_, (after, _)| self.found_work || *after > now);
@@ -158,7 +158,7 @@ impl Drain {
         // Plan on a cheap clone, so that scanning millions of tablets does not block commits.
         let state = self.replicas.meta.view(State::clone);
         let takes = |backend: &&BackendId| backends.alive(**backend) && has_room(backends, **backend);
-        let targets = state.backends.keys().filter(takes).filter(|backend| !self.spared.contains_key(backend));
+        let targets = state.backends.keys().filter(takes).filter(|backend| !self.cooldown_until.contains_key(backend));
         let targets = targets.copied().collect();
         let away = |backend: &BackendId| match backends.presence(*backend) {
             Presence::Down { since } => !timeout.is_zero() && since >= timeout,
@@ -173,11 +173,11 @@ impl Drain {
         if !self.passes.is_multiple_of(WARN_EVERY_PASSES) {
             return;
         }
-        if let Some(tablet) = plan.homeless.first() {
-            tracing::warn!(tablets = plan.homeless.len(), %tablet, "no other live backend can take replicas");
+        if let Some(tablet) = plan.without_target.first() {
+            tracing::warn!(tablets = plan.without_target.len(), %tablet, "no other live backend can take replicas");
         }
-        if let Some(tablet) = plan.sourceless.first() {
-            tracing::warn!(tablets = plan.sourceless.len(), %tablet, "no healthy replica is reachable to copy from");
+        if let Some(tablet) = plan.without_source.first() {
+            tracing::warn!(tablets = plan.without_source.len(), %tablet, "no healthy replica is reachable to copy from");
         }
     }
 
@@ -185,7 +185,7 @@ impl Drain {
         match ended {
             Ended::Round { key, result, faulty } => {
                 self.keys.remove(&key);
-                self.spared.extend(faulty.into_iter().map(|backend| (backend, now + FAULTY_TARGET_COOLDOWN)));
+                self.cooldown_until.extend(faulty.into_iter().map(|backend| (backend, now + FAULTY_TARGET_COOLDOWN)));
                 match result {
                     Ok(()) => drop(self.after.remove(&key)),
                     Err(error) => {
@@ -247,7 +247,7 @@ mod tests {
             drain.ended(Ended::Round { key: key.clone(), result, faulty: BTreeSet::from([BackendId(1)]) }, now);
             assert_eq!(drain.after[&key].0, now + RETRY_AFTER * wait);
         }
-        assert_eq!(drain.spared[&BackendId(1)], now + FAULTY_TARGET_COOLDOWN);
+        assert_eq!(drain.cooldown_until[&BackendId(1)], now + FAULTY_TARGET_COOLDOWN);
         drain.ended(Ended::Round { key, result: Ok(()), faulty: BTreeSet::new() }, now);
         assert!(drain.after.is_empty());
         let backend = decommission(&meta, true).await;

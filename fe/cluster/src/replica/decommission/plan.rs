@@ -46,9 +46,9 @@ pub(super) struct Round {
 pub(super) struct Plan {
     pub(super) rounds: Vec<Round>,
     /// Tablets that need a new replica but have no healthy one to copy from.
-    pub(super) sourceless: BTreeSet<TabletId>,
+    pub(super) without_source: BTreeSet<TabletId>,
     /// Tablets that need a new replica that no backend can take.
-    pub(super) homeless: BTreeSet<TabletId>,
+    pub(super) without_target: BTreeSet<TabletId>,
 }
 
 /// A tablet with its partition.
@@ -138,7 +138,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The first of these backends that a replica must move off, taking lost ones before decommissioned ones.
-    fn first_to_go(&self, replicas: impl Iterator<Item = BackendId> + Clone) -> Option<BackendId> {
+    fn next_to_vacate(&self, replicas: impl Iterator<Item = BackendId> + Clone) -> Option<BackendId> {
         let lost = replicas.clone().find(|backend| self.is_lost(*backend));
         lost.or_else(|| replicas.clone().find(|backend| self.leaving.contains(backend)))
     }
@@ -153,7 +153,7 @@ impl<'a> Planner<'a> {
 
     /// Plans a move for a single tablet, one replica at a time.
     fn plan_tablet(&mut self, (placed, tablet): Member<'_>, rounds: &mut BTreeMap<Key, Round>, plan: &mut Plan) {
-        let from = self.first_to_go(tablet.replicas.iter().copied());
+        let from = self.next_to_vacate(tablet.replicas.iter().copied());
         if from.is_none() && !placed.lacks_replicas(tablet) {
             return;
         }
@@ -163,11 +163,11 @@ impl<'a> Planner<'a> {
         }
         let kept = tablet.replicas.iter().copied().filter(|backend| Some(*backend) != from).collect();
         let Some(to) = self.target(&kept) else {
-            plan.homeless.insert(tablet.id);
+            plan.without_target.insert(tablet.id);
             return;
         };
         let Some(found) = self.plan_move((placed, tablet), from.unwrap_or(to), to) else {
-            plan.sourceless.insert(tablet.id);
+            plan.without_source.insert(tablet.id);
             return;
         };
         let round = rounds.entry(key.clone()).or_insert_with(|| Round { key, moves: Vec::new(), together: false });
@@ -187,7 +187,7 @@ impl<'a> Planner<'a> {
 
     fn bucket(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
         let replicas = members.iter().flat_map(|(_, tablet)| &tablet.replicas).copied();
-        let Some(from) = self.first_to_go(replicas) else { return self.fill(members, plan) };
+        let Some(from) = self.next_to_vacate(replicas) else { return self.fill(members, plan) };
         let (going, gone): (Vec<Member<'_>>, Vec<Member<'_>>) =
             members.iter().copied().partition(|(_, tablet)| tablet.replicas.contains(&from));
         let Some((_, first)) = going.first() else { return Bucket::Moves(Vec::new()) };
@@ -208,7 +208,7 @@ impl<'a> Planner<'a> {
             None => self.target(&kept),
         };
         let Some(to) = target else {
-            plan.homeless.extend(going.iter().map(|(_, tablet)| tablet.id));
+            plan.without_target.extend(going.iter().map(|(_, tablet)| tablet.id));
             return Bucket::Moves(Vec::new());
         };
         self.all_or_none(&going, from, to, plan)
@@ -229,7 +229,7 @@ impl<'a> Planner<'a> {
             None => self.target(&kept),
         };
         let Some(to) = target else {
-            plan.homeless.extend(short.iter().map(|(_, tablet)| tablet.id));
+            plan.without_target.extend(short.iter().map(|(_, tablet)| tablet.id));
             return Bucket::Moves(Vec::new());
         };
         self.all_or_none(&short, to, to, plan)
@@ -241,7 +241,7 @@ impl<'a> Planner<'a> {
         for member in members {
             match self.plan_move(*member, from, to) {
                 Some(found) => moves.push(found),
-                None => drop(plan.sourceless.insert(member.1.id)),
+                None => drop(plan.without_source.insert(member.1.id)),
             }
         }
         Bucket::Moves(if moves.len() == members.len() { moves } else { Vec::new() })
@@ -317,10 +317,10 @@ mod tests {
     fn tablets_without_a_source_or_a_target_are_reported_separately() {
         let state = state(at_version(fixtures::table(&[(1, &[10])], &[1, 2]), 5));
         let found = planned(&state, &ids([2]));
-        assert!(found.rounds.is_empty() && found.homeless == BTreeSet::from([TabletId(10)]));
+        assert!(found.rounds.is_empty() && found.without_target == BTreeSet::from([TabletId(10)]));
         let behind = |_: TabletId, _: BackendId| Replica::At(4);
         let found = plan(&state, &behind, &ids([2, 4]), &BTreeSet::new(), |_| false);
-        assert!(found.rounds.is_empty() && found.sourceless == BTreeSet::from([TabletId(10)]));
+        assert!(found.rounds.is_empty() && found.without_source == BTreeSet::from([TabletId(10)]));
         let found = plan(&state, &healthy, &ids([2, 4]), &BTreeSet::new(), |key| *key == Key::Table(fixtures::TABLE));
         assert_eq!(found, Plan::default(), "under way");
         let mut stays = state;
@@ -356,7 +356,7 @@ mod tests {
         let first = &found.rounds[0].moves[0];
         assert!(first.swap.adds() && !first.swap.lost);
         assert_eq!((first.swap.version, first.sources.as_slice()), (5, [BackendId(2)].as_slice()));
-        assert_eq!(planned(&state, &ids([2])).homeless, BTreeSet::from([TabletId(10)]));
+        assert_eq!(planned(&state, &ids([2])).without_target, BTreeSet::from([TabletId(10)]));
     }
 
     #[test]
@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(first.sources, [BackendId(2)], "9 is not in the catalog; 1 only leaves");
         let found = moved(&at(&[3]), &BTreeSet::new());
         assert_eq!(found.rounds[0].moves[0].sources, [BackendId(3)], "it has kept what nobody else has");
-        assert_eq!(moved(&at(&[]), &BTreeSet::new()).sourceless, BTreeSet::from([TabletId(10)]));
+        assert_eq!(moved(&at(&[]), &BTreeSet::new()).without_source, BTreeSet::from([TabletId(10)]));
         let mut dead = state.clone();
         for partition in dead.databases.values_mut().flat_map(|db| db.tables.values_mut()) {
             for part in partition.partitions.values_mut() {
@@ -404,7 +404,7 @@ mod tests {
         let at = |version| move |_, _| Replica::At(version);
         let moved = |version| plan(&state, &at(version), &ids([2, 3, 4]), &BTreeSet::new(), |_| false);
         assert_eq!(moved(6).rounds[0].moves[0].swap.version, 6);
-        assert_eq!(moved(5).sourceless, BTreeSet::from([TabletId(10)]));
+        assert_eq!(moved(5).without_source, BTreeSet::from([TabletId(10)]));
     }
 
     /// A colocated table with two partitions of two buckets.
@@ -429,7 +429,7 @@ mod tests {
         let bad = |tablet: TabletId, _: BackendId| if tablet.0 == 20 { Replica::Bad } else { Replica::At(5) };
         let found = plan(&state(grouped()), &bad, &ids([2, 3, 4]), &BTreeSet::new(), |_| false);
         assert_eq!(targets(&found), [(11, 4), (21, 4)], "or not at all");
-        assert_eq!(found.sourceless, BTreeSet::from([TabletId(20)]));
+        assert_eq!(found.without_source, BTreeSet::from([TabletId(20)]));
     }
 
     #[test]
@@ -438,7 +438,7 @@ mod tests {
         place(&mut table, 1, 0, [3, 2]);
         assert_eq!(targets(&planned(&state(table.clone()), &ids([2, 3, 4]))), [(20, 3), (11, 4), (21, 4)]);
         let found = planned(&state(table.clone()), &ids([2, 4]));
-        assert_eq!(found.homeless, BTreeSet::from([TabletId(20)]), "it waits for that backend");
+        assert_eq!(found.without_target, BTreeSet::from([TabletId(20)]), "it waits for that backend");
         place(&mut table, 1, 0, [3, 4]);
         let found = planned(&state(table), &ids([2, 3, 4]));
         let apart = found.rounds.iter().find(|round| !round.together).unwrap();
