@@ -24,6 +24,7 @@ pub struct Builder {
     join: bool,
     power: bool,
     extra: Vec<(String, Table)>,
+    environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl Builder {
@@ -61,6 +62,12 @@ impl Builder {
         self
     }
 
+    /// Overrides a frontend timeout of `docs/limits.md`, such as `COFFER_MOVE_AFTER_MS`.
+    pub fn timeout_ms(mut self, variable: &'static str, ms: u32) -> Builder {
+        self.environment.push((variable, ms.to_string().into()));
+        self
+    }
+
     /// Start the processes; return when all are alive and joined.
     pub async fn start(self) -> anyhow::Result<Cluster> {
         let dir = tempfile::Builder::new().prefix("coffer-test-").tempdir()?;
@@ -83,7 +90,7 @@ impl Builder {
             nodes.push(self.node(dir.path(), &format!("broker-{n}"), &mut ports)?);
         }
         let power = if self.power { Some(Power::new(dir.path())?) } else { None };
-        let environment = power.as_ref().map(Power::environment).unwrap_or_default();
+        let environment = [self.environment, power.as_ref().map(Power::environment).unwrap_or_default()].concat();
         nodes.iter_mut().for_each(|node| node.environment.clone_from(&environment));
         let cluster = Cluster { nodes, power, dir: Some(dir), _ports: ports };
         // Frontends other than the first start only after they are registered.
@@ -174,7 +181,15 @@ pub struct Cluster {
 impl Cluster {
     /// A builder that defaults to one frontend, one backend and one broker.
     pub fn builder() -> Builder {
-        Builder { frontends: 1, backends: 1, brokers: 1, join: true, power: false, extra: Vec::new() }
+        Builder {
+            frontends: 1,
+            backends: 1,
+            brokers: 1,
+            join: true,
+            power: false,
+            extra: Vec::new(),
+            environment: Vec::new(),
+        }
     }
 
     pub fn dir(&self) -> &Path {

@@ -206,7 +206,13 @@ async fn with_concurrent_ddl<T>(other: &mut Sql, call: impl Future<Output = T>) 
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::print_stdout, reason = "the figure is for people")]
 async fn an_endpoint_that_is_wrong_or_silent_fails_in_time_with_the_cause() -> Outcome {
-    let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
+    let cluster = Cluster::builder()
+        .backends(0)
+        .brokers(1)
+        .timeout_ms("COFFER_REPOSITORY_TIMEOUT_MS", 12_000)
+        .timeout_ms("COFFER_BROKER_CALL_TIMEOUT_MS", 6_000)
+        .start()
+        .await?;
     let (mut sql, mut other) = (cluster.sql(), cluster.sql());
     let broker = cluster.node("broker-1").grpc.clone();
     let (quiet, held) = silent_listener().await?;
