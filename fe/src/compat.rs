@@ -72,17 +72,38 @@ pub(crate) mod in_backup {
 
 pub(crate) mod in_names {
     #[deprecated(note = "moved to `coffer_fe_sql::names`")]
-    pub use coffer_fe_sql::names::check_not_reserved;
+    pub fn check_not_reserved(name: &str) -> super::Result<()> {
+        coffer_fe_sql::names::check_not_reserved(name)
+    }
 }
 
 pub(crate) mod in_repository {
     use super::*;
 
     #[deprecated(note = "moved to `coffer_fe_backup::repository`")]
-    pub use coffer_fe_backup::repository::properties;
+    pub mod properties {
+        use coffer_fe_backup::repository::properties;
+        use coffer_fe_meta::catalog::rate::RateChange;
+        use coffer_fe_sql::ast::Properties;
+
+        pub fn limits(given: Properties) -> super::Result<(RateChange, Properties)> {
+            properties::limits(given)
+        }
+
+        pub fn of_broker(given: Properties) -> super::Result<RateChange> {
+            properties::of_broker(given)
+        }
+    }
 
     #[deprecated(note = "moved to `coffer_fe_cluster::repositories`")]
-    pub use coffer_fe_cluster::repositories::{within, within_more};
+    pub async fn within<T>(what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+        coffer_fe_cluster::repositories::within(what, work).await
+    }
+
+    #[deprecated(note = "moved to `coffer_fe_cluster::repositories`")]
+    pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+        coffer_fe_cluster::repositories::within_more(what, more, work).await
+    }
 
     /// The default time that a statement waits for a repository.
     #[deprecated(note = "use `coffer_fe_cluster::timeouts::Timeouts`")]
