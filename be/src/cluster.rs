@@ -6,8 +6,7 @@
 
 use crate::sync;
 use crate::tablet::TabletStore;
-use coffer_proto::channel;
-use coffer_proto::v1;
+use coffer_proto::{channel, v1};
 use coffer_stdx::active::Active;
 use coffer_stdx::{Error, Result};
 use coffer_store::rate::Limits;

@@ -3,10 +3,9 @@
 
 use arrow::array::{
     ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, DictionaryArray, FixedSizeBinaryArray,
-    Float64Array, Int32Array, Int64Array, NullArray, RecordBatch, StringArray, TimestampMicrosecondArray,
-    TimestampNanosecondArray, UInt64Array,
+    Float64Array, Int32Array, Int64Array, Int64Builder, ListArray, MapBuilder, NullArray, RecordBatch, StringArray,
+    StringBuilder, StructArray, TimestampMicrosecondArray, TimestampNanosecondArray, UInt64Array,
 };
-use arrow::array::{Int64Builder, ListArray, MapBuilder, StringBuilder, StructArray};
 use arrow::datatypes::Int64Type;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use coffer_be::load::stream::columnar;

@@ -1,6 +1,4 @@
 //! The frontend server: the MySQL and HTTP listeners, statement execution and loads.
-//!
-//! Modules, bottom to top: `metrics tools arguments | audit login | load | exec | forward | console | mysql http | node`.
 
 pub mod arguments;
 pub mod audit;

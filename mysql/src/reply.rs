@@ -4,7 +4,6 @@
 //! starts with the EOF byte. If a cursor was opened, such an OK packet follows the column definitions and has the
 //! CURSOR_EXISTS status flag.
 
-use crate::binary;
 use crate::column::Column;
 use crate::cursor::Cursor;
 use crate::error::{ServerError, UNKNOWN};
@@ -12,8 +11,8 @@ use crate::handshake::{STATUS_AUTOCOMMIT, STATUS_CURSOR_EXISTS, STATUS_LAST_ROW_
 use crate::lenenc::{put_bytes, put_int};
 use crate::packet::{Wire, WireError};
 use crate::session::{Done, Reply, Rows};
-use crate::text;
 use crate::value::Value;
+use crate::{binary, text};
 use futures::StreamExt;
 use tokio::io::{AsyncRead, AsyncWrite};
 

@@ -4,6 +4,7 @@
 //! shutdown), but finishes a command that has begun. A socket failure drops the session without undoing its last
 //! statement. If `Session::may_abandon` allows it, a statement is cancelled as soon as the client disconnects.
 
+use crate::column::Column;
 use crate::command::Command;
 use crate::connect::{Opened, authenticate, connect};
 use crate::cursor::Cursor;
@@ -12,13 +13,13 @@ use crate::error::{
     PACKET_TOO_LARGE, SHUTDOWN, SYNTAX, ServerError, UNKNOWN_COMMAND,
 };
 use crate::handshake::{Response, STATUS_MORE_RESULTS, capability};
+use crate::lenenc::Malformed;
 use crate::options::{Peer, ServerOptions};
 use crate::packet::{Wire, WireError};
 use crate::reply::{Format, ReplyOptions};
 use crate::session::{Done, Prepared, Reply, Service, Session};
 use crate::split;
 use crate::statements::Statements;
-use crate::{column::Column, lenenc::Malformed};
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;

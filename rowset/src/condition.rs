@@ -14,7 +14,9 @@ use arrow::datatypes::{
 };
 use arrow::error::ArrowError;
 use coffer_proto::scan::{KeySketch, key_hash};
-use coffer_proto::v1::{self, ScanOperator, scan_comparison::With, scan_condition::Kind, scan_value};
+use coffer_proto::v1::scan_comparison::With;
+use coffer_proto::v1::scan_condition::Kind;
+use coffer_proto::v1::{self, ScanOperator, scan_value};
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};

@@ -3,11 +3,9 @@
 pub use crate::compat::in_dispatch::*;
 use crate::config::Config;
 use crate::limits::DISK_CHECK_TIMEOUT;
-use crate::repair;
-use crate::snapshot;
 use crate::tablet::{Disk, TabletStore};
 use crate::task::{self, TaskContext};
-use crate::transfer;
+use crate::{repair, snapshot, transfer};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::{Error, ErrorKind, Result};

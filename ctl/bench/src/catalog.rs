@@ -4,13 +4,10 @@
 use crate::cli::CatalogArgs;
 use crate::load::{self, Commit, ms, percentile};
 use crate::metrics::FrontendMetrics;
-use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
-use coffer_ctl::cluster;
 use coffer_ctl::cluster::state::{Home, Node, Role, State};
-use coffer_ctl::interrupt;
 use coffer_ctl::sql::{Login, Session};
-use coffer_ctl::{http, screen};
+use coffer_ctl::{UpArgs, cluster, http, interrupt, screen};
 use coffer_stdx::{Error, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

@@ -5,13 +5,10 @@ use crate::cli::DdlArgs;
 use crate::fsync;
 use crate::load::{self, ClientResults, ms, percentile};
 use crate::metrics::FrontendMetrics;
-use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
-use coffer_ctl::cluster;
 use coffer_ctl::cluster::state::{Home, Role, State};
-use coffer_ctl::interrupt;
 use coffer_ctl::sql::{Login, Session};
-use coffer_ctl::{http, screen};
+use coffer_ctl::{UpArgs, cluster, http, interrupt, screen};
 use coffer_stdx::Result;
 use std::time::{Duration, Instant};
 

@@ -3,12 +3,10 @@
 //! restarted and the cluster recovers fully.
 
 use crate::cli::FailoverArgs;
-use coffer_ctl::UpArgs;
 use coffer_ctl::cluster::state::{Home, Role, State};
 use coffer_ctl::cluster::{self, join};
-use coffer_ctl::interrupt;
-use coffer_ctl::screen;
 use coffer_ctl::sql::{DATABASE_EXISTS, Login, Session};
+use coffer_ctl::{UpArgs, interrupt, screen};
 use coffer_stdx::{Error, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

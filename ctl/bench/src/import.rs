@@ -7,11 +7,10 @@
 use crate::cli::ImportBenchArgs;
 use crate::common::{self, Target, mebibytes};
 use crate::report;
-use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster::process::find_program;
 use coffer_ctl::sql::{Login, Row, Session};
-use coffer_ctl::{cluster, interrupt};
+use coffer_ctl::{UpArgs, cluster, interrupt};
 use coffer_stdx::error::Context;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, Result};

@@ -4,13 +4,10 @@
 use crate::cli::TabletsArgs;
 use crate::common::median;
 use crate::load::run_all;
-use coffer_ctl::UpArgs;
 use coffer_ctl::client::progress;
-use coffer_ctl::cluster;
 use coffer_ctl::cluster::state::{Home, Node, Role, State};
-use coffer_ctl::interrupt;
-use coffer_ctl::screen;
 use coffer_ctl::sql::{Login, Session};
+use coffer_ctl::{UpArgs, cluster, interrupt, screen};
 use coffer_stdx::{Error, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

@@ -5,8 +5,7 @@
 use super::finding::Finding;
 use crate::http;
 use coffer_proto::authority::{self, Authority, Refused};
-use futures::StreamExt;
-use futures::stream;
+use futures::{StreamExt, stream};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;

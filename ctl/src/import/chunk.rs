@@ -1,11 +1,10 @@
 //! Reads one chunk (a partition or key range) of a table, batch by batch, to checksum it or send it as a stream load.
 
 use super::checksum::Checksum;
-use super::csv;
 use super::server::Server;
 use super::stream_load::{Client, Load, Outcome};
 use super::table::{Kind, Table};
-use super::target;
+use super::{csv, target};
 use crate::sql::{RawRow, RowStream};
 use bytes::Bytes;
 use coffer_stdx::error::Context;

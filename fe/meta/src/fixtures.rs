@@ -3,8 +3,7 @@
 use crate::catalog::cluster::{Access, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::table::{Partition, Table, Tablet};
-use coffer_proto::ids::RepositoryId;
-use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TabletId};
+use coffer_proto::ids::{BackendId, DbId, PartitionId, RepositoryId, TableId, TabletId};
 use coffer_table::{Bound, Column, ColumnType, KeyRange, Scalar, Schema};
 use std::collections::BTreeMap;
 

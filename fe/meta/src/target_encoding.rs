@@ -7,7 +7,8 @@
 use crate::catalog::job::RestoreTarget;
 use crate::catalog::table::{Partition, Table, Tablet};
 use coffer_proto::ids::{BackendId, TableId, TabletId};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::HashMap;
 
 #[derive(Serialize, Deserialize)]

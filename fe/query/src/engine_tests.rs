@@ -219,7 +219,8 @@ async fn count_min_and_max_are_read_from_metadata_where_they_are_exact() {
 #[tokio::test]
 async fn a_join_pushes_its_keys_to_the_scan() {
     use coffer_proto::scan::{KeySketch, key_hash};
-    use coffer_proto::v1::{ScanCondition, scan_condition::Kind};
+    use coffer_proto::v1::ScanCondition;
+    use coffer_proto::v1::scan_condition::Kind;
     let (engine, memory, _) = engine().await;
     let join = "SELECT sum(a.id) FROM t a JOIN t b ON a.id = b.id WHERE a.Name <> 'one'";
     let text = ask(&engine, &format!("EXPLAIN {join}")).await.unwrap().concat().join(" ");

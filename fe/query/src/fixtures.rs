@@ -5,9 +5,11 @@ use crate::scan::source::{Batches, Reported, Source};
 use async_trait::async_trait;
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_proto::scan::CONDITION;
+use coffer_proto::v1::scan_comparison::With;
+use coffer_proto::v1::scan_condition::Kind;
 use coffer_proto::v1::{
     ColumnFacts, ScanCondition, ScanConditions, ScanFacts, ScanOperator, ScanTicket, ScanValue, TabletFacts,
-    TabletVersion, scan_comparison::With, scan_condition::Kind, scan_value,
+    TabletVersion, scan_value,
 };
 use coffer_stdx::{Error, Result};
 use datafusion::arrow::array::{AsArray, Int32Array, RecordBatch};

@@ -10,9 +10,6 @@
 //! time are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
 //!
 //! Nothing durable is written here. A crash ends the running queries.
-//!
-//! Modules, bottom to top: `errors`, `zone`, `encode`, `convert`, `column_types`, `thread_pool` | `functions` |
-//! `rewrite` | `scan` | `system`, `catalog`, `statement`, `views`, `lookup`, `plan_size` | `worker` | `engine`.
 
 mod catalog;
 mod column_types;

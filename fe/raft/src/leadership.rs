@@ -155,7 +155,8 @@ mod tests {
     #[test]
     fn work_runs_once_per_term_as_leader_and_is_dropped_when_the_term_ends() {
         use futures::FutureExt;
-        use std::{cell::Cell, rc::Rc};
+        use std::cell::Cell;
+        use std::rc::Rc;
         let (sender, receiver) = watch::channel(Leadership::default());
         let (starts, alive) = (Cell::new(0), Rc::new(()));
         let mut terms = Box::pin(each_term(receiver, || {

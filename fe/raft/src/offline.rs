@@ -7,10 +7,9 @@
 
 pub use crate::compat::in_offline::*;
 use crate::directory::{Found, Identity, MetaDir};
-use crate::image;
 use crate::log::{self, LogStore, entry_of};
-use crate::snapshot;
 use crate::types::{LogId, Membership, NodeId, SnapshotMeta, Vote};
+use crate::{image, snapshot};
 use coffer_fe_meta::apply::{apply, begin_epoch};
 use coffer_fe_meta::catalog::cluster::Frontend;
 use coffer_fe_meta::error::{Context, Error, Result};

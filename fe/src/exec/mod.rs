@@ -2,10 +2,6 @@
 //!
 //! A statement that writes checks what it can against a view of the state, proposes one command, and replies once that
 //! is durable. It keeps no state outside the log, so after a crash it has taken effect fully or not at all.
-//!
-//! Modules, bottom to top: `answer`, `session`, `processes`, `names`, `variables` | `filter`, `dynamic` | `context` |
-//! `privilege` | `account`, `settings`, `help`, `ddl`, `cluster`, `delete`, `insert`, `query`, `repository`, `backup`,
-//! `restore`, `global`, `verify`, `view`, `recycle_bin` | `show`, `purge`, `partition_scheduler` | `dispatch`.
 
 mod account;
 pub mod answer;

@@ -2,9 +2,8 @@
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
-use crate::exec::privilege;
 use crate::exec::session::Session;
-use crate::exec::variables;
+use crate::exec::{privilege, variables};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_query::Caller;
 use coffer_fe_raft::Leader;

@@ -2,8 +2,9 @@
 
 use crate::fixture::{Fixture, Objects, Replica, everything, run_job, store_of};
 use coffer_repo::verify::Report;
+use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KINDS: [&str; 7] = ["__repo_info", "/keys/", "/packs/", ".4294967295.", "__manifest_", "__meta_", "__info_"];

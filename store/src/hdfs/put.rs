@@ -9,12 +9,11 @@
 //! NameNode adds the other replicas. If the bytes are gone, the error is transient and the caller retries. To help that
 //! retry succeed, files are written as a single block until the NameNode must have noticed the dead DataNode.
 
-use super::failure;
 use super::pool::{CALL_TIMEOUT, Cluster, io};
 use super::replay::Replay;
 use super::umask::Umask;
 use super::window::{Admitted, PROBE_BYTES, Window};
-use super::{HdfsLocation, diagnose, parent};
+use super::{HdfsLocation, diagnose, failure, parent};
 use crate::PutOptions;
 use crate::path::TEMPORARY;
 use bytes::Bytes;

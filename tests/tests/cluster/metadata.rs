@@ -5,9 +5,8 @@ use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Output;
-use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const READY: Duration = Duration::from_secs(60);

@@ -3,9 +3,8 @@
 
 use crate::cluster::Cluster;
 use crate::limits::FRONTEND_CALL_TIMEOUT;
-use coffer_proto::status;
-use coffer_proto::v1;
 use coffer_proto::v1::frontend_client::FrontendClient;
+use coffer_proto::{status, v1};
 use coffer_stdx::error::Reason;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, Result};

@@ -1,11 +1,10 @@
 //! `PUT /api/{db}/{table}/_stream_load`, `PUT /api/{db}[/{table}]/_stream_load_2pc` and `GET /api/_load_error_log`.
 
-use super::StreamDeps;
-use super::frontend;
 use super::intake::Intake;
 use super::options::Options;
 use super::reply::Reply;
 use super::run::{self, Credentials, Request};
+use super::{StreamDeps, frontend};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Path, Query, State};

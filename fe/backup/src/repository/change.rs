@@ -11,8 +11,7 @@ use super::protection::{check_lock, check_names, key_file_warning, take_credenti
 use super::{folder, overlap, store};
 use crate::context::Context;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
-use coffer_fe_cluster::repositories::Purpose;
-use coffer_fe_cluster::repositories::{target, within};
+use coffer_fe_cluster::repositories::{Purpose, target, within};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository};
 use coffer_fe_meta::error::{Context as _, Error, Result};

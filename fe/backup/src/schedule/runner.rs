@@ -1,8 +1,7 @@
 //! The leader's loop for backup schedules. Each step is its own task, so a slow repository does not stall the loop.
 
 use super::planner::{Planner, Step, Task};
-use super::retention_pass;
-use super::{rotation, statement};
+use super::{retention_pass, rotation, statement};
 use crate::context::Context;
 use crate::global;
 use crate::submit::backup;

@@ -1,7 +1,5 @@
 //! Replica maintenance on the leader: [`repair`] replaces a damaged replica in place, and [`decommission`] moves replicas off
 //! decommissioned or lost backends.
-//!
-//! Modules, bottom to top: `holds`, `repair` | `context` | `decommission`.
 
 mod context;
 pub mod decommission;

@@ -4,9 +4,8 @@ use crate::access::unknown;
 use crate::account::{AccountName, Digests, Grantee, Grants, Privilege, Scope, User, built_in_role};
 use crate::command::{AccountChange, Outcome};
 use crate::error::{Error, ErrorKind, Result, account_failed, number};
-use crate::feature_version;
-use crate::limits;
 use crate::state::State;
+use crate::{feature_version, limits};
 use std::collections::BTreeSet;
 
 pub(super) fn change(state: &mut State, change: &AccountChange) -> Result<Outcome> {

@@ -6,9 +6,8 @@ use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::command::{NewPartition, NewTable, Outcome, Placement};
 use crate::error::{self, Error, Result};
-use crate::feature_version;
-use crate::limits;
 use crate::state::State;
+use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, PartitionId, TableId, TabletId};
 use std::collections::BTreeMap;
 

@@ -8,11 +8,10 @@ use crate::catalog::verify::VerifyState;
 use crate::catalog::view::View;
 use crate::command::{Counts, NewBackup, Outcome};
 use crate::error::{self, Error, Result};
-use crate::feature_version;
 use crate::jobs::{JobMut, JobRef};
-use crate::limits;
 use crate::lookup::job_conflict;
 use crate::state::State;
+use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, JobId};
 
 const MAX_JOB_WARNINGS: usize = 1_000;

@@ -13,9 +13,8 @@ use crate::catalog::view::View;
 use crate::command::Outcome;
 use crate::definition::NewTexts;
 use crate::error::{self, Error, Result};
-use crate::feature_version;
-use crate::limits;
 use crate::state::State;
+use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, TableId};
 
 pub(super) fn recover(

@@ -1,16 +1,14 @@
 //! Changes to backup schedules, and how jobs, renames and repositories affect them.
 
 use super::job::create_backup;
-use crate::catalog::job::BackupState;
-use crate::catalog::job::ScheduledRun;
+use crate::catalog::job::{BackupState, ScheduledRun};
 use crate::catalog::ledger::Ledger;
 use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
 use crate::catalog::verify::Rotation;
 use crate::command::{Counts, LedgerChange, NewBackup, Outcome, ScheduleChange};
 use crate::error::{self, Error, Result};
-use crate::feature_version;
-use crate::limits;
 use crate::state::State;
+use crate::{feature_version, limits};
 use coffer_proto::ids::{JobId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,9 +7,8 @@ use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::command::Outcome;
 use crate::definition::DatabaseChange;
 use crate::error::{Error, Result};
-use crate::feature_version;
-use crate::limits;
 use crate::state::State;
+use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, JobId, TableId, TransactionId};
 use std::collections::BTreeMap;
 

@@ -4,9 +4,10 @@
 //! [`exact`] returns an equivalent condition or none. [`implied`] may return a weaker one, which suits filters that are
 //! only an optimization, such as a join's dynamic filter.
 
+use coffer_proto::v1::scan_comparison::With;
+use coffer_proto::v1::scan_condition::Kind;
 use coffer_proto::v1::{
-    ScanComparison, ScanCondition, ScanConditions, ScanLike, ScanList, ScanOperator, ScanValue, scan_comparison::With,
-    scan_condition::Kind, scan_value,
+    ScanComparison, ScanCondition, ScanConditions, ScanLike, ScanList, ScanOperator, ScanValue, scan_value,
 };
 use datafusion::arrow::datatypes::{DataType, Schema, TimeUnit};
 use datafusion::common::{DFSchema, ScalarValue};

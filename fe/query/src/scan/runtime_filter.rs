@@ -7,7 +7,8 @@
 
 use super::conditions::implied;
 use coffer_proto::scan::{KeySketch, key_hash};
-use coffer_proto::v1::{ScanCondition, ScanKeys, scan_condition::Kind};
+use coffer_proto::v1::scan_condition::Kind;
+use coffer_proto::v1::{ScanCondition, ScanKeys};
 use datafusion::arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, RecordBatch};
 use datafusion::arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, Schema, TimeUnit,

@@ -5,8 +5,7 @@ use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::{Access, User};
 use coffer_fe_meta::catalog::job::BackupState;
 use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Selection, Timing};
-use coffer_fe_meta::command::ScheduleChange;
-use coffer_fe_meta::command::{Command, NewBackup, NewPartition, NewRepository, NewTable, Outcome};
+use coffer_fe_meta::command::{Command, NewBackup, NewPartition, NewRepository, NewTable, Outcome, ScheduleChange};
 use coffer_proto::ids::{BackendId, RepositoryId, TableId};
 use coffer_stdx::ErrorKind;
 use coffer_table::{Bound, Column, ColumnType, KeyRange, Scalar, Schema};
@@ -269,7 +268,8 @@ fn images_of_rules_7_are_read() {
 fn sample_of_rules_8() -> State {
     use coffer_fe_meta::catalog::database::{STANDBY, STANDBY_OWNER};
     use coffer_fe_meta::catalog::job::{RestoreOptions, RestoredBytes, TransferPlan};
-    use coffer_fe_meta::command::{NewRestore, RestoreStep::*};
+    use coffer_fe_meta::command::NewRestore;
+    use coffer_fe_meta::command::RestoreStep::*;
     use coffer_fe_meta::definition::{DatabaseChange, Definition};
     use coffer_proto::ids::{JobId, TabletId};
     let mut state = State { rules: feature_version::STANDBY, ..sample() };

@@ -3,8 +3,7 @@
 use crate::periods::Moment;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::StepUnit;
-use coffer_table::zone;
-use coffer_table::{ColumnType, calendar};
+use coffer_table::{ColumnType, calendar, zone};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "dynamic_partition.";

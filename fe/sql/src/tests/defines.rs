@@ -1,7 +1,8 @@
 //! ALTER TABLE, views, RECOVER, the recycle bin, and their SHOW statements.
 
-use super::{RowFilter, RowOperator, Statement};
-use super::{bad, good, name, names, not_supported, only, properties, refused, syntax};
+use super::{
+    RowFilter, RowOperator, Statement, bad, good, name, names, not_supported, only, properties, refused, syntax,
+};
 use crate::ast::{
     AddPartitions, BinKind, BoundText, ClusterStatement, ColumnChange, CreateView, DatabaseStatement, PartitionDef,
     PartitionValues, Place, Recover, RecycleBinStatement, StepUnit, TableChange, TableStatement, ViewStatement,

@@ -1,7 +1,6 @@
 //! Partitions of an existing table: add, drop, rename, and place their replicas.
 
-use super::as_warning;
-use super::ranges;
+use super::{as_warning, ranges};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::placement::{living, place};

@@ -3,9 +3,8 @@
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
-use crate::exec::privilege;
 use crate::exec::session::Session;
-use crate::exec::variables;
+use crate::exec::{privilege, variables};
 use coffer_fe_meta::error::{ErrorKind, Result};
 use coffer_stdx::time::now_ms;
 
