@@ -32,8 +32,8 @@ async fn count(cluster: &Cluster, table: &str) -> anyhow::Result<String> {
     cluster.sql().scalar(&format!("SELECT count(*) FROM {table}")).await
 }
 
-async fn started(frontends: usize) -> anyhow::Result<Cluster> {
-    let cluster = Cluster::builder().frontends(frontends).backends(2).brokers(1).start().await?;
+async fn started(builder: coffer_tests::cluster::Builder) -> anyhow::Result<Cluster> {
+    let cluster = builder.backends(2).brokers(1).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 2, 2)).await?;
@@ -44,7 +44,7 @@ async fn started(frontends: usize) -> anyhow::Result<Cluster> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_precommitted_load_survives_all_crashes_and_is_in_no_backup_until_committed() -> Outcome {
-    let cluster = started(3).await?;
+    let cluster = started(Cluster::builder().frontends(3)).await?;
     let load = precommit(&cluster, "first", 0).await?;
     let other = precommit(&cluster, "second", 100).await?;
     let again = StreamLoad::new(cluster.frontend(), "d", "t").header("label", "first").send("").await?;
@@ -99,7 +99,7 @@ async fn a_precommitted_load_survives_all_crashes_and_is_in_no_backup_until_comm
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandoned_load_expires_and_one_that_is_restored_over_is_aborted() -> Outcome {
-    let cluster = started(1).await?;
+    let cluster = started(Cluster::builder()).await?;
     let mut sql = cluster.sql();
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(1, 0, 10)).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
@@ -144,7 +144,7 @@ async fn an_abandoned_load_expires_and_one_that_is_restored_over_is_aborted() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_is_restricted_to_the_named_partitions() -> Outcome {
-    let cluster = started(1).await?;
+    let cluster = started(Cluster::builder()).await?;
     let load = StreamLoad::new(cluster.frontend(), "d", "t").header("max_filter_ratio", "1");
     let answer = load.clone().header("partitions", "p01, p03").must_succeed(csv(1, 0, 300)).await?;
     let (loaded, filtered) = (answer["NumberLoadedRows"].as_u64(), answer["NumberFilteredRows"].as_u64());
@@ -161,7 +161,9 @@ async fn a_load_is_restricted_to_the_named_partitions() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_replaces_data_with_an_unpublished_load_and_both_are_recoverable() -> Outcome {
-    let cluster = started(1).await?;
+    let builder =
+        Cluster::builder().timeout_ms("COFFER_MOVE_AFTER_MS", 2_000).timeout_ms("COFFER_SETTLE_TIMEOUT_MS", 2_000);
+    let cluster = started(builder).await?;
     let mut sql = cluster.sql();
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(1, 0, 100)).await?;
     let saved = fingerprint(&mut sql, "d.t").await?;
