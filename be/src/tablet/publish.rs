@@ -176,7 +176,7 @@ impl TabletStore {
 }
 
 /// The compaction boundaries of a restored tablet until its first backup. One is at the restored version, so that
-/// restoring that snapshot again downloads nothing. Compaction never crosses the last two (`FIRM_BOUNDARIES`), so the
+/// restoring that snapshot again downloads nothing. Compaction never crosses the last two boundaries, so the
 /// current version is listed twice; UNIQUE and AGGREGATE tables may then still merge across the restored version.
 fn restore_boundaries(meta: &TabletMeta) -> Vec<u64> {
     let restored =
