@@ -36,7 +36,13 @@ use std::process::{Command, ExitCode};
 const BENCH_PROGRAM: &str = "coffer-bench";
 
 pub fn run_cofferctl() -> ExitCode {
-    match cli::Cli::parse().command {
+    let mut arguments: Vec<_> = std::env::args_os().collect();
+    // Only coffer-bench knows the benchmarks, so `help bench NAME` becomes `bench NAME --help`.
+    if matches!(&arguments[..], [_, first, second, ..] if first == "help" && second == "bench") {
+        arguments.remove(1);
+        arguments.push("--help".into());
+    }
+    match cli::Cli::parse_from(arguments).command {
         cli::Command::Run { program } => report(cluster::detach::exec_detached(&program).map(|()| ExitCode::SUCCESS)),
         command => run_to_exit(run(command)),
     }

@@ -198,6 +198,13 @@ async fn an_interrupted_up_stops_what_it_started() -> Outcome {
     Ok(())
 }
 
+#[tokio::test]
+async fn the_help_command_describes_a_benchmark() -> Outcome {
+    let output = Command::new(program("cofferctl")?).args(["help", "bench", "ddl"]).output().await?;
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("--clients"), "{output:?}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminated_benchmark_leaves_no_broker() -> Outcome {
     let dir = tempfile::tempdir()?;
