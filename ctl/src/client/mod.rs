@@ -1,12 +1,9 @@
-//! Submits backups and restores to a cluster and waits for them.
+//! Follows the backup and restore jobs of a cluster.
 
 pub mod job;
 pub mod progress;
 
-use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
-use coffer_stdx::Result;
-use job::Ended;
 
 pub fn show_backup(database: &str, label: &str) -> String {
     format!("SHOW BACKUP FROM {} WHERE SnapshotName = {}", quote_identifier(database), quote(label))
@@ -14,26 +11,6 @@ pub fn show_backup(database: &str, label: &str) -> String {
 
 pub fn show_restore(database: &str, label: &str) -> String {
     format!("SHOW RESTORE FROM {} WHERE LABEL = {}", quote_identifier(database), quote(label))
-}
-
-pub(crate) async fn backup_and_wait(
-    session: &mut Session,
-    statement: &str,
-    database: &str,
-    label: &str,
-) -> Result<Ended> {
-    session.query(statement).await?;
-    job::follow(session, &show_backup(database, label), "backup").await
-}
-
-pub(crate) async fn restore_and_wait(
-    session: &mut Session,
-    statement: &str,
-    database: &str,
-    label: &str,
-) -> Result<Ended> {
-    session.query(statement).await?;
-    job::follow(session, &show_restore(database, label), "restore").await
 }
 
 /// Seconds since the Unix epoch, for unique labels.

@@ -7,7 +7,7 @@ pub mod load;
 pub mod tables;
 
 use crate::cli::TourArgs;
-use crate::client::job::Ended;
+use crate::client::job::{self, Ended};
 use crate::client::{self, progress};
 use crate::cluster::state::{Home, Role};
 use crate::screen;
@@ -183,7 +183,9 @@ async fn backup(session: &mut Session, place: &TourConfig, label: &str, kind: &s
     let statement =
         format!("BACKUP SNAPSHOT {database}.{label} TO {REPOSITORY} ON ({tables}) PROPERTIES (\"type\" = \"{kind}\")");
     screen::line(&format!("{statement};"));
-    show_job(&client::backup_and_wait(session, &statement, database, label).await?, &["SnapshotName", "State", "Rows"]);
+    session.query(&statement).await?;
+    let ended = job::follow(session, &client::show_backup(database, label), "backup").await?;
+    show_job(&ended, &["SnapshotName", "State", "Rows"]);
     let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
     let rows = session.query(&show).await?;
     let row = rows.first().ok_or_else(|| Error::not_found(format!("{show}: no snapshot")))?;
@@ -212,10 +214,9 @@ async fn restore(session: &mut Session, place: &TourConfig, label: &str) -> Resu
     let database = &place.database;
     let statement = format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}");
     screen::line(&format!("{statement};"));
-    show_job(
-        &client::restore_and_wait(session, &statement, database, label).await?,
-        &["State", "DownloadedBytes", "PeerCopiedBytes"],
-    );
+    session.query(&statement).await?;
+    let ended = job::follow(session, &client::show_restore(database, label), "restore").await?;
+    show_job(&ended, &["State", "DownloadedBytes", "PeerCopiedBytes"]);
     Ok(())
 }
 
