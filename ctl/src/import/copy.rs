@@ -87,7 +87,7 @@ impl Copier {
         Ok(checksum)
     }
 
-    /// Checksums the target table. It is split into chunks anew, because its partition names and collation may differ
+    /// Checksums the target table. It is split into chunks again, because its partition names and collation may differ
     /// from the source's.
     async fn read_back(self: &Arc<Self>, table: &Arc<Table>) -> Result<Checksum> {
         let chunk_rows = self.chunk_rows.max(table.rows.div_ceil(self.parallel));

@@ -442,7 +442,7 @@ fn a_removed_or_reordered_section_is_detected() {
 }
 
 #[test]
-#[ignore = "writes the golden file anew, for a new version of the format"]
+#[ignore = "writes the golden file; run it only for a new format version"]
 fn write_golden() {
     let mut bytes = Vec::new();
     write(&mut bytes, &meta(), &sample_of_rules_10()).unwrap();

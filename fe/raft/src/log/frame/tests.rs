@@ -145,7 +145,7 @@ fn records_with_a_wrong_length_or_kind_are_reported() {
 }
 
 #[test]
-#[ignore = "writes the golden file anew, for a new version of the format"]
+#[ignore = "writes the golden file; run it only for a new format version"]
 fn write_golden() {
     std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/log-v1.hex"), hex(&sample().0)).unwrap();
 }
