@@ -16,7 +16,7 @@ use coffer_table::{Column, Schema};
 use std::collections::BTreeMap;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = RECOVERY;
+pub const KNOWN: u32 = UNATTENDED;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -44,6 +44,8 @@ pub const ADOPTION: u32 = 9;
 /// Recovery epochs, and schedules that record their snapshots. Restores keep AUTO_INCREMENT counters, and a database that
 /// becomes a standby keeps its old data in the recycle bin.
 pub const RECOVERY: u32 = 10;
+/// Paused and yielding jobs, rate limits for hours of the day, notifications, and replica moves that balance backends.
+pub const UNATTENDED: u32 = 11;
 
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn required_version(state: &State, command: &Command) -> u32 {
