@@ -40,6 +40,18 @@ groups:
           summary: Backup schedule {{ $labels.schedule }} is failing
           description: Read LastError in SHOW BACKUP SCHEDULES.
 
+      - alert: CofferBackupBlocked
+        expr: |
+          max by (job, database, cause) (
+            coffer_fe_backup_health{cause=~"stalled|unwritable"}
+            unless on (job, instance) (coffer_fe_raft_leading == 0 and on (job) coffer_fe_raft_leading == 1)
+          ) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Backups of database {{ $labels.database }} are blocked ({{ $labels.cause }})
+          description: Read Detail in SHOW PROC "/protection".
+
       - alert: CofferBackupDamaged
         expr: |
           max by (job, repository) (

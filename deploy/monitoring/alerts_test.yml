@@ -61,6 +61,26 @@ tests:
               description: Read LastError in SHOW BACKUP SCHEDULES.
       - { eval_time: 21m, alertname: CofferScheduleFailed, exp_alerts: [] }
 
+  - name: a lasting stall alerts, and a pause does not
+    interval: 1m
+    input_series:
+      - series: 'coffer_fe_raft_leading{job="coffer", instance="fe1"}'
+        values: 1x30
+      - series: 'coffer_fe_backup_health{job="coffer", instance="fe1", database="shop", cause="stalled"}'
+        values: 1x6 0
+      - series: 'coffer_fe_backup_health{job="coffer", instance="fe1", database="shop", cause="paused"}'
+        values: 1x30
+    alert_rule_test:
+      - { eval_time: 4m, alertname: CofferBackupBlocked, exp_alerts: [] }
+      - eval_time: 5m
+        alertname: CofferBackupBlocked
+        exp_alerts:
+          - exp_labels: { job: coffer, severity: critical, database: shop, cause: stalled }
+            exp_annotations:
+              summary: Backups of database shop are blocked (stalled)
+              description: Read Detail in SHOW PROC "/protection".
+      - { eval_time: 7m, alertname: CofferBackupBlocked, exp_alerts: [] }
+
   - name: damage alerts at once, until it is repaired
     interval: 1m
     input_series:

@@ -13,12 +13,18 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use coffer_fe_backup::status::runs;
 use coffer_fe_meta::error::Error;
+use coffer_fe_meta::state::State as Catalog;
 use coffer_fe_raft::Leader;
 use coffer_proto::secret::is_metrics_token;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a scrape waits for repositories. Prometheus gives up after 10 s by default.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Pages {
     context: Context,
@@ -81,16 +87,19 @@ async fn need_login(
 }
 
 async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
-    match pages.metrics.render(&scrape_sample(&pages.context)) {
+    let Pages { context, metrics } = &*pages;
+    // Work on a clone of the state, so that scanning a large catalog does not block metadata changes.
+    let state = context.meta.view(Catalog::clone);
+    let health = context.jobs.monitor().current_within(&context.backup(), &state, HEALTH_TIMEOUT).await;
+    metrics.set_backup_health(state.databases.values().filter_map(|db| Some((db.name.as_str(), health.get(&db.id)?))));
+    match metrics.render(&scrape_sample(context, &state)) {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 
-fn scrape_sample(context: &Context) -> ScrapeSample {
+fn scrape_sample(context: &Context, state: &Catalog) -> ScrapeSample {
     let count = |number: usize| number as u64;
-    // Count on a clone of the state, so that scanning a large catalog does not block metadata changes.
-    let state = context.meta.view(coffer_fe_meta::state::State::clone);
     let tables = || state.databases.values().flat_map(|database| database.tables.values());
     let partitions = tables().flat_map(|table| table.partitions.values());
     let tablets = partitions.map(|partition| partition.tablets.len()).sum();
@@ -114,13 +123,17 @@ fn scrape_sample(context: &Context) -> ScrapeSample {
         ],
         meta: context.meta.figures(),
         now_ms: coffer_stdx::time::now_ms(),
-        schedules_failed: state.schedules.values().map(|one| (one.spec.name.clone(), one.has_failed())).collect(),
+        schedules_failed: state
+            .schedules
+            .values()
+            .map(|one| (one.spec.name.clone(), runs::has_problem(state, one)))
+            .collect(),
         repositories: state
             .repository_health
             .iter()
             .filter_map(|(id, health)| Some((state.repositories.get(id)?.name.clone(), *health)))
             .collect(),
-        last_jobs: coffer_fe_backup::last_jobs(&state),
+        last_jobs: coffer_fe_backup::last_jobs(state),
         nodes_alive: [("backend", count(backends)), ("broker", count(brokers.count()))],
     }
 }

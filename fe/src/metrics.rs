@@ -2,6 +2,8 @@
 
 pub use crate::compat::in_metrics::*;
 use coffer_fe_backup::LastJobs;
+use coffer_fe_backup::status::cause::Cause;
+use coffer_fe_backup::status::coverage::Health;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::jobs::JobKind;
@@ -32,6 +34,7 @@ pub struct Metrics {
     last_job_failed: IntGaugeVec,
     last_backup_age: IntGaugeVec,
     schedule_failed: IntGaugeVec,
+    backup_health: IntGaugeVec,
     verification_age: IntGaugeVec,
     damaged_snapshots: IntGaugeVec,
 }
@@ -98,6 +101,10 @@ impl Metrics {
                 opts("backup_schedule_failed", "1 while a backup schedule has a LastError."),
                 &["schedule"],
             )?,
+            backup_health: IntGaugeVec::new(
+                opts("backup_health", "1 while a database has this Cause in SHOW PROC '/protection'."),
+                &["database", "cause"],
+            )?,
             verification_age: IntGaugeVec::new(
                 opts("last_verification_age_seconds", "Seconds since the last verification of a repository finished."),
                 &["repository", "coverage"],
@@ -122,6 +129,7 @@ impl Metrics {
         registry.register(Box::new(metrics.last_job_failed.clone()))?;
         registry.register(Box::new(metrics.last_backup_age.clone()))?;
         registry.register(Box::new(metrics.schedule_failed.clone()))?;
+        registry.register(Box::new(metrics.backup_health.clone()))?;
         registry.register(Box::new(metrics.verification_age.clone()))?;
         registry.register(Box::new(metrics.damaged_snapshots.clone()))?;
         Ok(metrics)
@@ -135,6 +143,18 @@ impl Metrics {
     /// Records a login with its outcome: ok, denied or blocked.
     pub fn login(&self, outcome: &str) {
         self.logins.with_label_values(&[outcome]).inc();
+    }
+
+    /// Sets the health of every database, given by name, for the next [`Metrics::render`].
+    pub(crate) fn set_backup_health<'a>(&self, databases: impl Iterator<Item = (&'a str, &'a Health)>) {
+        self.backup_health.reset();
+        for (database, health) in databases {
+            let causes = health.causes();
+            for cause in Cause::ALL {
+                let labels = [database, &cause.name().to_ascii_lowercase()];
+                self.backup_health.with_label_values(&labels).set(i64::from(causes.contains(&cause)));
+            }
+        }
     }
 
     /// Renders the metrics in the Prometheus text format.

@@ -1,9 +1,10 @@
 //! `cofferctl doctor`: checks a deployment and suggests fixes. It changes nothing.
 //!
-//! Collection and assessment are separate: `cluster` and `accounts` assess SHOW rows, `reach` checks ports and clocks,
+//! Collection and assessment are separate: `cluster`, `backups` and `accounts` assess SHOW rows, `reach` checks ports and clocks,
 //! and `local` checks this machine.
 
 mod accounts;
+mod backups;
 mod cluster;
 mod finding;
 mod local;
@@ -84,6 +85,7 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
         }
     };
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
+    findings.extend(check_backups(&mut session).await);
     // Ignore errors, so that the other checks still run if the account may not run these statements.
     let grants = session.query("SHOW ALL GRANTS").await.unwrap_or_default();
     let config = session.query("ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"").await.unwrap_or_default();
@@ -93,6 +95,17 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
     findings.extend(local::processes(|pid| membership::is_member(pid, &here, config_dir)));
     findings.extend(reach::probe_ports(ports, certificates).await);
     Ok(findings)
+}
+
+async fn check_backups(session: &mut Session) -> Vec<Finding> {
+    let protection = session.query("SHOW PROC \"/protection\"").await;
+    match (protection, session.query("SHOW BACKUP SCHEDULES").await) {
+        (Ok(protection), Ok(schedules)) => backups::judge(&protection, &schedules),
+        (Err(error), _) | (_, Err(error)) => {
+            let advice = "run doctor as a user with ADMIN_PRIV, against a frontend of this version";
+            vec![Finding::warning("backups", "databases", format!("not checked: {}", error.message()), advice)]
+        }
+    }
 }
 
 async fn gather(session: &mut Session) -> Result<ClusterStatus> {

@@ -37,6 +37,7 @@ use coffer_fe_raft::Meta;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
 use job::lease::LeaseAttempts;
+use status::health::Monitor;
 use status::progress::ProgressBoard;
 use std::sync::Arc;
 
@@ -45,6 +46,7 @@ use std::sync::Arc;
 pub struct Jobs {
     board: ProgressBoard,
     lease_attempts: LeaseAttempts,
+    monitor: Monitor,
 }
 
 /// Drives all jobs whenever this frontend is the leader, until `shutdown`.
@@ -69,6 +71,11 @@ impl Jobs {
     /// Like [`remover`], but also includes the leases that this frontend failed to release.
     pub fn remover(&self, state: &coffer_fe_meta::state::State, now_ms: u64) -> coffer_repo::Remover {
         self.lease_attempts.remover(state, now_ms)
+    }
+
+    /// The source of every report on the health of backups.
+    pub fn monitor(&self) -> &Monitor {
+        &self.monitor
     }
 
     /// A job's progress; `None` if this frontend is not running it.

@@ -7,6 +7,7 @@ pub mod config;
 pub mod key_management;
 pub mod keyring;
 pub mod protection;
+pub mod rate_hours;
 pub mod replica;
 pub mod repositories;
 pub mod timeouts;

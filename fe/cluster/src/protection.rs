@@ -3,6 +3,7 @@
 //! The catalog holds the master key, encrypted like every secret, and not the passphrase. So Argon2 runs only in CREATE
 //! and ALTER REPOSITORY, and a passphrase change rewrites the key only in the repository, not in the catalog.
 
+use coffer_fe_meta::catalog::rate::is_hours_property;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::{Credential, MasterKey, ObjectLock};
 use coffer_stdx::{Error, Result};
@@ -48,7 +49,8 @@ pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Resu
              {KEY_FILE} with ALTER REPOSITORY"
         )));
     }
-    let properties = properties.into_iter().filter(|(name, _)| !is_protection_property(name)).collect();
+    let properties =
+        properties.into_iter().filter(|(name, _)| !is_protection_property(name) && !is_hours_property(name)).collect();
     let spec = StorageSpec { properties, ..spec };
     Ok(match master {
         Some(master) => keyed::attach(spec, master.reveal()),

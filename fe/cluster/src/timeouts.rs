@@ -17,6 +17,8 @@ pub struct Timeouts {
     pub move_after_ms: u64,
     /// How long a restore waits for committed loads to become visible in the partitions that it replaces.
     pub settle_ms: u64,
+    /// How long a job may fail without progress before it counts as stalled.
+    pub stall_ms: u64,
     /// How long a statement waits for a repository.
     pub repository_ms: u64,
     /// How long a statement waits for one call through a broker.
@@ -30,8 +32,13 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
-    pub const DEFAULT: Timeouts =
-        Timeouts { move_after_ms: 15_000, settle_ms: 10_000, repository_ms: 18_000, broker_call_ms: 12_000 };
+    pub const DEFAULT: Timeouts = Timeouts {
+        move_after_ms: 15_000,
+        settle_ms: 10_000,
+        stall_ms: 30_000,
+        repository_ms: 18_000,
+        broker_call_ms: 12_000,
+    };
 
     /// The timeouts of this process; the defaults if [`Timeouts::check`] fails.
     pub fn current() -> Timeouts {
@@ -56,6 +63,7 @@ impl Timeouts {
         Ok(Timeouts {
             move_after_ms: read("COFFER_MOVE_AFTER_MS")?.map_or(default.move_after_ms, u64::from),
             settle_ms: read("COFFER_SETTLE_TIMEOUT_MS")?.map_or(default.settle_ms, u64::from),
+            stall_ms: read("COFFER_STALL_AFTER_MS")?.map_or(default.stall_ms, u64::from),
             repository_ms: read("COFFER_REPOSITORY_TIMEOUT_MS")?.map_or(default.repository_ms, u64::from),
             broker_call_ms: read("COFFER_BROKER_CALL_TIMEOUT_MS")?.unwrap_or(default.broker_call_ms),
         })

@@ -7,6 +7,7 @@ use crate::account::User;
 use crate::catalog::broker_load::BrokerLoadJob;
 use crate::catalog::cluster::Access;
 use crate::catalog::job::{BackupState, JobError, ManifestPart, RestoreOptions, RestoreTarget, RestoreView, Sweep};
+use crate::catalog::job_condition::ConditionChange;
 use crate::catalog::rate::{RateChange, RateLimits};
 use crate::catalog::schedule::{ScheduleSpec, Timing};
 use crate::catalog::table::Partitioning;
@@ -272,6 +273,11 @@ pub enum Command {
     RestoreGlobal {
         restore: Box<GlobalRestore>,
         now_ms: u64,
+    },
+    /// Stalls, pauses or resumes a backup or restore.
+    JobCondition {
+        job: JobId,
+        change: ConditionChange,
     },
     /// A change made by ALTER TABLE, RECOVER, view DDL or the recycle bin.
     Define(Definition),

@@ -6,7 +6,7 @@
 //! stops if the active version is newer than it supports.
 
 use crate::catalog::schedule::VERIFY_EVERY;
-use crate::catalog::{database, partition_retention};
+use crate::catalog::{database, partition_retention, rate};
 use crate::command::{Command, NewRestore, ScheduleChange};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
@@ -50,6 +50,9 @@ pub const UNATTENDED: u32 = 11;
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn required_version(state: &State, command: &Command) -> u32 {
     match command {
+        Command::JobCondition { .. } => UNATTENDED,
+        Command::CreateRepository(new) if rate::has_hours(&new.properties) => UNATTENDED,
+        Command::AlterRepository(change) if rate::has_hours(&change.properties) => UNATTENDED,
         Command::Settle(_) => RECOVERY,
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
         Command::SetProperties { properties, .. } if partition_retention::limit(properties).is_some() => ADOPTION,

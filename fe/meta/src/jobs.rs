@@ -1,7 +1,7 @@
 //! One model for all job kinds. Code that handles every job uses [`JobRef`] or [`JobKind`] and matches without a wildcard
 //! arm, so the compiler reports each place that a new kind must handle. Each kind is stored in its own map of [`State`].
 
-use crate::catalog::job::{BackupJob, RestoreJob};
+use crate::catalog::job::{BackupJob, BackupState, JobError, RestoreJob, RestoreState};
 use crate::catalog::map::Map;
 use crate::catalog::table::Table;
 use crate::catalog::verify::VerifyJob;
@@ -116,6 +116,24 @@ impl<'a> JobRef<'a> {
         }
     }
 
+    /// Why the job failed or was cancelled.
+    pub fn error(self) -> Option<&'a JobError> {
+        match self {
+            JobRef::Backup(job) => job.error.as_ref(),
+            JobRef::Restore(job) => job.error.as_ref(),
+            JobRef::Verify(job) => job.error.as_ref(),
+        }
+    }
+
+    /// Whether the job is in the state in which it uploads or downloads tablets.
+    pub fn is_transferring(self) -> bool {
+        match self {
+            JobRef::Backup(job) => matches!(job.state, BackupState::Uploading { .. }),
+            JobRef::Restore(job) => matches!(job.state, RestoreState::Downloading { .. }),
+            JobRef::Verify(_) => false,
+        }
+    }
+
     /// How much of its timeout the job has used.
     pub fn used_ms(self) -> u64 {
         match self {
@@ -207,6 +225,7 @@ impl State {
             restores,
             verifications,
             repository_health: _,
+            job_conditions: _,
             backup_history: _,
             cluster_id: _,
             rules: _,
@@ -285,5 +304,6 @@ impl State {
                 JobKind::Verify => self.verifications.retain(|_, job| !remove(JobRef::Verify(job))),
             }
         }
+        self.job_conditions.retain(|id, _| self.backups.contains_key(id) || self.restores.contains_key(id));
     }
 }

@@ -13,6 +13,7 @@ pub mod error;
 pub mod feature_version;
 #[cfg(any(test, feature = "testing"))]
 pub mod fixtures;
+pub mod job_control;
 pub mod jobs;
 pub mod limits;
 pub mod lookup;

@@ -5,6 +5,7 @@ use crate::catalog::backup_history::BackupHistory;
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::job::{BackupJob, RestoreJob};
+use crate::catalog::job_condition::JobCondition;
 use crate::catalog::ledger::Ledger;
 use crate::catalog::map::Map;
 use crate::catalog::recovery::Recovery;
@@ -60,6 +61,9 @@ pub struct State {
     pub transactions: Map<TransactionId, Transaction>,
     /// Backup jobs by id. The last few ended jobs of each database are kept.
     pub backups: Map<JobId, BackupJob>,
+    /// The stalls and pauses of backup and restore jobs. Empty before feature version 11.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub job_conditions: Map<JobId, JobCondition>,
     /// The recent successful backups of each database.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub backup_history: Map<DbId, BackupHistory>,
@@ -98,6 +102,7 @@ impl Default for State {
             roles: BTreeMap::new(),
             transactions: Map::new(),
             backups: Map::new(),
+            job_conditions: Map::new(),
             backup_history: Map::new(),
             restores: Map::new(),
             verifications: Map::new(),

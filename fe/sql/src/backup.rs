@@ -1,14 +1,21 @@
-//! BACKUP, RESTORE, PRUNE, their EXPLAIN and CANCEL forms, and statements about one snapshot.
+//! BACKUP, RESTORE, PRUNE, their EXPLAIN, CANCEL, PAUSE and RESUME forms, and statements about one snapshot.
 
 use crate::ast::{
-    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, GlobalSnapshot, ObjectName, Objects, Restore,
-    RestoreDatabase, RowOperator, Statement, TableRef,
+    AlterSnapshot, Backup, BackupStatement, Cancel, ControlJob, DropSnapshot, GlobalSnapshot, ObjectName, Objects,
+    Restore, RestoreDatabase, RowOperator, Statement, TableRef,
 };
 use crate::cursor::Cursor;
 use crate::names;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::jobs::JobKind;
 use sqlparser::tokenizer::Token;
 use std::collections::BTreeSet;
+
+const DEFAULT_PAUSE_S: u64 = 3_600;
+/// A paused job keeps its database's only job slot, and its files on the backends.
+const MAX_PAUSE_S: u64 = 24 * 3_600;
+const PAUSE_UNITS: [([&str; 2], u64); 4] =
+    [(["SECOND", "SECONDS"], 1), (["MINUTE", "MINUTES"], 60), (["HOUR", "HOURS"], 3_600), (["DAY", "DAYS"], 86_400)];
 
 /// Parses BACKUP, RESTORE or PRUNE. `explain` says whether EXPLAIN preceded the statement.
 pub(super) fn parse(cursor: &mut Cursor<'_>, explain: bool) -> Result<Statement> {
@@ -151,6 +158,34 @@ pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
     } else {
         return Err(crate::known::refuse(cursor));
     };
+    Ok(Statement::Backup(kind(running_job(cursor)?)))
+}
+
+/// `{PAUSE | RESUME} {BACKUP | RESTORE} [{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`; PAUSE also takes `[FOR count unit]`.
+pub(super) fn control(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let pauses = cursor.need_one_of(&["PAUSE", "RESUME"])? == "PAUSE";
+    let kind = if cursor.need_one_of(&["BACKUP", "RESTORE"])? == "BACKUP" { JobKind::Backup } else { JobKind::Restore };
+    let job = running_job(cursor)?;
+    let pause_s = if pauses { Some(pause_length(cursor)?) } else { None };
+    Ok(Statement::Backup(BackupStatement::ControlJob(ControlJob { kind, job, pause_s })))
+}
+
+fn pause_length(cursor: &mut Cursor<'_>) -> Result<u64> {
+    if !cursor.eat("FOR") {
+        return Ok(DEFAULT_PAUSE_S);
+    }
+    let count: u64 = cursor.number("a positive whole number")?;
+    let unit = PAUSE_UNITS.into_iter().find(|(words, _)| cursor.eat_one_of(words));
+    let (_, unit_s) = unit.ok_or_else(|| cursor.expected("SECOND, MINUTE, HOUR or DAY"))?;
+    count.checked_mul(unit_s).filter(|seconds| (1..=MAX_PAUSE_S).contains(seconds)).ok_or_else(|| {
+        Error::invalid(
+            "Cannot pause for that time: a pause lasts from 1 second to 24 hours; run PAUSE again to extend it",
+        )
+    })
+}
+
+/// `[{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`.
+fn running_job(cursor: &mut Cursor<'_>) -> Result<Cancel> {
     let database = cursor.optional_from("a database name")?;
     let mut label = None;
     if cursor.eat("WHERE") {
@@ -161,7 +196,7 @@ pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
         });
         label = Some(condition.ok_or(place)?);
     }
-    Ok(Statement::Backup(kind(Cancel { database, label })))
+    Ok(Cancel { database, label })
 }
 
 /// `SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`, after DROP.

@@ -171,6 +171,7 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
         "CANCEL" if cursor.eat_all(&["CANCEL", "VERIFY"]) => verify::cancel(cursor),
         "CANCEL" if cursor.eat_all(&["CANCEL", "LOAD"]) => broker_load::cancel(cursor),
         "CANCEL" => backup::cancel(cursor),
+        "PAUSE" | "RESUME" if cursor.is_nth(1, "BACKUP") || cursor.is_nth(1, "RESTORE") => backup::control(cursor),
         "USE" | "SET" | "BEGIN" | "START" | "COMMIT" | "ROLLBACK" | "SAVEPOINT" | "SYNC" | "KILL" => {
             session::parse(cursor)
         }

@@ -1,8 +1,8 @@
 //! SHOW: one function per subject.
 
 use crate::ast::{
-    BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement, RowFilter,
-    RowOperator, SessionStatement, Statement, TableStatement, ViewStatement,
+    BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement, RowCondition,
+    RowFilter, RowOperator, SessionStatement, Statement, TableStatement, ViewStatement,
 };
 use crate::cursor::Cursor;
 use crate::rows::{conditions, exactly, filter, optional_like};
@@ -14,7 +14,8 @@ const BACKUP_WHERE: &str =
     "Where clause should like: SnapshotName = \"your_snapshot_name\",  or SnapshotName LIKE \"matcher\"";
 const RESTORE_WHERE: &str = "Where clause should like: LABEL = \"your_label_name\",  or LABEL LIKE \"matcher\"";
 const SNAPSHOT_WHERE: &str = "Where clause should looks like: SNAPSHOT = 'your_snapshot_name' \
-                              [AND TIMESTAMP = '2018-04-18-19-19-10'] [AND SNAPSHOTTYPE = 'remote']";
+                              [AND TIMESTAMP = '2018-04-18-19-19-10'] [AND SNAPSHOTTYPE = 'remote']. To search, write \
+                              SNAPSHOT LIKE 'pattern' and/or DATABASE = 'name', without TIMESTAMP";
 
 /// A SHOW statement. BACKUP SCHEDULES must be tried before BACKUP; the order of the other subjects does not matter.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
@@ -85,35 +86,43 @@ fn label_filter(cursor: &mut Cursor<'_>, column: &str, shape: &str) -> Result<Ro
     Err(Error::invalid(shape))
 }
 
-/// `ON repo [WHERE SNAPSHOT = "x" [AND TIMESTAMP = "ts"] [AND SNAPSHOTTYPE = "remote"]]`.
+/// `ON repo [LIKE "x"] [WHERE condition [AND ...]]`, with conditions on SNAPSHOT, DATABASE, TIMESTAMP and SNAPSHOTTYPE.
 fn snapshot(cursor: &mut Cursor<'_>) -> Result<BackupStatement> {
     cursor.need("ON")?;
     let repository = cursor.name("a repository name")?;
-    let (mut label, mut timestamp, mut kind) = (None, None, None);
+    let shape = || Error::invalid(SNAPSHOT_WHERE);
+    let like = |value| RowCondition { column: "SNAPSHOT".to_owned(), operator: RowOperator::Like, value };
+    let (mut label, mut database, mut timestamp, mut kind) = (optional_like(cursor)?.map(like), None, None, None);
     if cursor.eat("WHERE") {
-        let shape = || Error::invalid(SNAPSHOT_WHERE);
         for condition in conditions(cursor).map_err(|_| shape())? {
-            let slot = match condition.column.to_ascii_uppercase().as_str() {
-                "SNAPSHOT" => &mut label,
-                "TIMESTAMP" => &mut timestamp,
-                "SNAPSHOTTYPE" => &mut kind,
+            let (slot, takes_pattern) = match condition.column.to_ascii_uppercase().as_str() {
+                "SNAPSHOT" => (&mut label, true),
+                "DATABASE" | "DBNAME" => (&mut database, true),
+                "TIMESTAMP" => (&mut timestamp, false),
+                "SNAPSHOTTYPE" => (&mut kind, false),
                 _ => return Err(shape()),
             };
-            let again = slot.replace(condition.value).is_some();
-            if again || condition.operator != RowOperator::Equal {
+            let fits =
+                condition.operator == RowOperator::Equal || (takes_pattern && condition.operator == RowOperator::Like);
+            if slot.replace(condition).is_some() || !fits {
                 return Err(shape());
             }
         }
-        if label.is_none() || !cursor.at_end() {
+        if (label.is_none() && database.is_none()) || !cursor.at_end() {
             return Err(shape());
         }
     }
-    match kind {
-        Some(kind) if !kind.eq_ignore_ascii_case("remote") => {
-            Err(Error::not_supported(format!("snapshot type '{kind}' is not supported: snapshots are remote")))
-        }
-        _ => Ok(BackupStatement::ShowSnapshot { repository, label, timestamp }),
+    if let Some(kind) = kind.map(|kind| kind.value).filter(|kind| !kind.eq_ignore_ascii_case("remote")) {
+        return Err(Error::not_supported(format!("snapshot type '{kind}' is not supported: snapshots are remote")));
     }
+    if database.is_none() && label.as_ref().is_none_or(|label| label.operator == RowOperator::Equal) {
+        let [label, timestamp] = [label, timestamp].map(|condition| condition.map(|condition| condition.value));
+        return Ok(BackupStatement::ShowSnapshot { repository, label, timestamp });
+    }
+    if timestamp.is_some() {
+        return Err(shape());
+    }
+    Ok(BackupStatement::FindSnapshots { repository, label, database })
 }
 
 fn cluster(cursor: &mut Cursor<'_>) -> Result<Option<ClusterStatement>> {

@@ -45,6 +45,7 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
         BackupStatement::RestoreDatabase(restore) => restore::restore_database(context, session, &restore).await,
         BackupStatement::CancelBackup(what) => backup::cancel(context, session, &what).await,
         BackupStatement::CancelRestore(what) => restore::cancel(context, session, &what).await,
+        BackupStatement::ControlJob(control) => backup::control_job(context, session, &control).await,
         BackupStatement::DropSnapshot(drop) => backup::drop_snapshot(context, drop).await,
         BackupStatement::AlterSnapshot(alter) => backup::alter_snapshot(context, &alter).await,
         BackupStatement::Prune { repository } => backup::prune_repository(context, &repository, false).await,
@@ -63,6 +64,9 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
         }
         BackupStatement::ShowRestore { database, brief, filter } => {
             restore::show_restores(context, session, database.as_deref(), brief, &filter)
+        }
+        BackupStatement::FindSnapshots { repository, label, database } => {
+            backup::find_snapshots(context, &repository, label.as_ref(), database.as_ref()).await.map(Answer::Rows)
         }
         BackupStatement::ShowSnapshot { repository, label, timestamp } => {
             backup::show_snapshots(context, session, &repository, label.as_deref(), timestamp.as_deref()).await

@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 115] = files![
+pub(super) static FILES: [&str; 119] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -65,13 +65,17 @@ pub(super) static FILES: [&str; 115] = files![
     "insert",
     "kill",
     "lock-tables",
+    "pause-backup",
     "pause-backup-schedule",
+    "pause-restore",
     "prune-repository",
     "recover",
     "repair-snapshot",
     "restore",
     "restore-global-snapshot",
+    "resume-backup",
     "resume-backup-schedule",
+    "resume-restore",
     "revoke",
     "run-backup-schedule",
     "select",

@@ -76,6 +76,8 @@ fn need_of_backup(statement: &BackupStatement) -> Need<'_> {
         | BackupStatement::RestoreDatabase(_)
         | BackupStatement::CancelBackup(_)
         | BackupStatement::CancelRestore(_)
+        | BackupStatement::ControlJob(_)
+        | BackupStatement::FindSnapshots { .. }
         | BackupStatement::DropSnapshot(_)
         | BackupStatement::AlterSnapshot(_)
         | BackupStatement::Prune { .. }

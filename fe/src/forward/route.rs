@@ -65,6 +65,8 @@ fn of_backup(statement: &BackupStatement) -> Place {
         | BackupStatement::RestoreDatabase(_)
         | BackupStatement::CancelBackup(_)
         | BackupStatement::CancelRestore(_)
+        | BackupStatement::ControlJob(_)
+        | BackupStatement::FindSnapshots { .. }
         | BackupStatement::DropSnapshot(_)
         | BackupStatement::AlterSnapshot(_)
         | BackupStatement::Prune { .. }

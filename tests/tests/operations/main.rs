@@ -13,5 +13,6 @@ mod migrate;
 mod operate;
 mod repository;
 mod standby;
+mod unattended;
 mod units;
 mod upgrade;

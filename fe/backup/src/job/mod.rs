@@ -8,5 +8,6 @@ pub(crate) mod links;
 pub(crate) mod placement;
 pub(crate) mod retry_policy;
 pub mod runtime_state;
+pub(crate) mod stall;
 pub(crate) mod stalled_backend;
 pub mod verify_state;

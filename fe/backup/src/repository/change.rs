@@ -11,8 +11,10 @@ use super::protection::{check_lock, check_names, key_file_warning, take_credenti
 use super::{folder, overlap, store};
 use crate::context::Context;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
+use coffer_fe_cluster::rate_hours;
 use coffer_fe_cluster::repositories::{Purpose, target, within};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::rate::{HOURS, RateLimits, is_hours_property};
 use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_meta::jobs::JobRef;
@@ -76,6 +78,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         ),
     };
     let mut warnings = unused_property_warnings(&wanted.location, &wanted.properties);
+    warnings.extend(hours_without_limit(&wanted, wanted.limits.unwrap_or_default()));
     warnings.extend(nested.into_iter().chain(key_file_warning(&wanted.properties, &credential)));
     let new = NewRepository {
         name: wanted.name.clone(),
@@ -143,8 +146,9 @@ fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
     Ok(())
 }
 
-/// Rejects passwords in endpoint URLs, without echoing the value in the error.
+/// Rejects malformed rate limit hours, and passwords in endpoint URLs without echoing them.
 fn check_properties(properties: &Properties) -> Result<()> {
+    rate_hours::check(properties)?;
     match properties.iter().find(|(name, value)| *name != PASSPHRASE && holds_password(value)) {
         None => Ok(()),
         Some((name, _)) => Err(Error::invalid(format!(
@@ -266,7 +270,8 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         altered.properties.extend(key.clone());
         properties.extend(key);
     }
-    if !properties.is_empty() {
+    warnings.extend(hours_without_limit(&altered, limits.applied_to(repository.limits.unwrap_or_default())));
+    if properties.keys().any(|name| !is_hours_property(name)) {
         let proven = within("it", check_access(context, &altered)).await;
         let open = proven.context(|| format!("Repository ping failed with new properties: {}", target(&altered)))?;
         if rekeys && !unlocks {
@@ -280,6 +285,11 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     let change = AlteredRepository { repository: repository.id, properties, limits };
     context.meta.propose(Command::AlterRepository(change)).await?;
     Ok(warnings)
+}
+
+fn hours_without_limit(repository: &Repository, limits: RateLimits) -> Option<String> {
+    (repository.properties.contains_key(HOURS) && limits == RateLimits::default())
+        .then(|| format!("property {HOURS} has no effect without a rate limit; set max_bytes_per_second"))
 }
 
 /// Warnings for properties that are accepted but have no effect, such as misspelt ones.

@@ -2,12 +2,17 @@
 
 use super::rotation;
 use super::timing::next_slot;
+use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::job_control::Claim;
+use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum jobs that one schedule runs or submits at a time.
+/// Maximum jobs that one schedule runs or submits at a time, not counting stalled and paused ones.
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
+/// Maximum jobs of one schedule, including stalled and paused ones. Each keeps hard links on the backends.
+const MAX_JOBS_WITH_HALTED: usize = 16;
 /// How far the clock may lag a schedule's `cursor_ms` before the cursor is moved back instead of waited for.
 const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 const FIRST_RETRY_MS: u64 = 1_000;
@@ -115,32 +120,65 @@ impl Planner {
         self.running.iter().any(|task| task.schedule == schedule.id && matches!(task.step, Step::Retain { .. }))
     }
 
-    /// Keeps the `runs` whose database has no active job and whose schedule is below `MAX_JOBS_PER_SCHEDULE`.
+    /// Keeps the `runs` whose database is free, or has a backup that gives way, and whose schedule has a free slot.
     fn admit(&self, state: &State, mut runs: Vec<Task>) -> Vec<Task> {
         if runs.is_empty() {
             return runs;
         }
-        let databases = state.active_jobs().filter_map(|job| state.databases.get(&job.database()?));
-        let mut busy: BTreeSet<String> = databases.map(|database| database.name.clone()).collect();
-        let mut jobs: BTreeMap<String, usize> = BTreeMap::new();
-        for run in state.backups.values().filter(|job| !job.state.is_over()).filter_map(|job| job.schedule.as_ref()) {
-            *jobs.entry(run.id.clone()).or_default() += 1;
+        let active: BTreeMap<&str, JobRef<'_>> = state
+            .active_jobs()
+            .filter_map(|job| Some((state.databases.get(&job.database()?)?.name.as_str(), job)))
+            .collect();
+        let mut slots: BTreeMap<String, Slots> = BTreeMap::new();
+        for job in state.backups.values().filter(|job| !job.state.is_over()) {
+            let Some(run) = &job.schedule else { continue };
+            let slots = slots.entry(run.id.clone()).or_default();
+            match state.job_activity(JobRef::Backup(job)) {
+                Activity::Running => slots.running += 1,
+                _ => slots.halted += 1,
+            }
         }
+        let mut starting = BTreeSet::new();
         for task in &self.running {
             if let Step::Start { database, .. } = &task.step {
-                busy.insert(database.clone());
-                *jobs.entry(task.schedule.clone()).or_default() += 1;
+                starting.insert(database.clone());
+                slots.entry(task.schedule.clone()).or_default().running += 1;
             }
         }
         runs.retain(|task| {
             let Step::Start { database, .. } = &task.step else { return false };
-            let count = jobs.entry(task.schedule.clone()).or_default();
-            let admitted = *count < MAX_JOBS_PER_SCHEDULE && busy.insert(database.clone());
-            *count += usize::from(admitted);
+            let schedule = state.schedules.get(&task.schedule);
+            let is_free = active
+                .get(database.as_str())
+                .is_none_or(|job| schedule.is_some_and(|schedule| gives_way(state, *job, schedule)));
+            let slots = slots.entry(task.schedule.clone()).or_default();
+            let admitted = is_free && slots.has_room() && starting.insert(database.clone());
+            slots.running += usize::from(admitted);
             admitted
         });
         runs
     }
+}
+
+/// The active jobs of one schedule.
+#[derive(Debug, Default)]
+struct Slots {
+    running: usize,
+    /// Stalled or paused.
+    halted: usize,
+}
+
+impl Slots {
+    fn has_room(&self) -> bool {
+        self.running < MAX_JOBS_PER_SCHEDULE && self.running + self.halted < MAX_JOBS_WITH_HALTED
+    }
+}
+
+/// Whether `job` is a stalled scheduled backup that a run of `schedule` should replace. A run to the same repository
+/// would stall too, and the uploaded data would be lost for nothing.
+pub(crate) fn gives_way(state: &State, job: JobRef<'_>, schedule: &Schedule) -> bool {
+    schedule.spec.repository != job.repository()
+        && matches!(job, JobRef::Backup(backup) if state.yields(backup, Claim::Routine))
 }
 
 fn advance(schedule: &Schedule, now_ms: u64) -> Option<Step> {

@@ -116,6 +116,35 @@ fn end_jobs(state: &mut State) {
 }
 
 #[test]
+fn stalled_jobs_free_their_slots_and_give_way_to_another_repository() {
+    use coffer_fe_meta::catalog::job_condition::{ConditionChange, Stall};
+    let mut state = cluster(30);
+    let mut started = Vec::new();
+    for _ in 0..5 {
+        started.push(lead(&mut state, HOUR));
+        for job in state.active_jobs().map(|job| job.id()).collect::<Vec<_>>() {
+            let error = JobError { kind: "UNAVAILABLE".to_owned(), message: "safe mode".to_owned() };
+            let change = ConditionChange::Stall(Stall { since_ms: 1, error });
+            apply(&mut state, &Command::JobCondition { job, change }).into_result().unwrap();
+        }
+    }
+    assert_eq!(started, [4, 4, 4, 4, 0]);
+
+    let database = state.backups.values().next().unwrap().db_name.clone();
+    let targets = [(database.clone(), Target { ticket: Some(1), ..Target::default() })].into();
+    let mut other = Schedule { id: "other".to_owned(), targets, ..record(&state).clone() };
+    other.spec.name = "other".to_owned();
+    state.schedules.insert(other.id.clone(), other.clone());
+    assert_eq!(Planner::default().plan(&state, HOUR, 0), [], "the same repository would stall again");
+    let problem = crate::status::runs::problem(&state, &other, &database).unwrap();
+    assert!(problem.message.starts_with("the run waits for backup job") && problem.message.ends_with("safe mode"));
+    other.spec.repository.0 += 1;
+    state.schedules.insert(other.id.clone(), other);
+    let start = Task { schedule: "other".to_owned(), step: Step::Start { database, ticket: 1 } };
+    assert_eq!(Planner::default().plan(&state, HOUR, 0), [start]);
+}
+
+#[test]
 fn cron_slots_follow_the_zone_through_daylight_saving_changes() {
     // Berlin's clocks change at 01:00 UTC after both start times. `slots` are the run times in minutes after the start.
     let (spring, autumn) = ("2024-03-30T23:59", "2024-10-26T23:59");

@@ -8,15 +8,18 @@
 
 use super::failpoint;
 use super::runner::Runner;
+use super::watchdog;
 use crate::backup::snapshot;
 use crate::context::Context;
 use crate::job::action::{Action, Event, Key};
 use crate::job::cluster_status::{Facts, Health};
 use crate::job::runtime_state::Memory;
+use crate::job::stall::StallDetector;
 use crate::status::progress::ProgressBoard;
 use crate::{backup, restore, verify};
 use coffer_fe_cluster::backends::Presence;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
+use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::jobs::JobRef;
@@ -131,6 +134,12 @@ fn stamp(state: &State, job: JobId) -> Option<Stamp> {
     }
 }
 
+/// The pause that holds a job now. The steps before the transfer go on, because a backup must link its files while
+/// their versions exist.
+fn holding_pause(state: &State, job: JobId) -> Option<Pause> {
+    state.pause(job).copied().filter(|_| state.job(job).is_some_and(JobRef::is_transferring))
+}
+
 struct Driver {
     runner: Runner,
     job: JobId,
@@ -181,19 +190,25 @@ impl Driver {
     async fn run(mut self) {
         self.check().await;
         let _renewal = AbortOnDropHandle::new(tokio::spawn(self.runner.clone().keep_lease(self.job)));
+        let _watchdog = AbortOnDropHandle::new(tokio::spawn(watchdog::run(self.runner.clone(), self.job)));
         let mut applied = self.runner.context.meta.applied();
         let mut changes = self.runner.context.backends.changes();
         loop {
             self.pause_at_failpoint(failpoint::BEFORE).await;
             applied.borrow_and_update();
             changes.borrow_and_update();
+            if let Some(pause) = self.runner.context.meta.view(|state| holding_pause(state, self.job)) {
+                self.sit_out(pause, &mut applied).await;
+                continue;
+            }
             let facts = self.facts();
             self.record_progress(&facts);
             let Some((actions, seen)) = self.plan(&facts) else { return };
             let Some(wake_ms) = self.execute(actions, seen).await else { continue };
             self.pause_at_failpoint(failpoint::BEGUN).await;
             let (meta, job) = (self.runner.context.meta.clone(), self.job);
-            let moved_on = move || meta.view(|state| stamp(state, job)) != Some(seen);
+            let moved_on =
+                move || meta.view(|state| stamp(state, job) != Some(seen) || holding_pause(state, job).is_some());
             let sleep = Duration::from_millis(wake_ms.saturating_sub(self.runner.clock.now_ms()));
             tokio::select! {
                 Some(ended) = self.running.join_next_with_id(), if !self.running.is_empty() => {
@@ -207,6 +222,34 @@ impl Driver {
                 () = tokio::time::sleep(sleep) => (),
             }
         }
+    }
+
+    /// Stops the job's tasks and its timeout until the pause ends or changes. Backends keep what they have transferred.
+    async fn sit_out(&mut self, pause: Pause, applied: &mut tokio::sync::watch::Receiver<u64>) {
+        let (meta, job) = (self.runner.context.meta.clone(), self.job);
+        self.handles.drain().for_each(|(_, handle)| handle.abort());
+        self.memory.tasks.clear();
+        self.runner.board.end_transfer(job);
+        self.runner.board.publish(job, &self.memory, None);
+        self.spent_ms += self.runner.clock.now_ms().saturating_sub(self.began_ms);
+        // If this leader's clock is behind that of the one that paused the job, the pause starts over.
+        let left = Duration::from_millis(pause.until_ms.saturating_sub(now_ms().max(pause.since_ms)));
+        let expire = async {
+            tokio::time::sleep(left).await;
+            let change = ConditionChange::Expire { until_ms: pause.until_ms };
+            while let Err(error) = meta.propose(Command::JobCondition { job, change: change.clone() }).await {
+                tracing::warn!(job = job.0, %error, "cannot end a job's expired pause");
+                tokio::time::sleep(REPLAN_AFTER).await;
+            }
+            tracing::info!(job = job.0, "the job's pause expired");
+        };
+        tokio::select! {
+            () = changed(applied, || meta.view(|state| holding_pause(state, job)) != Some(pause)) => (),
+            () = expire => (),
+        }
+        self.began_ms = self.runner.clock.now_ms();
+        self.memory.repository_away();
+        *self.runner.stall_detector() = StallDetector::new(self.memory.timeouts.stall_ms, self.began_ms);
     }
 
     async fn pause_at_failpoint(&self, when: &str) {
@@ -366,7 +409,12 @@ impl Driver {
             now_ms: self.runner.clock.now_ms(),
             outcome: Err(Error::bug(format!("task {key} ended without a result: {error}"))),
         });
+        let now_ms = event.now_ms;
         self.memory.observe(event);
+        match self.memory.tasks.get(&key).and_then(|task| task.error.as_ref()) {
+            Some(error) => self.runner.stall_detector().failed(error),
+            None => self.runner.stall_detector().succeeded(key, now_ms),
+        }
     }
 }
 

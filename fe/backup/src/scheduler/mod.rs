@@ -5,3 +5,4 @@ pub(crate) mod driver;
 pub(crate) mod failpoint;
 pub(crate) mod manifest_index;
 pub(crate) mod runner;
+mod watchdog;

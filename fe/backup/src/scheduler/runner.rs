@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::job::action::{Event, Fact, Key, Task};
 use crate::job::retry_policy::with_new_keys;
 use crate::job::runtime_state::Memory;
+use crate::job::stall::StallDetector;
 use crate::status::progress::ProgressBoard;
 use coffer_fe_cluster::protection;
 use coffer_fe_cluster::repositories::{JobTask, Purpose};
@@ -33,7 +34,7 @@ use leasing::Leasing;
 #[cfg(test)]
 pub(crate) use restore::restore_tablets;
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tracing::Instrument;
 
 /// Runs the tasks of one job. Cheap to clone.
@@ -42,6 +43,7 @@ pub(crate) struct Runner {
     pub(crate) context: Context,
     pub(crate) board: ProgressBoard,
     pub(crate) clock: Clock,
+    stall: Arc<Mutex<StallDetector>>,
     shared: Arc<SharedByTasks>,
 }
 
@@ -56,7 +58,14 @@ struct SharedByTasks {
 
 impl Runner {
     pub(crate) fn new(context: Context, board: ProgressBoard) -> Runner {
-        Runner { context, board, clock: Clock::start(), shared: Arc::default() }
+        let clock = Clock::start();
+        let stall = Arc::new(Mutex::new(StallDetector::new(Timeouts::current().stall_ms, clock.now_ms())));
+        Runner { context, board, clock, stall, shared: Arc::default() }
+    }
+
+    pub(crate) fn stall_detector(&self) -> MutexGuard<'_, StallDetector> {
+        // Poisoning is harmless: the detector only affects what is reported.
+        self.stall.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Empty planner state that shares this runner's placement cache.
@@ -108,7 +117,10 @@ impl Runner {
     }
 
     async fn send(&self, job: JobId, key: Key, backend: BackendId, id: String, work: Work) -> Result<Option<Output>> {
-        let report = |progress: &v1::Progress| self.board.report(job, key, progress);
+        let report = |progress: &v1::Progress| {
+            self.board.report(job, key, progress);
+            self.stall_detector().report(key, progress, self.clock.now_ms());
+        };
         self.context.backends.run_with_progress(backend, id, work, report).await
     }
 

@@ -1,12 +1,18 @@
-//! Decides how well each database is protected by backups. Pure.
+//! The health model: how well each database is protected by backups, and why not. Pure.
+//!
+//! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
+use super::cause::Cause;
+use super::runs;
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::BackupState;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
+use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
+use coffer_fe_schema::text::time;
 use coffer_proto::ids::{PartitionId, RepositoryId};
 use coffer_repo::Listed;
 use std::cmp::Reverse;
@@ -32,7 +38,7 @@ pub enum Status {
     Overdue,
     /// The repository cannot be read.
     Unknown,
-    /// The last attempt failed, tables are left out, or the repository has other damaged snapshots.
+    /// A job is stalled, the last attempt failed, tables are left out, or the repository has other damaged snapshots.
     Warning,
     /// The database has a backup, and no other status applies.
     Ok,
@@ -69,6 +75,54 @@ pub struct Newest {
     pub backup: Candidate,
     /// The backup's entry in the repository listing, or the error from reading it.
     pub listed: Result<Listed, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Finding {
+    pub status: Status,
+    /// `None` for a mere note.
+    pub cause: Option<Cause>,
+    pub text: String,
+}
+
+impl Finding {
+    fn new(status: Status, cause: Cause, text: impl Into<String>) -> Finding {
+        Finding { status, cause: Some(cause), text: text.into() }
+    }
+
+    fn note(status: Status, text: impl Into<String>) -> Finding {
+        Finding { status, cause: None, text: text.into() }
+    }
+}
+
+/// The health of one database's backups.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Health {
+    /// Most urgent first. Empty if all is well.
+    pub findings: Vec<Finding>,
+    pub newest: Option<Newest>,
+}
+
+impl Health {
+    pub fn status(&self) -> Status {
+        self.findings.first().map_or(Status::Ok, |finding| finding.status)
+    }
+
+    /// Most urgent first.
+    pub fn causes(&self) -> BTreeSet<Cause> {
+        self.findings.iter().filter_map(|finding| finding.cause).collect()
+    }
+}
+
+/// What `assess` needs to know apart from the metadata.
+#[derive(Debug)]
+pub(crate) struct Observed<'a> {
+    pub(crate) newest: Option<Newest>,
+    /// The errors of the repositories that failed their last check.
+    pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
+    pub(crate) now_ms: u64,
 }
 
 /// A database's recorded backups in the registered repositories, even in one that was dropped and created again.
@@ -110,77 +164,125 @@ pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<
     state.schedules.values().filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
 }
 
-/// Every finding about a database with its explanation, most urgent first. Empty if all is well.
+/// The statuses and texts of a database's findings, without those that come from repository checks.
 pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now_ms: u64) -> Vec<(Status, String)> {
-    let mut found = failures(state, database);
-    match newest {
-        None if database.tables.is_empty() && database.views.is_empty() => {
-            found.push((Status::Empty, "It has no tables".to_owned()));
-        }
-        None => found.push((Status::Unprotected, "No recent backup by this cluster is in a repository".to_owned())),
-        Some(newest) => {
-            found.extend(integrity(state, newest));
-            found.extend(missing_tables(state, database));
-            let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
-            let former_name = summary.map(|summary| &summary.database).filter(|name| **name != database.name);
-            found.extend(former_name.map(|name| (Status::Ok, format!("Backed up under its former name {name}"))));
-            found.extend(lateness(state, database, newest.backup.finished_ms, now_ms));
-        }
-    }
-    found.sort();
-    found
+    let health = assess(state, database, Observed { newest: newest.cloned(), faults: &BTreeMap::new(), now_ms });
+    health.findings.into_iter().map(|finding| (finding.status, finding.text)).collect()
 }
 
-fn failures(state: &State, database: &Database) -> Vec<(Status, String)> {
+pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
+    let Observed { newest, faults, now_ms } = observed;
+    let mut findings: Vec<Finding> = halted_job(state, database).into_iter().collect();
+    findings.extend(failures(state, database));
+    findings.extend(unreachable_repositories(state, database, faults));
+    match &newest {
+        None if database.tables.is_empty() && database.views.is_empty() => {
+            findings.push(Finding::note(Status::Empty, "It has no tables"));
+        }
+        None => {
+            let text = "No recent backup by this cluster is in a repository";
+            findings.push(Finding::new(Status::Unprotected, Cause::Unprotected, text));
+        }
+        Some(newest) => {
+            findings.extend(integrity(state, newest));
+            findings.extend(missing_tables(state, database));
+            let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
+            let former_name = summary.map(|summary| &summary.database).filter(|name| **name != database.name);
+            findings.extend(
+                former_name.map(|name| Finding::note(Status::Ok, format!("Backed up under its former name {name}"))),
+            );
+            findings.extend(lateness(state, database, newest.backup.finished_ms, now_ms));
+        }
+    }
+    findings.sort();
+    Health { findings, newest }
+}
+
+/// A stalled or paused job. A restore counts too, because no backup can start beside it.
+fn halted_job(state: &State, database: &Database) -> Option<Finding> {
+    let job = state.halted_job(database.id)?;
+    let subject = format!("{} {}", if matches!(job, JobRef::Backup(_)) { "Backup" } else { "Restore" }, job.label());
+    if let Some(stall) = state.stall(job.id()) {
+        let text = format!("{subject} is stalled since {} UTC: {}", time(stall.since_ms), stall.error.message);
+        return Some(Finding::new(Status::Warning, Cause::Stalled, text));
+    }
+    let text = format!("{subject} is paused until {} UTC", time(state.pause(job.id())?.until_ms));
+    Some(Finding::new(Status::Ok, Cause::Paused, text))
+}
+
+fn failures(state: &State, database: &Database) -> Vec<Finding> {
     let mut found = Vec::new();
     for schedule in schedules(state, database) {
         let name = &schedule.spec.name;
         if state.ledger(schedule).is_some_and(|ledger| ledger.is_paused_by_recovery()) {
             let resume = format!("check the data, then run RESUME BACKUP SCHEDULE `{name}`");
-            found.push((
+            let text = format!("Schedule {name} is paused since the metadata was recovered; {resume}");
+            found.push(Finding::new(Status::Warning, Cause::Paused, text));
+        } else if let Some(problem) = runs::failure(state, schedule, &database.name) {
+            found.push(Finding::new(
                 Status::Warning,
-                format!("Schedule {name} is paused since the metadata was recovered; {resume}"),
+                problem.cause,
+                format!("Schedule {name} failed: {}", problem.message),
             ));
-        } else if let Some(error) = schedule.targets.get(&database.name).and_then(|target| target.error.as_ref()) {
-            found.push((Status::Warning, format!("Schedule {name} failed: {}", error.message)));
         } else if schedule.paused {
-            found.push((Status::Ok, format!("Schedule {name} is paused")));
+            found.push(Finding::new(Status::Ok, Cause::Paused, format!("Schedule {name} is paused")));
         }
     }
-    let last = state.backups.values().rfind(|job| job.db == database.id && job.state.is_over());
-    if let Some((job, error)) = last.and_then(|job| Some((job, job.error.as_ref()?)))
-        && !found.iter().any(|(status, _)| *status == Status::Warning)
+    // A backup that merely gave way to a restore says nothing about the attempt before it.
+    let ended = state.backups.values().rev().filter(|job| job.db == database.id && job.state.is_over());
+    let mut outcomes = ended.map(|job| (job, runs::cause_of_end(state, job)));
+    if let Some((job, Some(cause))) = outcomes.find(|(job, cause)| job.error.is_none() || cause.is_some())
+        && let Some(error) = &job.error
+        && !(job.schedule.is_some() && found.iter().any(|finding| finding.status == Status::Warning))
     {
-        found.push((Status::Warning, format!("Backup {} did not finish: {}", job.label, error.message)));
+        found.push(Finding::new(
+            Status::Warning,
+            cause,
+            format!("Backup {} did not finish: {}", job.label, error.message),
+        ));
     }
     found
 }
 
-fn integrity(state: &State, newest: &Newest) -> Option<(Status, String)> {
+/// Findings for active schedules whose next run would fail, because their repository failed its last check.
+fn unreachable_repositories(
+    state: &State,
+    database: &Database,
+    faults: &BTreeMap<RepositoryId, String>,
+) -> Vec<Finding> {
+    let finding = |schedule: &Schedule| {
+        let (repository, fault) =
+            (state.repositories.get(&schedule.spec.repository)?, faults.get(&schedule.spec.repository)?);
+        let text = format!("Schedule {} cannot use repository {}: {fault}", schedule.spec.name, repository.name);
+        Some(Finding::new(Status::Warning, Cause::Unwritable, text))
+    };
+    schedules(state, database).filter(|schedule| !schedule.paused).filter_map(finding).collect()
+}
+
+fn integrity(state: &State, newest: &Newest) -> Option<Finding> {
     let listed = match &newest.listed {
         Ok(listed) => listed,
         Err(error) => {
-            return Some((
-                Status::Unknown,
-                format!("The repository cannot be read; see SHOW REPOSITORIES and SHOW BROKER. {error}"),
-            ));
+            let text = format!("The repository cannot be read; see SHOW REPOSITORIES and SHOW BROKER. {error}");
+            return Some(Finding::new(Status::Unknown, Cause::Unreadable, text));
         }
     };
     let damage = listed.damage.as_ref().map(ToString::to_string);
     if let Some(damage) = damage.as_deref().or(listed.health.damage()) {
-        return Some((Status::Damaged, format!("The newest backup is damaged: {damage}")));
+        return Some(Finding::new(Status::Damaged, Cause::Damaged, format!("The newest backup is damaged: {damage}")));
     }
     let others = state.repository_health.get(&newest.backup.repository).map_or(0, |health| health.damaged_snapshots);
     if others > 0 {
-        return Some((Status::Warning, format!("Damaged snapshots at the repository's last verification: {others}")));
+        let text = format!("Damaged snapshots at the repository's last verification: {others}");
+        return Some(Finding::new(Status::Warning, Cause::Damaged, text));
     }
     // Warn only about a partial manual backup; `missing_tables` checks the tables that a schedule leaves out.
     listed.summary.as_ref().filter(|summary| summary.partial && summary.schedule.is_none())?;
-    Some((Status::Warning, "The newest backup holds only part of the database".to_owned()))
+    Some(Finding::new(Status::Warning, Cause::Incomplete, "The newest backup holds only part of the database"))
 }
 
 /// Findings for non-empty tables that have no partition in any backup.
-fn missing_tables(state: &State, database: &Database) -> Vec<(Status, String)> {
+fn missing_tables(state: &State, database: &Database) -> Vec<Finding> {
     // Without a history (Coffer 0.1.0 recorded none), it is unknown which tables were backed up.
     if history(state, database).next().is_none() {
         return Vec::new();
@@ -210,13 +312,14 @@ fn missing_tables(state: &State, database: &Database) -> Vec<(Status, String)> {
     let describe = |((status, what), mut tables): ((Status, &str), Vec<&str>)| {
         let others = tables.split_off(tables.len().min(MAX_NAMED_TABLES)).len();
         let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-        (status, format!("{what}: {}{more}", tables.join(", ")))
+        let cause = (status == Status::Warning).then_some(Cause::Incomplete);
+        Finding { status, cause, text: format!("{what}: {}{more}", tables.join(", ")) }
     };
     missing.into_iter().map(describe).collect()
 }
 
 /// A finding if the backup is overdue: halfway between a missed scheduled run and the next, or by age if unscheduled.
-fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -> Option<(Status, String)> {
+fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -> Option<Finding> {
     let deadlines = schedules(state, database).filter(|schedule| !schedule.paused).filter_map(|schedule| {
         let due = timing::slot_after(schedule, finished_ms)?;
         let grace = (timing::slot_after(schedule, due)? - due) / 2;
@@ -230,7 +333,7 @@ fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -
         (finished_ms + UNSCHEDULED_MAX_AGE_MS, format!("No backup for over {hours} hours, and no active schedule"))
     };
     let (deadline, text) = deadlines.min().unwrap_or_else(unscheduled);
-    (now_ms > deadline).then_some((Status::Overdue, text))
+    (now_ms > deadline).then(|| Finding::new(Status::Overdue, Cause::Overdue, text))
 }
 
 #[cfg(test)]
@@ -340,6 +443,35 @@ mod tests {
         assert_eq!(status(&state, &newest, 37 * HOUR), Status::Damaged);
         newest.listed = Err("timeout".to_owned());
         assert_eq!(status(&state, &newest, 0), Status::Unknown);
+    }
+
+    #[test]
+    fn every_way_to_fail_has_its_cause_and_is_not_ok() {
+        use coffer_fe_meta::catalog::job::JobError;
+        let (state, newest) = backed_up();
+        let assessed = |state: &State, faults: &BTreeMap<RepositoryId, String>| {
+            let observed = Observed { newest: Some(newest.clone()), faults, now_ms: newest.backup.finished_ms };
+            let health = assess(state, database(state), observed);
+            (health.status(), health.causes().into_iter().collect::<Vec<_>>())
+        };
+        assert_eq!(assessed(&state, &BTreeMap::new()), (Status::Ok, vec![]));
+        for (kind, cause) in [
+            ("NO_SPACE", Cause::Unwritable),
+            ("DENIED", Cause::Unwritable),
+            ("TIMEOUT", Cause::Failing),
+            ("CANCELLED", Cause::Cancelled),
+        ] {
+            let mut state = state.clone();
+            let mut job = state.backups.values().next().unwrap().clone();
+            (job.id.0, job.state) = (job.id.0 + 1, BackupState::Cancelled);
+            job.error = Some(JobError { kind: kind.to_owned(), message: String::new() });
+            state.backups.insert(job.id, job);
+            assert_eq!(assessed(&state, &BTreeMap::new()), (Status::Warning, vec![cause]), "{kind}");
+        }
+        let faults = BTreeMap::from([(newest.backup.repository, "no such bucket".to_owned())]);
+        let scheduled = |paused| with_schedule(&state, &newest, "DAY", paused, Selection::default());
+        assert_eq!(assessed(&scheduled(false), &faults), (Status::Warning, vec![Cause::Unwritable]));
+        assert_eq!(assessed(&scheduled(true), &faults), (Status::Ok, vec![Cause::Paused]));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The outcome of each database's newest jobs, for metrics and alerts. Pure.
 
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
+use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::jobs::{JobKind, JobRef};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
@@ -35,7 +36,9 @@ pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
         last.entry(*db).or_default().backed_up_ms = history.newest().map(|past| past.finished_ms);
     }
     // Ids grow, so the newest job comes last.
-    for job in state.jobs().filter(|job| !job.is_active()) {
+    let gave_way_to_restore =
+        |job: JobRef<'_>| state.job_activity(job) == Activity::Yielded && state.stall(job.id()).is_none();
+    for job in state.jobs().filter(|job| !job.is_active() && !gave_way_to_restore(*job)) {
         let Some(db) = job.database() else { continue };
         let last = last.entry(db).or_default();
         match job {

@@ -1,7 +1,10 @@
 //! What SHOW statements and metrics report about running jobs and finished backups.
 
+pub mod cause;
 pub mod coverage;
+pub mod health;
 pub(crate) mod last_jobs;
-pub mod newest;
+mod newest;
 pub mod progress;
 mod rate;
+pub mod runs;

@@ -2,6 +2,7 @@
 
 use super::coverage::{self, Candidate, Newest};
 use crate::context::Context;
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
@@ -15,9 +16,13 @@ const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(5);
 const PER_LABEL: Duration = Duration::from_millis(20);
 
 /// Finds each database's newest backup that still exists. If one is gone from its repository, tries the next older.
-pub async fn find_newest(context: &Context, state: &State) -> BTreeMap<DbId, Newest> {
+pub(super) async fn find_newest_of(
+    context: &Context,
+    state: &State,
+    databases: &[&Database],
+) -> BTreeMap<DbId, Newest> {
     let mut open: BTreeMap<DbId, _> =
-        state.databases.values().map(|db| (db.id, coverage::candidates(state, db).into_iter())).collect();
+        databases.iter().map(|db| (db.id, coverage::candidates(state, db).into_iter())).collect();
     let mut newest = BTreeMap::new();
     loop {
         let round: Vec<(DbId, Candidate)> =

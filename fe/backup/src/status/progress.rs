@@ -161,6 +161,11 @@ impl ProgressBoard {
         jobs.get(&job).and_then(|board| board.shown.tasks.get(&key)).map_or(0, |task| task.progress.files_done)
     }
 
+    /// Discards a job's transfer rate.
+    pub(crate) fn end_transfer(&self, job: JobId) {
+        self.jobs().entry(job).or_default().transfer = None;
+    }
+
     pub fn forget(&self, job: JobId) {
         self.jobs().remove(&job);
     }

@@ -81,6 +81,8 @@ pub(super) async fn supervise(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
             changed = leadership.changed() => if changed.is_err() { break },
             _ = changes.changed() => (),
             _ = carrying.changed() => (),
+            // The hours of a rate limit begin and end on a full minute.
+            () = tokio::time::sleep(Duration::from_millis(60_000 - coffer_stdx::time::now_ms() % 60_000)) => (),
             () = shutdown.begun() => break,
         }
     }

@@ -8,6 +8,7 @@ use super::replica_locks::ReplicaLocks;
 use super::tasks::Tasks;
 use crate::config::Config;
 use crate::keyring::Keyring;
+use crate::rate_hours::limits_at;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_fe_meta::state::State;
@@ -81,7 +82,7 @@ impl Hub {
 
     /// A repository's rate limit, divided evenly among its live brokers or backends; `None` if no limit was ever set.
     pub(super) fn limit(&self, state: &State, repository: &Repository) -> Option<v1::RateLimit> {
-        let limits = repository.limits?;
+        let limits = limits_at(repository, now_ms())?;
         let carriers = match &repository.access {
             Access::Broker(name) => self.brokers.alive(name),
             Access::S3 | Access::Hdfs | Access::Local => self.registry.alive(),
@@ -97,7 +98,7 @@ impl Hub {
         name: &str,
         address: &str,
     ) -> Option<v1::RateLimit> {
-        let (general, limits) = (self.limit(state, repository)?, repository.limits?);
+        let (general, limits) = (self.limit(state, repository)?, limits_at(repository, now_ms())?);
         let (up, down) = self.brokers.activity(name, address, &general.key);
         let share = RateLimits { upload: up.share(limits.upload), download: down.share(limits.download) };
         Some(self.rates.announce_to(address, &general, share))
@@ -110,7 +111,7 @@ impl Hub {
         state: &State,
         repository: &Repository,
     ) -> Option<Vec<(BackendId, v1::RateLimit)>> {
-        let (general, limits) = (self.limit(state, repository)?, repository.limits?);
+        let (general, limits) = (self.limit(state, repository)?, limits_at(repository, now_ms())?);
         let carriers = self.tasks.carriers(&general.key);
         let carries = |backend: &BackendId| carriers.get(backend).copied().unwrap_or_default();
         let alive: Vec<BackendId> =

@@ -2,14 +2,15 @@
 //!
 //! A job keeps its copy of its tables until it is cleaned up, which stops backends from deleting their tablets.
 
+use super::job_condition::give_way;
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::table::Table;
 use crate::catalog::verify::VerifyState;
 use crate::catalog::view::View;
 use crate::command::{Counts, NewBackup, Outcome};
 use crate::error::{self, Error, Result};
+use crate::job_control::Claim;
 use crate::jobs::{JobMut, JobRef};
-use crate::lookup::job_conflict;
 use crate::state::State;
 use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, JobId};
@@ -23,9 +24,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         .repositories
         .get(&new.repository)
         .ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
-    if let Some(job) = state.running_job(new.db) {
-        return Err(job_conflict(&job, &new.label));
-    }
+    let yielding = state.claim_database(new.db, &new.label, Claim::Routine)?;
     if repository.read_only {
         return Err(Error::denied(format!("Repository {} is read only", repository.name)));
     }
@@ -79,6 +78,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         used_ms: 0,
     };
     state.backups.insert(id, job);
+    yielding.into_iter().for_each(|backup| give_way(state, backup, id, new.now_ms));
     forget_old_jobs(state, new.db);
     Ok(Outcome::Created(id.0))
 }

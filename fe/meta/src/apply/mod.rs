@@ -14,6 +14,7 @@ mod fixtures;
 mod frontends;
 mod global;
 mod job;
+mod job_condition;
 mod legacy;
 mod partition;
 mod recover;
@@ -29,7 +30,8 @@ mod view;
 mod write;
 mod write_guard;
 
-use crate::command::{Command, Outcome, RestoreStep};
+use crate::catalog::job::BackupState;
+use crate::command::{Command, Counts, Outcome, RestoreStep};
 use crate::definition::Definition;
 use crate::error::Result;
 use crate::feature_version;
@@ -113,12 +115,8 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::PurgeTransactions { before_ms } => transaction::purge(state, *before_ms),
         Command::CreateBackup(new) => job::create_backup(state, new),
         Command::AdvanceBackup { job, from, to, counts, now_ms, passed_over } => {
-            let outcome = job::advance_backup(state, *job, from, to, *counts, *now_ms)?;
-            backup_history::after_step(state, *job);
-            job::warn_backup(state, *job, passed_over);
-            counts.iter().for_each(|counts| schedule::record_rows(state, *job, counts));
-            schedule::record_outcome(state, *job);
-            Ok(outcome)
+            let step = BackupStep { from, to, counts: *counts, passed_over };
+            advance_backup(state, *job, &step, *now_ms)
         }
         Command::UploadDone { job, part, manifest } => job::upload_done(state, *job, *part, manifest),
         Command::CreateRestore(new) => restore::create(state, new),
@@ -128,6 +126,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::MoveReplicas { job, from, to } => restore::move_replicas(state, *job, *from, to),
         Command::JobTime { job, used_ms } => job::record_used_time(state, *job, *used_ms),
         Command::CancelJob { job, error, now_ms } => cancel_job(state, *job, error, *now_ms),
+        Command::JobCondition { job, change } => job_condition::change(state, *job, change),
         Command::JobCleaned { job } => job::cleaned(state, *job),
         Command::PlanSweep { job, sweep } => job::plan_sweep(state, *job, *sweep),
         Command::Sweep { job } => job::sweep(state, *job),
@@ -148,13 +147,37 @@ fn use_rules(state: &mut State, rules: u32) {
 
 fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobError, now_ms: u64) -> Result<Outcome> {
     let outcome = job::cancel(state, job, error, now_ms)?;
+    job_condition::after_step(state, job);
     schedule::record_outcome(state, job);
     verify::record_outcome(state, job);
     Ok(outcome)
 }
 
+/// The fields of [`Command::AdvanceBackup`].
+struct BackupStep<'a> {
+    from: &'a str,
+    to: &'a BackupState,
+    counts: Option<Counts>,
+    passed_over: &'a [String],
+}
+
+fn advance_backup(state: &mut State, job: JobId, step: &BackupStep<'_>, now_ms: u64) -> Result<Outcome> {
+    job_condition::check_may_advance(state, job)?;
+    let outcome = job::advance_backup(state, job, step.from, step.to, step.counts, now_ms)?;
+    if step.from != step.to.name() {
+        job_condition::after_step(state, job);
+    }
+    backup_history::after_step(state, job);
+    job::warn_backup(state, job, step.passed_over);
+    step.counts.iter().for_each(|counts| schedule::record_rows(state, job, counts));
+    schedule::record_outcome(state, job);
+    Ok(outcome)
+}
+
 fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, now_ms: u64) -> Result<Outcome> {
+    job_condition::check_may_advance(state, job)?;
     let outcome = restore::advance(state, job, from, to, now_ms)?;
+    job_condition::after_step(state, job);
     if to == RestoreStep::Committing {
         standby::after_switch(state, job, now_ms);
     }

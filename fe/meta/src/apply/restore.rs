@@ -2,6 +2,7 @@
 
 use super::catalog::known_database;
 use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
+use super::job_condition::give_way;
 use super::recycle_bin;
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
@@ -13,7 +14,7 @@ use crate::catalog::view::View;
 use crate::command::{NewRestore, Outcome, RestoreStep};
 use crate::error::{self, Error, Result};
 use crate::feature_version;
-use crate::lookup::job_conflict;
+use crate::job_control::Claim;
 use crate::state::State;
 use coffer_proto::ids::{BackendId, JobId, PartitionId, TableId, TabletId};
 use std::collections::BTreeMap;
@@ -24,9 +25,8 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
         .repositories
         .get(&new.repository)
         .ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
-    if let Some(job) = state.running_job(new.db) {
-        return Err(job_conflict(&job, &new.label));
-    }
+    let claim = if new.standby_owner().is_some() { Claim::Routine } else { Claim::Restore };
+    let yielding = state.claim_database(new.db, &new.label, claim)?;
     for (at, target) in new.targets.iter().enumerate() {
         if !new.options.mirror {
             check_table_slot(database, target)?;
@@ -85,6 +85,7 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
         purged: Vec::new(),
     };
     state.restores.insert(id, job);
+    yielding.into_iter().for_each(|backup| give_way(state, backup, id, new.now_ms));
     forget_old_jobs(state, new.db);
     Ok(Outcome::Created(id.0))
 }

@@ -95,6 +95,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         | Command::DownloadAgain { .. }
         | Command::JobTime { .. }
         | Command::CancelJob { .. }
+        | Command::JobCondition { .. }
         | Command::JobCleaned { .. }
         | Command::PlanSweep { .. }
         | Command::Sweep { .. }

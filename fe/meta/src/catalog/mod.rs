@@ -5,6 +5,7 @@ pub mod broker_load;
 pub mod cluster;
 pub mod database;
 pub mod job;
+pub mod job_condition;
 pub mod ledger;
 pub mod map;
 pub mod name;

@@ -1,6 +1,21 @@
 //! Bandwidth limits set by an operator.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The repository property that restricts its rate limits to hours of the day.
+pub const HOURS: &str = "rate_limit_hours";
+/// The time zone of [`HOURS`].
+pub const HOURS_ZONE: &str = "rate_limit_time_zone";
+
+/// Whether a repository property concerns the hours of its rate limits, and not the storage.
+pub fn is_hours_property(name: &str) -> bool {
+    name == HOURS || name == HOURS_ZONE
+}
+
+pub(crate) fn has_hours(properties: &BTreeMap<String, String>) -> bool {
+    properties.keys().any(|name| is_hours_property(name))
+}
 
 /// Limits in bytes per second for all processes together; 0 means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

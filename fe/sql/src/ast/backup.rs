@@ -2,6 +2,7 @@
 
 use super::ObjectName;
 use super::clauses::{Properties, RowCondition, RowFilter};
+use coffer_fe_meta::jobs::JobKind;
 use coffer_stdx::{Error, Result};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +12,8 @@ pub enum BackupStatement {
     RestoreDatabase(RestoreDatabase),
     CancelBackup(Cancel),
     CancelRestore(Cancel),
+    /// PAUSE or RESUME of a backup or restore.
+    ControlJob(ControlJob),
     DropSnapshot(DropSnapshot),
     AlterSnapshot(AlterSnapshot),
     Prune {
@@ -50,6 +53,12 @@ pub enum BackupStatement {
         label: Option<String>,
         timestamp: Option<String>,
     },
+    /// SHOW SNAPSHOT with a pattern or a database. Each condition is `=` or LIKE.
+    FindSnapshots {
+        repository: String,
+        label: Option<RowCondition>,
+        database: Option<RowCondition>,
+    },
 }
 
 impl BackupStatement {
@@ -60,6 +69,7 @@ impl BackupStatement {
             | Self::RestoreDatabase(_)
             | Self::CancelBackup(_)
             | Self::CancelRestore(_)
+            | Self::ControlJob(_)
             | Self::DropSnapshot(_)
             | Self::AlterSnapshot(_)
             | Self::BackupGlobal(_)
@@ -75,7 +85,8 @@ impl BackupStatement {
             | Self::ShowVerify { .. }
             | Self::ShowBackup { .. }
             | Self::ShowRestore { .. }
-            | Self::ShowSnapshot { .. } => true,
+            | Self::ShowSnapshot { .. }
+            | Self::FindSnapshots { .. } => true,
         }
     }
 }
@@ -153,6 +164,17 @@ pub struct Cancel {
     pub database: Option<String>,
     /// If set, the job is cancelled only if its label matches.
     pub label: Option<RowCondition>,
+}
+
+/// `PAUSE {BACKUP | RESTORE} ... [FOR count unit]` or `RESUME {BACKUP | RESTORE} ...`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ControlJob {
+    pub kind: JobKind,
+    /// The job, selected as for CANCEL.
+    pub job: Cancel,
+    /// The length of the pause in seconds; `None` for RESUME.
+    pub pause_s: Option<u64>,
 }
 
 /// DROP SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."].

@@ -16,8 +16,8 @@ mod view;
 
 pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
 pub use backup::{
-    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, GlobalSnapshot, Objects, Restore, RestoreDatabase,
-    TableRef, Verify,
+    AlterSnapshot, Backup, BackupStatement, Cancel, ControlJob, DropSnapshot, GlobalSnapshot, Objects, Restore,
+    RestoreDatabase, TableRef, Verify,
 };
 pub use broker_load::{BrokerLoad, FileGroup, LoadStatement};
 pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};

@@ -195,7 +195,7 @@ fn backups_and_restores() {
         ("show backup where snapshotname = 'x' limit 1", "Where clause should like: SnapshotName"),
         ("show restore where snapshotname = 'x'", "Where clause should like: LABEL = \"your_label_name\""),
         ("show snapshot on r where timestamp = 'x'", "Where clause should looks like: SNAPSHOT"),
-        ("show snapshot on r where snapshot like 'x'", "Where clause should looks like: SNAPSHOT"),
+        ("show snapshot on r where snapshot like 'x' and timestamp = 'y'", "Where clause should looks like: SNAPSHOT"),
         ("show snapshot on r where snapshot = 'x' and snapshot = 'y'", "Where clause should looks like: SNAPSHOT"),
         ("show snapshot on r where a = 'x'", "Where clause should looks like: SNAPSHOT"),
     ]);

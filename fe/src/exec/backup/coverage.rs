@@ -6,14 +6,14 @@ use crate::exec::context::Context;
 use crate::exec::privilege;
 use crate::exec::session::Session;
 use coffer_fe_backup::schedule::timing;
-use coffer_fe_backup::status::coverage::{self, Newest, Status};
-use coffer_fe_backup::status::newest::find_newest;
+use coffer_fe_backup::status::cause::Cause;
+use coffer_fe_backup::status::coverage::{self, Health, Status};
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
 
-const COLUMNS: [&str; 13] = [
+const COLUMNS: [&str; 14] = [
     "DbName",
     "Status",
     "LastBackup",
@@ -27,6 +27,7 @@ const COLUMNS: [&str; 13] = [
     "DataBytes",
     "SnapshotBytes",
     "Detail",
+    "Cause",
 ];
 
 pub(in crate::exec) fn is_path(path: &str) -> bool {
@@ -37,23 +38,18 @@ pub(in crate::exec) fn is_path(path: &str) -> bool {
 pub(in crate::exec) async fn show(context: &Context, session: &Session) -> Result<Answer> {
     privilege::need_admin(context, session)?;
     let state = context.meta.view(State::clone);
-    let newest = find_newest(&context.backup(), &state).await;
-    let mut rows: Vec<_> = state.databases.values().map(|db| row(context, &state, db, newest.get(&db.id))).collect();
+    let health = context.jobs.monitor().fresh(&context.backup(), &state).await;
+    let mut rows: Vec<_> =
+        state.databases.values().filter_map(|db| Some(row(context, &state, db, health.get(&db.id)?))).collect();
     rows.sort();
     let mut set = RowSet::new(COLUMNS);
     set.rows = rows.into_iter().map(|(_, cells)| cells).collect();
     Ok(Answer::Rows(set))
 }
 
-fn row(
-    context: &Context,
-    state: &State,
-    database: &Database,
-    newest: Option<&Newest>,
-) -> (Status, Vec<Option<String>>) {
+fn row(context: &Context, state: &State, database: &Database, health: &Health) -> (Status, Vec<Option<String>>) {
     let now_ms = coffer_stdx::time::now_ms();
-    let findings = coverage::findings(state, database, newest, now_ms);
-    let status = findings.first().map_or(Status::Ok, |(status, _)| *status);
+    let (status, newest) = (health.status(), health.newest.as_ref());
     let backup = newest.map(|newest| &newest.backup);
     let listed = newest.and_then(|newest| newest.listed.as_ref().ok());
     let next_run = coverage::schedules(state, database).filter(|one| !one.paused).filter_map(timing::next_slot).min();
@@ -71,7 +67,8 @@ fn row(
         listed.and_then(|listed| time(listed.health.verified_ms)),
         Some(context.backends.tablet_sums(tablets).bytes.to_string()),
         listed.and_then(|listed| listed.summary.as_ref()).map(|one| (one.new_bytes + one.reused_bytes).to_string()),
-        Some(findings.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")),
+        Some(health.findings.iter().map(|finding| finding.text.as_str()).collect::<Vec<_>>().join("\n")),
+        Some(health.causes().into_iter().map(Cause::name).collect::<Vec<_>>().join(",")),
     ];
     (status, cells)
 }

@@ -1,4 +1,4 @@
-//! BACKUP, CANCEL BACKUP and DROP SNAPSHOT. BACKUP returns once the job is recorded, and the job runs in the
+//! BACKUP, DROP SNAPSHOT, and CANCEL, PAUSE and RESUME of a job. BACKUP returns once the job is recorded, and the job runs in the
 //! background.
 
 pub(in crate::exec) mod coverage;
@@ -10,6 +10,7 @@ mod snapshots;
 pub use crate::compat::in_backup::*;
 pub(in crate::exec) use explain::explain_backup;
 pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
+pub(in crate::exec) use snapshots::find as find_snapshots;
 
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
@@ -19,12 +20,15 @@ use crate::exec::session::Session;
 use coffer_fe_backup::repository::{hold, removal};
 use coffer_fe_backup::submit::backup::{self as submit, BackupRequest};
 use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause};
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::lookup::{JobKind, RunningJob};
 use coffer_fe_meta::state::State;
-use coffer_fe_sql::ast::{AlterSnapshot, Backup, Cancel, DropSnapshot, RowCondition, RowFilter, RowOperator};
+use coffer_fe_sql::ast::{
+    AlterSnapshot, Backup, Cancel, ControlJob, DropSnapshot, RowCondition, RowFilter, RowOperator,
+};
 use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
 
@@ -71,14 +75,44 @@ pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Resu
 
 /// CANCEL BACKUP or CANCEL RESTORE: cancels the database's running job if it is of this kind.
 pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kind: JobKind) -> Result<Answer> {
-    let job = context.meta.view(|state| job_to_cancel(state, session.database.as_deref(), what, kind))?;
+    let job = context.meta.view(|state| running_job(state, session.database.as_deref(), what, kind))?;
     let message = context.meta.view(|state| cancel_text(state, job));
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message };
     context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await?;
     Ok(Answer::ok())
 }
 
-fn job_to_cancel(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
+/// PAUSE or RESUME.
+pub(in crate::exec) async fn control_job(context: &Context, session: &Session, control: &ControlJob) -> Result<Answer> {
+    let job = context.meta.view(|state| running_job(state, session.database.as_deref(), &control.job, control.kind))?;
+    let (change, done) = match control.pause_s {
+        Some(seconds) => {
+            let (progress, since_ms) = (context.jobs.progress(job).unwrap_or_default(), now_ms());
+            let until_ms = since_ms + seconds * 1_000;
+            let pause = Pause { since_ms, until_ms, bytes: progress.moving, files: progress.moving_files() };
+            let info = format!("Job {job} is paused until {} UTC", coffer_fe_schema::text::time(until_ms));
+            let warnings = context.meta.view(|state| blocked_loads(state, job)).into_iter().collect();
+            (ConditionChange::Pause(pause), Done { info, warnings, ..Done::default() })
+        }
+        None => {
+            let was_running = context.meta.view(|state| state.pause(job).is_none());
+            let warnings = was_running.then(|| format!("job {job} was not paused")).into_iter().collect();
+            (ConditionChange::Resume, Done { warnings, ..Done::default() })
+        }
+    };
+    context.meta.propose(Command::JobCondition { job, change }).await?;
+    Ok(Answer::Done(done))
+}
+
+fn blocked_loads(state: &State, job: JobId) -> Option<String> {
+    let job = state.restores.get(&job).filter(|job| !job.options.allow_load)?;
+    job.targets.iter().any(|target| target.into.is_some()).then(|| {
+        "the partitions that this restore overwrites refuse loads during the pause; CANCEL RESTORE frees them"
+            .to_owned()
+    })
+}
+
+fn running_job(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
     let database = state.database_or_current(what.database.as_deref(), current)?;
     let word = kind.name();
     let fits =
@@ -119,7 +153,7 @@ mod tests {
                 value: value.to_owned(),
             };
             let what = Cancel { database: None, label: label.map(condition) };
-            job_to_cancel(&state, Some("db"), &what, kind).map_err(|error| error.message().to_owned())
+            running_job(&state, Some("db"), &what, kind).map_err(|error| error.message().to_owned())
         };
         for good in [None, Some((RowOperator::Equal, "s1")), Some((RowOperator::Like, "s_"))] {
             assert_eq!(find(JobKind::Backup, good), Ok(job), "{good:?}");

@@ -8,16 +8,18 @@ use coffer_fe_backup::{JobProgress, TaskProgress};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::error::{ErrorKind, Result};
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
 use coffer_fe_sql::ast::RowFilter;
-use coffer_proto::ids::BackendId;
+use coffer_proto::ids::{BackendId, JobId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 /// Maximum tasks listed in one cell.
 const MAX_LISTED: usize = 100;
 
-const COLUMNS: [&str; 25] = [
+const COLUMNS: [&str; 27] = [
     "JobId",
     "SnapshotName",
     "DbName",
@@ -43,6 +45,8 @@ const COLUMNS: [&str; 25] = [
     "Type",
     "NewBytes",
     "ReusedBytes",
+    "Activity",
+    "Cause",
 ];
 
 /// The SHOW BACKUP rows of a database, oldest job first.
@@ -56,7 +60,7 @@ pub(in crate::exec) fn rows(
     context.meta.view(|state| {
         let database = state.database_or_current(database, session.database.as_deref())?;
         let jobs = state.backups.values().filter(|job| job.db == database.id && is_wanted(filter, &job.label));
-        set.rows.extend(jobs.map(|job| row(context, job)));
+        set.rows.extend(jobs.map(|job| row(context, state, job)));
         Ok::<_, coffer_fe_meta::error::Error>(())
     })?;
     Ok(set)
@@ -67,8 +71,32 @@ pub(in crate::exec) fn is_wanted(filter: &RowFilter, label: &str) -> bool {
     filter.conditions.iter().all(|condition| super::label_matches(condition, label))
 }
 
-fn row(context: &Context, job: &BackupJob) -> Vec<Option<String>> {
-    let progress = context.jobs.progress(job.id).unwrap_or_default();
+/// A job's progress. While the job is paused, its interrupted tasks count as one that does not run.
+pub(in crate::exec) fn progress_of(context: &Context, state: &State, job: JobId) -> JobProgress {
+    let mut progress = context.jobs.progress(job).unwrap_or_default();
+    if let Some(pause) = state.pause(job) {
+        let mut interrupted = TaskProgress::default();
+        (interrupted.progress.bytes_done, interrupted.progress.files_done) = (pause.bytes, pause.files);
+        progress.tasks = BTreeMap::from([(Key::Unlink(0), interrupted)]);
+        (progress.moving, progress.bytes_per_second) = (pause.bytes, None);
+    }
+    progress
+}
+
+/// The Cause cell: why a job is not running, or did not finish.
+pub(in crate::exec) fn cause(state: &State, job: JobRef<'_>) -> String {
+    match (job.error(), state.stall(job.id()), state.pause(job.id())) {
+        (Some(error), _, _) => error.message.clone(),
+        (None, Some(stall), _) => {
+            format!("No progress since {} UTC: {}", text::time(stall.since_ms), stall.error.message)
+        }
+        (None, None, Some(pause)) => format!("Paused until {} UTC", text::time(pause.until_ms)),
+        (None, None, None) => String::new(),
+    }
+}
+
+fn row(context: &Context, state: &State, job: &BackupJob) -> Vec<Option<String>> {
+    let progress = progress_of(context, state, job.id);
     let transfer = transfer(job, &progress);
     let running = !job.state.is_over();
     let shown = if running {
@@ -103,6 +131,8 @@ fn row(context: &Context, job: &BackupJob) -> Vec<Option<String>> {
         Some(type_name(job.incremental).to_owned()),
         Some(job.new_bytes().to_string()),
         Some(job.reused_bytes().to_string()),
+        Some(state.job_activity(JobRef::Backup(job)).name().to_owned()),
+        Some(cause(state, JobRef::Backup(job))),
     ]
 }
 

@@ -8,6 +8,7 @@ use coffer_fe_backup::repository::directory::Directory;
 use coffer_fe_backup::repository::list_all;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_sql::ast::RowCondition;
 use coffer_proto::messages::NO_INFO_FILE;
 use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray};
 use std::collections::BTreeMap;
@@ -51,6 +52,35 @@ pub(in crate::exec) async fn rows(
         }
     })
     .await
+}
+
+/// The rows of the snapshots that match both conditions. A damaged snapshot whose database is unknown matches any.
+pub(in crate::exec) async fn find(
+    context: &Context,
+    repository: &str,
+    label: Option<&RowCondition>,
+    database: Option<&RowCondition>,
+) -> Result<RowSet> {
+    let repository = context.meta.view(|state| state.repository(repository).cloned())?;
+    let (_, found) = list_all(&context.backup(), &repository).await?;
+    Ok(list_with_unreadable(matching(found, label, database)))
+}
+
+fn matching(
+    (mut found, mut strays): (Vec<Listed>, Vec<Stray>),
+    label: Option<&RowCondition>,
+    database: Option<&RowCondition>,
+) -> (Vec<Listed>, Vec<Stray>) {
+    let has_label = |name: &str| label.is_none_or(|wanted| super::label_matches(wanted, name));
+    let has_database = |one: &Listed| {
+        database.is_none_or(|wanted| match &one.summary {
+            Some(summary) => !summary.is_global() && super::label_matches(wanted, &summary.database),
+            None => one.entry.status != SnapshotStatus::Incomplete,
+        })
+    };
+    found.retain(|one| has_label(&one.entry.label) && has_database(one));
+    strays.retain(|stray| has_label(&stray.name));
+    (found, strays)
 }
 
 /// The snapshot rows, followed by a row for each unreadable entry that may be a snapshot.

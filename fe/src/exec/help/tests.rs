@@ -180,7 +180,13 @@ fn topic_of_backup(statement: &BackupStatement) -> &'static str {
         BackupStatement::DropSnapshot(_) => "DROP SNAPSHOT",
         BackupStatement::ShowBackup { .. } => "SHOW BACKUP",
         BackupStatement::ShowRestore { .. } => "SHOW RESTORE",
-        BackupStatement::ShowSnapshot { .. } => "SHOW SNAPSHOT",
+        BackupStatement::ControlJob(control) => match (control.pause_s, control.kind) {
+            (Some(_), coffer_fe_meta::jobs::JobKind::Backup) => "PAUSE BACKUP",
+            (Some(_), _) => "PAUSE RESTORE",
+            (None, coffer_fe_meta::jobs::JobKind::Backup) => "RESUME BACKUP",
+            (None, _) => "RESUME RESTORE",
+        },
+        BackupStatement::ShowSnapshot { .. } | BackupStatement::FindSnapshots { .. } => "SHOW SNAPSHOT",
     }
 }
 

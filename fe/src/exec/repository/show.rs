@@ -6,12 +6,13 @@ use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
 use coffer_fe_backup::repository::hide_master_key;
 use coffer_fe_backup::repository::properties::{REMOTE_NAME, limit_properties};
+use coffer_fe_cluster::rate_hours;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{self, Result};
 use coffer_fe_schema::text;
 use coffer_stdx::secret::masked;
 
-const COLUMNS: [&str; 11] = [
+const COLUMNS: [&str; 12] = [
     "RepoId",
     "RepoName",
     "CreateTime",
@@ -23,6 +24,7 @@ const COLUMNS: [&str; 11] = [
     "RemoteName",
     "MaxUploadBytesPerSecond",
     "MaxDownloadBytesPerSecond",
+    "RateLimitHours",
 ];
 
 pub fn show(context: &Context) -> Answer {
@@ -63,6 +65,7 @@ fn row(repository: &Repository, fault: Option<String>) -> Vec<Option<String>> {
         Some(repository.remote_name.clone()),
         Some(limits.upload.to_string()),
         Some(limits.download.to_string()),
+        Some(rate_hours::describe(repository).unwrap_or_default()),
     ]
 }
 

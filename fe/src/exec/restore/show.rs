@@ -1,7 +1,7 @@
 //! SHOW [BRIEF] RESTORE.
 
 use crate::exec::answer::RowSet;
-use crate::exec::backup::show::{TaskCells, Transfer, is_wanted, status, time};
+use crate::exec::backup::show::{TaskCells, Transfer, cause, is_wanted, progress_of, status, time};
 use crate::exec::context::Context;
 use crate::exec::session::Session;
 use coffer_fe_backup::JobProgress;
@@ -9,11 +9,13 @@ use coffer_fe_backup::job::action::Key;
 use coffer_fe_backup::restore::parts;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
 use coffer_fe_schema::properties::{REPLICATION_NUM, show_allocation};
 use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::BackendId;
 
-const COLUMNS: [&str; 31] = [
+const COLUMNS: [&str; 33] = [
     "JobId",
     "Label",
     "Timestamp",
@@ -45,9 +47,11 @@ const COLUMNS: [&str; 31] = [
     "DownloadedBytes",
     "PeerCopiedBytes",
     "ReusedBytes",
+    "Activity",
+    "Cause",
 ];
 /// The columns that BRIEF omits: long ones, and those that Doris and StarRocks do not have.
-const NOT_BRIEF: [&str; 13] = [
+const NOT_BRIEF: [&str; 15] = [
     "RestoreObjs",
     "Progress",
     "TaskErrMsg",
@@ -61,6 +65,8 @@ const NOT_BRIEF: [&str; 13] = [
     "DownloadedBytes",
     "PeerCopiedBytes",
     "ReusedBytes",
+    "Activity",
+    "Cause",
 ];
 
 /// One row per restore job of a database, oldest first.
@@ -75,7 +81,7 @@ pub(in crate::exec) fn rows(
     context.meta.view(|state| {
         let database = state.database_or_current(database, session.database.as_deref())?;
         let jobs = state.restores.values().filter(|job| job.db == database.id && is_wanted(wanted, &job.label));
-        set.rows.extend(jobs.map(|job| row(context, job)));
+        set.rows.extend(jobs.map(|job| row(context, state, job)));
         Ok::<_, Error>(())
     })?;
     Ok(if brief { shorten(set) } else { set })
@@ -90,8 +96,8 @@ fn shorten(set: RowSet) -> RowSet {
     RowSet { columns, rows: set.rows.into_iter().map(only).collect() }
 }
 
-fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
-    let progress = context.jobs.progress(job.id).unwrap_or_default();
+fn row(context: &Context, state: &State, job: &RestoreJob) -> Vec<Option<String>> {
+    let progress = progress_of(context, state, job.id);
     let running = !job.state.is_over();
     let open = if running { unfinished(job, &progress) } else { Vec::new() };
     let shown = if running { TaskCells::of(context, &open, &progress) } else { TaskCells::default() };
@@ -139,6 +145,8 @@ fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
         Some(restored.downloaded.to_string()),
         Some(restored.peer_copied.to_string()),
         Some(restored.reused.to_string()),
+        Some(state.job_activity(JobRef::Restore(job)).name().to_owned()),
+        Some(cause(state, JobRef::Restore(job))),
     ]
 }
 

@@ -2,6 +2,7 @@
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::schedule::{statement, timing};
+use coffer_fe_backup::status::runs;
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
@@ -42,7 +43,7 @@ pub(super) fn rows(state: &State) -> RowSet {
             text::time(next.unwrap_or(0)),
             text::time(success.map_or(0, |success| success.finished_ms)),
             success.map_or(text::NONE, |success| success.label.as_str()).to_owned(),
-            errors(schedule),
+            errors(state, schedule),
             activity(state, schedule).to_owned(),
             timing::zone_of(schedule).to_owned(),
             statement::properties_text(&spec.properties),
@@ -70,7 +71,7 @@ fn activity(state: &State, schedule: &Schedule) -> &'static str {
     }
 }
 
-fn errors(schedule: &Schedule) -> String {
+fn errors(state: &State, schedule: &Schedule) -> String {
     let mut lines = Vec::new();
     if let Some(error) = &schedule.retention_error {
         lines.push(format!("{}: retention: {}", text::time(error.at_ms), error.message));
@@ -78,8 +79,8 @@ fn errors(schedule: &Schedule) -> String {
     if let Some(error) = &schedule.verify_error {
         lines.push(format!("{}: verification: {}", text::time(error.at_ms), error.message));
     }
-    for (database, target) in &schedule.targets {
-        if let Some(error) = &target.error {
+    for database in schedule.targets.keys() {
+        if let Some(error) = runs::problem(state, schedule, database) {
             let subject =
                 if database == GLOBAL { "global snapshot".to_owned() } else { format!("database '{database}'") };
             lines.push(format!("{}: {subject}: {}", text::time(error.at_ms), error.message));

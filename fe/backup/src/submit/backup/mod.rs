@@ -14,7 +14,7 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::command::{Command, NewBackup, Outcome};
 use coffer_fe_meta::error::{Error, Result};
-use coffer_fe_meta::lookup::job_conflict;
+use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Backup, Objects};
 use coffer_proto::ids::JobId;
@@ -90,9 +90,7 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
     let (repository, db, (objects, mut warnings)) = context.meta.view(|state| {
         let repository = state.repository(&request.repository)?.clone();
         let database = state.database_or_current(request.database.as_deref(), None)?;
-        if let Some(job) = state.running_job(database.id) {
-            return Err(job_conflict(&job, label));
-        }
+        state.claim_database(database.id, label, Claim::Routine)?;
         check_writable(&repository)?;
         if let Some(job) = running_backup_with_label(state, &repository, label) {
             return Err(Error::already_exists(format!(

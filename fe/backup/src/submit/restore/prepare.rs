@@ -18,6 +18,7 @@ use coffer_fe_meta::command::{Command, NewRestore};
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::feature_version;
+use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::placement::Places;
 use coffer_fe_schema::properties::REPLICATION_NUM;
@@ -76,6 +77,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let mut catalog = context.meta.view(State::clone);
     let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
     let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
+    warnings.extend(yielding_backup(&catalog, db, label)?);
     let reported = |tablet, backend| context.backends.tablet_stat(tablet, backend);
     let transfer = (catalog.rules >= feature_version::STANDBY).then(|| TransferPlan {
         pack_prefix: info.pack_prefix.clone(),
@@ -127,6 +129,12 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
         warnings,
     };
     Ok(Prepared { new, open, new_database, catalog, sizes, reusable })
+}
+
+/// The warning for a scheduled backup that this restore cancels.
+fn yielding_backup(catalog: &State, db: DbId, label: &str) -> Result<Option<String>> {
+    let job = catalog.claim_database(db, label, Claim::Restore)?.and_then(|job| catalog.backups.get(&job));
+    Ok(job.map(|job| format!("the scheduled backup {} is cancelled in favour of this restore", job.label)))
 }
 
 /// Refuses a global snapshot, and a snapshot of another database than `source`.

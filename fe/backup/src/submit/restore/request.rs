@@ -8,7 +8,7 @@ use crate::submit::KEEP_ON_LOCAL;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_fe_meta::lookup::job_conflict;
+use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
 use coffer_proto::ids::DbId;
@@ -113,12 +113,9 @@ fn target(state: &State, name: &str, label: &str) -> Result<Target> {
     Ok(Target::Missing(name.to_owned()))
 }
 
-/// The database as a target. Fails if a job is running in it.
+/// The database as a target. Fails if a job that does not yield is running in it.
 fn target_if_idle(state: &State, db: DbId, label: &str) -> Result<Target> {
-    match state.running_job(db) {
-        Some(job) => Err(job_conflict(&job, label)),
-        None => Ok(Target::Existing(db)),
-    }
+    state.claim_database(db, label, Claim::Restore).map(|_| Target::Existing(db))
 }
 
 /// The error for a snapshot that cannot be found or read.

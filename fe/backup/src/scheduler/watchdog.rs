@@ -1,0 +1,111 @@
+//! Records in the metadata when a backup or restore stalls, and when it makes progress again.
+
+use super::runner::Runner;
+use crate::job::action::Key;
+use crate::job::stall::{Surroundings, Verdict};
+use crate::status::progress::JobProgress;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::{protection, rate_hours};
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::job::{BackupState, JobError, RestoreState};
+use coffer_fe_meta::catalog::job_condition::{ConditionChange, Stall};
+use coffer_fe_meta::catalog::rate::RateLimits;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::feature_version;
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::JobId;
+use coffer_stdx::Error;
+use coffer_stdx::time::now_ms;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The most bytes that one task transfers without reporting them: four packs in flight, with 11 MiB buffered for each.
+const UNREPORTED_BYTES: u64 = 44 << 20;
+
+/// Runs until it is dropped.
+pub(super) async fn run(runner: Runner, job: JobId) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(change) = runner.context.meta.view(|state| next_change(&runner, state, job)) else { continue };
+        match &change {
+            ConditionChange::Stall(stall) => tracing::warn!(job = job.0, error = stall.error.message, "job stalled"),
+            _ => tracing::info!(job = job.0, "a stalled job makes progress again"),
+        }
+        if let Err(error) = runner.context.meta.propose(Command::JobCondition { job, change }).await {
+            tracing::debug!(job = job.0, %error, "cannot record a job's condition");
+        }
+    }
+}
+
+fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionChange> {
+    let job = state.job(id).filter(|job| job.is_active() && job.database().is_some())?;
+    if state.rules < feature_version::UNATTENDED || (state.pause(id).is_some() && job.is_transferring()) {
+        return None;
+    }
+    let surroundings = surroundings(&runner.context.backends, state, job, &runner.board.job(id)?)?;
+    let clock_ms = runner.clock.now_ms();
+    let verdict = runner.stall_detector().verdict(&surroundings, clock_ms);
+    match verdict {
+        Verdict::Undecided => None,
+        Verdict::Progressing => state.stall(id).map(|_| ConditionChange::Progress),
+        // Messages name changing objects, so only another kind of error is worth a log entry.
+        Verdict::Stalled { error, .. }
+            if state.stall(id).is_some_and(|known| known.error.kind == error.kind().name()) =>
+        {
+            None
+        }
+        Verdict::Stalled { since_ms, error } => Some(ConditionChange::Stall(Stall {
+            since_ms: now_ms().saturating_sub(clock_ms - since_ms),
+            error: JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() },
+        })),
+    }
+}
+
+fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &JobProgress) -> Option<Surroundings> {
+    let repository = state.repositories.get(&job.repository())?;
+    let running = || progress.tasks.iter().filter(|(_, task)| task.running);
+    // With Object Lock, the commit makes requests for every pack.
+    let locks = repository.properties.contains_key(protection::LOCK_RETENTION);
+    let is_unmetered = |key: &Key| {
+        matches!(key, Key::Snapshot(_) | Key::Prepare(_) | Key::Activate(_)) || (locks && *key == Key::Info)
+    };
+    // A job without a running task waits for a retry or for a backend.
+    let is_awaited = |backend| running().next().is_none() || running().any(|(_, task)| task.backend == Some(backend));
+    let mut dead = state.backends.keys().filter(|backend| !backends.alive(**backend) && is_awaited(**backend));
+    let dead = dead.find_map(|backend| backends.status(*backend)).map(|status| {
+        Error::unavailable(format!("Backend {} is not alive; start it. {}", status.address, status.error))
+    });
+    let unreachable = backends.repository_fault(repository.id).filter(|_| needs_repository(job));
+    let (bytes, direction): (u64, fn(RateLimits) -> u64) = match job {
+        JobRef::Backup(job) => (job.bytes, |limits| limits.upload),
+        JobRef::Restore(job) => (job.bytes, |limits| limits.download),
+        JobRef::Verify(_) => return None,
+    };
+    let unreported = bytes.min(UNREPORTED_BYTES * running().count() as u64);
+    let sharing = state.active_jobs().filter(|other| other.repository() == repository.id).count() as u64;
+    let lag = |rate| unreported.saturating_mul(sharing * 1_000) / rate;
+    Some(Surroundings {
+        fault: dead.or(unreachable.map(|fault| Error::unavailable(fault.message))),
+        report_lag_ms: lowest_rate(state, repository, direction).map_or(0, lag),
+        is_unmetered: running().any(|(key, _)| is_unmetered(key)),
+    })
+}
+
+fn needs_repository(job: JobRef<'_>) -> bool {
+    match job {
+        JobRef::Backup(job) => job.state != BackupState::Snapshoting,
+        JobRef::Restore(job) => matches!(job.state, RestoreState::Downloading { .. }),
+        JobRef::Verify(_) => true,
+    }
+}
+
+/// The lowest limit of the repository and its brokers in one direction; `None` if there is none.
+fn lowest_rate(state: &State, repository: &Repository, direction: fn(RateLimits) -> u64) -> Option<u64> {
+    let brokers = match &repository.access {
+        Access::Broker(name) => state.brokers.get(name),
+        Access::S3 | Access::Hdfs | Access::Local => None,
+    };
+    let of_brokers = brokers.into_iter().flat_map(|group| group.limits.values().copied());
+    of_brokers.chain(rate_hours::limits_at(repository, now_ms())).map(direction).filter(|rate| *rate > 0).min()
+}

@@ -1,0 +1,56 @@
+//! Why a database is not safely backed up.
+
+/// The kind of a finding, most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Cause {
+    /// A snapshot in the repository of the newest backup is known to be damaged.
+    Damaged,
+    /// The repository is full, refuses writes, or cannot be reached by a schedule.
+    Unwritable,
+    /// A job makes no progress.
+    Stalled,
+    /// The last attempt failed for another reason.
+    Failing,
+    Overdue,
+    /// There is no backup.
+    Unprotected,
+    /// The newest backup could not be looked up in its repository.
+    Unreadable,
+    /// The last attempt was cancelled by a statement or a metadata recovery.
+    Cancelled,
+    /// Tables are left out.
+    Incomplete,
+    /// A job or schedule is paused.
+    Paused,
+}
+
+impl Cause {
+    pub const ALL: [Cause; 10] = [
+        Cause::Damaged,
+        Cause::Unwritable,
+        Cause::Stalled,
+        Cause::Failing,
+        Cause::Overdue,
+        Cause::Unprotected,
+        Cause::Unreadable,
+        Cause::Cancelled,
+        Cause::Incomplete,
+        Cause::Paused,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::Damaged => "DAMAGED",
+            Cause::Unwritable => "UNWRITABLE",
+            Cause::Stalled => "STALLED",
+            Cause::Failing => "FAILING",
+            Cause::Overdue => "OVERDUE",
+            Cause::Unprotected => "UNPROTECTED",
+            Cause::Unreadable => "UNREADABLE",
+            Cause::Cancelled => "CANCELLED",
+            Cause::Incomplete => "INCOMPLETE",
+            Cause::Paused => "PAUSED",
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Gathers the inputs of the health model for every database, and caches what it reads from repositories.
+
+use super::coverage::{self, Candidate, Health, Newest, Observed};
+use super::newest::find_newest_of;
+use crate::context::Context;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::verify::RepositoryHealth;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_stdx::time::now_ms;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// How long a lookup is reused, unless a backup or verification finishes. Another cluster may drop a snapshot meanwhile.
+const MAX_AGE: Duration = Duration::from_secs(60);
+/// The same for a lookup that failed.
+const MAX_FAILURE_AGE: Duration = Duration::from_secs(10);
+
+/// Reports the health of every database. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Monitor {
+    lookups: Arc<Mutex<BTreeMap<DbId, Lookup>>>,
+    /// Held while repositories are read, so that frequent callers do not pile up requests.
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Debug)]
+struct Lookup {
+    at: Instant,
+    inputs: Inputs,
+    newest: Option<Newest>,
+}
+
+/// The metadata whose change outdates a lookup: the recent backups, and the last verification of their repositories.
+type Inputs = Vec<(Candidate, Option<RepositoryHealth>)>;
+
+fn inputs(state: &State, database: &Database) -> Inputs {
+    let verified = |backup: Candidate| {
+        let health = state.repository_health.get(&backup.repository).copied();
+        (backup, health)
+    };
+    coverage::candidates(state, database).into_iter().map(verified).collect()
+}
+
+impl Monitor {
+    /// Looks up each database's newest backup in its repository now.
+    pub async fn fresh(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
+        self.look_up(context, state, state.databases.values().collect()).await;
+        self.known(context, state)
+    }
+
+    /// Like [`Monitor::fresh`], but reuses recent lookups. For callers that poll.
+    pub async fn current(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
+        let _reading = self.reading.lock().await;
+        self.look_up_outdated(context, state).await;
+        self.known(context, state)
+    }
+
+    /// Like [`Monitor::current`], but answers after `limit` with what is known. The lookups continue in the background.
+    pub async fn current_within(&self, context: &Context, state: &State, limit: Duration) -> BTreeMap<DbId, Health> {
+        let reading = async {
+            let reading = Arc::clone(&self.reading).lock_owned().await;
+            let (monitor, context, state) = (self.clone(), context.clone(), state.clone());
+            tokio::spawn(async move {
+                monitor.look_up_outdated(&context, &state).await;
+                drop(reading);
+            })
+            .await
+        };
+        if !matches!(tokio::time::timeout(limit, reading).await, Ok(Ok(()))) {
+            tracing::debug!("reporting backup health without waiting for the repositories");
+        }
+        self.known(context, state)
+    }
+
+    fn lookups(&self) -> MutexGuard<'_, BTreeMap<DbId, Lookup>> {
+        // Poisoning is harmless: entries are replaced whole.
+        self.lookups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_recent(&self, state: &State, database: &Database) -> bool {
+        self.lookups().get(&database.id).is_some_and(|lookup| {
+            let failed = lookup.newest.as_ref().is_some_and(|newest| newest.listed.is_err());
+            lookup.at.elapsed() < if failed { MAX_FAILURE_AGE } else { MAX_AGE }
+                && lookup.inputs == inputs(state, database)
+        })
+    }
+
+    async fn look_up_outdated(&self, context: &Context, state: &State) {
+        let outdated = state.databases.values().filter(|database| !self.is_recent(state, database)).collect();
+        self.look_up(context, state, outdated).await;
+    }
+
+    async fn look_up(&self, context: &Context, state: &State, databases: Vec<&Database>) {
+        let at = Instant::now();
+        let mut found = find_newest_of(context, state, &databases).await;
+        let mut lookups = self.lookups();
+        lookups.retain(|db, lookup| state.databases.contains_key(db) || lookup.at > at);
+        for database in databases {
+            if lookups.get(&database.id).is_none_or(|other| other.at <= at) {
+                lookups.insert(
+                    database.id,
+                    Lookup { at, inputs: inputs(state, database), newest: found.remove(&database.id) },
+                );
+            }
+        }
+    }
+
+    fn known(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
+        let fault = |id: &RepositoryId| Some((*id, context.backends.repository_fault(*id)?.message));
+        let faults: BTreeMap<RepositoryId, String> = state.repositories.keys().filter_map(fault).collect();
+        let assess = |database: &Database| {
+            let newest = self.lookups().get(&database.id).map(|lookup| lookup.newest.clone()).unwrap_or_else(|| {
+                let backup = coverage::candidates(state, database).into_iter().next()?;
+                Some(Newest { backup, listed: Err("It has not answered yet".to_owned()) })
+            });
+            (database.id, coverage::assess(state, database, Observed { newest, faults: &faults, now_ms: now_ms() }))
+        };
+        state.databases.values().map(assess).collect()
+    }
+}

@@ -1,0 +1,104 @@
+//! Stalls, pauses and resumes jobs, and cancels a scheduled backup in favour of another job.
+
+use crate::catalog::job::{BackupState, JobError, RestoreState};
+use crate::catalog::job_condition::{ConditionChange, JobCondition, Pause, Stall};
+use crate::catalog::schedule::Failure;
+use crate::command::Outcome;
+use crate::error::{Error, ErrorKind, Result};
+use crate::jobs::JobRef;
+use crate::limits;
+use crate::state::State;
+use coffer_proto::ids::JobId;
+
+pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> Result<Outcome> {
+    let job = state.job(id).filter(|job| job.is_active());
+    let job = job.ok_or_else(|| Error::conflict(format!("Job {id} has ended; see SHOW BACKUP or SHOW RESTORE")))?;
+    let mut condition = state.job_conditions.get(&id).cloned().unwrap_or_default();
+    match change {
+        // A report that was on its way when the job was paused.
+        ConditionChange::Stall(_) if condition.pause.is_some() && job.is_transferring() => {}
+        ConditionChange::Stall(stall) => {
+            let message = stall.error.message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect();
+            let error = JobError { kind: stall.error.kind.clone(), message };
+            let since_ms = condition.stall.map_or(stall.since_ms, |known| known.since_ms);
+            condition.stall = Some(Stall { since_ms, error });
+        }
+        ConditionChange::Progress => condition.stall = None,
+        ConditionChange::Pause(pause) => {
+            check_pausable(job)?;
+            let extended = |known| Pause { since_ms: pause.since_ms, until_ms: pause.until_ms, ..known };
+            condition.pause = Some(condition.pause.map_or(*pause, extended));
+            condition.stall = None;
+        }
+        ConditionChange::Resume => condition.pause = None,
+        ConditionChange::Expire { until_ms } => drop(condition.pause.take_if(|pause| pause.until_ms == *until_ms)),
+    }
+    if condition == JobCondition::default() {
+        state.job_conditions.remove(&id);
+    } else {
+        state.job_conditions.insert(id, condition);
+    }
+    Ok(Outcome::Done)
+}
+
+/// The steps after the transfer are short, and a restore blocks loads during them.
+fn check_pausable(job: JobRef<'_>) -> Result<()> {
+    let is_early = match job {
+        JobRef::Backup(job) => job.state.step() < BackupState::SaveMeta { manifests: Vec::new() }.step(),
+        JobRef::Restore(job) => job.state.step() < RestoreState::Commit.step(),
+        JobRef::Verify(_) => false,
+    };
+    if is_early {
+        return Ok(());
+    }
+    Err(Error::conflict(format!(
+        "Cannot pause job {}: it has finished its transfer and is in state {}; wait for it or cancel it",
+        job.id(),
+        job.state_name()
+    )))
+}
+
+/// Keeps a paused job in its transfer state. The error is transient, because the job's driver may not have seen the pause.
+pub(super) fn check_may_advance(state: &State, id: JobId) -> Result<()> {
+    match state.pause(id).and(state.job(id)).is_some_and(JobRef::is_transferring) {
+        true => Err(Error::unavailable(format!("job {id} is paused"))),
+        false => Ok(()),
+    }
+}
+
+/// Call after a job changed state. A step is progress, and an ended job is not paused.
+pub(super) fn after_step(state: &mut State, id: JobId) {
+    match state.pause(id).copied().filter(|_| state.job(id).is_some_and(JobRef::is_active)) {
+        Some(pause) => state.job_conditions.insert(id, JobCondition { pause: Some(pause), ..JobCondition::default() }),
+        None => state.job_conditions.remove(&id),
+    };
+}
+
+/// Cancels a scheduled backup in favour of the job `successor`, and queues its run again unless its schedule is paused.
+/// Only a stall counts as an error of the schedule.
+pub(super) fn give_way(state: &mut State, id: JobId, successor: JobId, now_ms: u64) {
+    let stall = state.stall(id).cloned();
+    let Some(job) = state.backups.get_mut(&id) else { return };
+    let mut sequel = "its schedule is paused or dropped";
+    if let Some(schedule) = job.schedule.as_ref().and_then(|run| state.schedules.get_mut(&run.id))
+        && let Some(target) = schedule.targets.values_mut().find(|target| target.job == Some(id))
+    {
+        if let Some(stall) = &stall {
+            let text = format!("backup job {id} stalled and gave way to job {successor}: {}", stall.error.message);
+            target.error = Some(Failure::new(&text, now_ms));
+        }
+        if !schedule.paused {
+            schedule.revision += 1;
+            target.ticket.get_or_insert(schedule.revision);
+            sequel = "the run repeats afterwards";
+        }
+    }
+    let cause = stall.as_ref().map(|stall| format!(". It was stalled: {}", stall.error.message)).unwrap_or_default();
+    let message = format!("the scheduled backup gave way to job {successor}; {sequel}{cause}");
+    job.error = Some(JobError { kind: ErrorKind::Cancelled.name().to_owned(), message });
+    (job.state, job.times.finished) = (BackupState::Cancelled, now_ms);
+    state.job_conditions.insert(id, JobCondition { stall, pause: None, yielded: true });
+}
+
+#[cfg(test)]
+mod tests;
