@@ -7,15 +7,16 @@
 //!
 //! Requests carry an even share for processes that have not been told theirs. A ping or Hello overrides it.
 //!
-//! Each change of a share gets a higher version: the leader's term, then a counter. Processes keep the highest. A
+//! Each change of a share gets a higher version: the leader's term, then a counter that follows the clock. Processes keep the highest. A
 //! follower sends version 0, which never overrides a leader.
 
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_proto::v1::RateLimit;
+use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The low bits of a version hold the counter; the higher bits hold the term.
+/// A version is the term shifted by this many bits, plus the counter.
 const COUNT_BITS: u32 = 32;
 
 /// An idle process's share of a rate limit is the even share divided by this number.
@@ -81,7 +82,8 @@ impl Announced {
         let version = match self.term {
             None => 0,
             Some(term) => {
-                self.count += 1;
+                // A restarted leader can resume its term, so the counter must not start from zero.
+                self.count = (self.count + 1).max(now_ms());
                 (term << COUNT_BITS) + self.count
             }
         };
