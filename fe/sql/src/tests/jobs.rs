@@ -29,12 +29,12 @@ fn restore(label: &str, objects: Objects, pairs: &[(&str, &str)]) -> Statement {
 #[test]
 fn a_pause_has_a_default_length_and_a_limit() {
     let length = |sql: &str| match crate::parse(sql) {
-        Ok(Statement::Backup(BackupStatement::ControlJob(control))) => Ok(control.pause_s),
-        other => Err(other),
+        Ok(Statement::Backup(BackupStatement::ControlJob(control))) => control.pause_s,
+        other => panic!("{other:?}"),
     };
-    assert_eq!(length("PAUSE BACKUP"), Ok(Some(3_600)));
-    assert_eq!(length("pause restore from d where label = 'x' for 90 minutes"), Ok(Some(5_400)));
-    assert_eq!(length("RESUME BACKUP FROM d"), Ok(None));
+    assert_eq!(length("PAUSE BACKUP"), Some(3_600));
+    assert_eq!(length("pause restore from d where label = 'x' for 90 minutes"), Some(5_400));
+    assert_eq!(length("RESUME BACKUP FROM d"), None);
     for rest in ["0 SECOND", "25 HOUR", "18446744073709551615 DAY", "1 WEEK", "-1 HOUR", "1"] {
         assert!(crate::parse(&format!("PAUSE BACKUP FROM d FOR {rest}")).is_err(), "{rest}");
     }
