@@ -3,7 +3,7 @@
 use super::rotation;
 use super::timing::next_slot;
 use coffer_fe_meta::catalog::job_condition::Activity;
-use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::catalog::schedule::{Schedule, Target};
 use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -82,7 +82,7 @@ impl Planner {
                 continue;
             }
             for (database, target) in &schedule.targets {
-                if let Some(ticket) = target.ticket {
+                if let Some(ticket) = target.ticket.filter(|_| !awaits_cleanup(state, target)) {
                     queued.push((target.job, task(Step::Start { database: database.clone(), ticket })));
                 }
             }
@@ -158,6 +158,13 @@ impl Planner {
         });
         runs
     }
+}
+
+/// Whether the last job stalled, gave way, and has not yet been removed from its repository. A new one would stall too,
+/// and such jobs would pile up for as long as the outage lasts.
+fn awaits_cleanup(state: &State, target: &Target) -> bool {
+    let job = target.job.filter(|job| state.stall(*job).is_some()).and_then(|job| state.job(job));
+    job.is_some_and(JobRef::is_cleaning_repository)
 }
 
 /// The active jobs of one schedule.

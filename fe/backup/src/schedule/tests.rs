@@ -145,6 +145,29 @@ fn stalled_jobs_free_their_slots_and_give_way_to_another_repository() {
 }
 
 #[test]
+fn a_stalled_run_that_gave_way_repeats_only_after_its_cleanup() {
+    use coffer_fe_meta::catalog::job_condition::{ConditionChange, Stall};
+    let mut state = cluster(1);
+    lead(&mut state, HOUR);
+    let job = state.active_jobs().next().unwrap().id();
+    let error = JobError { kind: "UNAVAILABLE".to_owned(), message: "safe mode".to_owned() };
+    let manual = serde_json::json!({
+        "db": 0, "repository": record(&state).spec.repository,
+        "label": "manual", "objects": [], "timestamp": "", "timeout_s": 600, "pack_prefix": "cd", "now_ms": HOUR,
+    });
+    for command in [
+        Command::JobCondition { job, change: ConditionChange::Stall(Stall { since_ms: 1, error }) },
+        Command::CreateBackup(serde_json::from_value(manual).unwrap()),
+    ] {
+        apply(&mut state, &command).into_result().unwrap();
+    }
+    end_jobs(&mut state);
+    assert_eq!(lead(&mut state, HOUR), 0);
+    apply(&mut state, &Command::JobCleaned { job }).into_result().unwrap();
+    assert_eq!(lead(&mut state, HOUR), 1);
+}
+
+#[test]
 fn cron_slots_follow_the_zone_through_daylight_saving_changes() {
     // Berlin's clocks change at 01:00 UTC after both start times. `slots` are the run times in minutes after the start.
     let (spring, autumn) = ("2024-03-30T23:59", "2024-10-26T23:59");
