@@ -92,6 +92,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
     let state = context.meta.view(Catalog::clone);
     let health = context.jobs.monitor().current_within(&context.backup(), &state, HEALTH_TIMEOUT).await;
     metrics.set_backup_health(state.databases.values().filter_map(|db| Some((db.name.as_str(), health.get(&db.id)?))));
+    metrics.observe_upkeep(&context.loads.balancer().status(), &state.notifications);
     match metrics.render(&scrape_sample(context, &state)) {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

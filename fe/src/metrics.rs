@@ -4,12 +4,15 @@ pub use crate::compat::in_metrics::*;
 use coffer_fe_backup::LastJobs;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::Health;
+use coffer_fe_cluster::replica::balance;
+use coffer_fe_meta::catalog::notification::Notifications;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::jobs::JobKind;
 use coffer_fe_raft::Figures;
 use prometheus::{
-    Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+    Encoder, GaugeVec, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    TextEncoder,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,6 +40,30 @@ pub struct Metrics {
     backup_health: IntGaugeVec,
     verification_age: IntGaugeVec,
     damaged_snapshots: IntGaugeVec,
+    upkeep: Upkeep,
+}
+
+/// The metrics of balancing and notifications.
+#[derive(Debug, Clone)]
+struct Upkeep {
+    deviation: GaugeVec,
+    moved: IntGaugeVec,
+    events: IntGaugeVec,
+}
+
+impl Upkeep {
+    fn register(registry: &Registry) -> prometheus::Result<Upkeep> {
+        let help = "On the leader, the largest distance of a backend from its fair share of replicas or bytes.";
+        let deviation = GaugeVec::new(Opts::new("coffer_fe_balance_deviation_ratio", help), &["measure"])?;
+        let help = "Replicas and bytes that this frontend has moved to balance backends since it started.";
+        let moved = IntGaugeVec::new(Opts::new("coffer_fe_balance_moved", help), &["measure"])?;
+        let help = "Events of all notifications that are pending, delivered, or dropped from a full outbox.";
+        let events = IntGaugeVec::new(Opts::new("coffer_fe_notification_events", help), &["state"])?;
+        registry.register(Box::new(deviation.clone()))?;
+        registry.register(Box::new(moved.clone()))?;
+        registry.register(Box::new(events.clone()))?;
+        Ok(Upkeep { deviation, moved, events })
+    }
 }
 
 /// Values sampled at scrape time.
@@ -67,8 +94,10 @@ impl Metrics {
 
     fn build() -> prometheus::Result<Metrics> {
         let opts = |name: &str, help: &str| Opts::new(format!("coffer_fe_{name}"), help);
+        let registry = Registry::new();
         let metrics = Metrics {
-            registry: Registry::new(),
+            upkeep: Upkeep::register(&registry)?,
+            registry,
             connections: IntGauge::with_opts(opts("mysql_connections", "MySQL connections open now."))?,
             statements: IntCounterVec::new(opts("statements_total", "Statements by outcome."), &["outcome"])?,
             statement_seconds: Histogram::with_opts(HistogramOpts::from(opts(
@@ -155,6 +184,18 @@ impl Metrics {
                 self.backup_health.with_label_values(&labels).set(i64::from(causes.contains(&cause)));
             }
         }
+    }
+
+    pub(crate) fn observe_upkeep(&self, balance: &balance::Status, notifications: &Notifications) {
+        let Upkeep { deviation, moved, events } = &self.upkeep;
+        deviation.with_label_values(&["replicas"]).set(balance.replica_deviation);
+        deviation.with_label_values(&["bytes"]).set(balance.byte_deviation);
+        moved.with_label_values(&["replicas"]).set(balance.moved_replicas.cast_signed());
+        moved.with_label_values(&["bytes"]).set(balance.moved_bytes.cast_signed());
+        let hooks = || notifications.hooks.values();
+        events.with_label_values(&["pending"]).set(hooks().map(|hook| hook.outbox.len() as i64).sum());
+        events.with_label_values(&["delivered"]).set(hooks().map(|hook| hook.delivered.cast_signed()).sum());
+        events.with_label_values(&["dropped"]).set(hooks().map(|hook| hook.dropped.cast_signed()).sum());
     }
 
     /// Renders the metrics in the Prometheus text format.

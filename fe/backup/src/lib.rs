@@ -6,13 +6,14 @@
 //! tasks run, and every task is idempotent. A proposal names the state it was made in, so a stale one is rejected.
 //!
 //! Modules, bottom to top: `job` | `context`, `backup`, `restore` | `repository` | `submit` | `global` | `schedule` |
-//! `verify`, `status` | `scheduler`.
+//! `verify`, `status` | `scheduler`, `notification`.
 
 pub mod backup;
 mod compat;
 mod context;
 pub mod global;
 pub mod job;
+pub mod notification;
 pub mod repository;
 pub mod restore;
 #[cfg(test)]
@@ -53,6 +54,7 @@ pub struct Jobs {
 pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
     let context = jobs.context(meta, backends, config);
+    shutdown.spawn(notification::run(context.clone(), jobs.monitor.clone(), shutdown.clone()));
     shutdown.spawn(scheduler::driver::supervise(context, jobs.board.clone(), shutdown.clone()));
     jobs
 }

@@ -103,6 +103,15 @@ pub struct Config {
     /// Seconds after which the replicas of an unreachable backend are recreated on other backends, given healthy copies
     /// and space; 0 means never. If the backend returns, its surplus replicas are removed. Default 1800.
     pub tablet_repair_delay_factor_second: Live,
+    /// Whether to stop moving replicas to even out the backends. Default false.
+    pub disable_balance: Flag,
+    /// The average rate at which balancing copies to or from one backend, MiB per second. Default 50.
+    pub balance_mib_s: Live,
+    /// Balancing fills no backend's disks beyond this percentage. Default 85.
+    pub storage_high_watermark_usage_percent: Live,
+
+    /// The hosts that notifications may call, each as `host` or `host:port`. Empty (the default) allows none.
+    pub notification_hosts: Vec<String>,
 
     /// Print databases in BackupObjs as `default_cluster:db`, as old scripts expect. Default false.
     pub show_default_cluster: bool,
@@ -157,6 +166,10 @@ impl Default for Config {
             dynamic_partition_check_interval_seconds: Live::new(600),
             max_dynamic_partition_num: Live::new(20_000),
             tablet_repair_delay_factor_second: Live::new(1_800),
+            disable_balance: Flag::new(false),
+            balance_mib_s: Live::new(50),
+            storage_high_watermark_usage_percent: Live::new(85),
+            notification_hosts: Vec::new(),
             show_default_cluster: false,
             repository_check_s: 60,
             job_hold_dir: PathBuf::new(),
@@ -172,9 +185,11 @@ impl Options for Config {
     fn live(&self) -> Vec<(&'static str, Slot<'_>)> {
         let looks = &self.dynamic_partition_check_interval_seconds;
         vec![
+            ("balance_mib_s", Slot::Number(&self.balance_mib_s)),
             ("catalog_trash_expire_second", Slot::Number(&self.catalog_trash_expire_second)),
             ("default_buckets", Slot::Number(&self.default_buckets)),
             ("default_replication_num", Slot::Number(&self.default_replication_num)),
+            ("disable_balance", Slot::Flag(&self.disable_balance)),
             ("dynamic_partition_check_interval_seconds", Slot::Number(looks)),
             ("dynamic_partition_enable", Slot::Flag(&self.dynamic_partition_enable)),
             ("job_timeout_s", Slot::Number(&self.job_timeout_s)),
@@ -185,6 +200,7 @@ impl Options for Config {
             ("max_dynamic_partition_num", Slot::Number(&self.max_dynamic_partition_num)),
             ("publish_timeout_ms", Slot::Number(&self.publish_timeout_ms)),
             ("repository_lease_s", Slot::Number(&self.repository_lease_s)),
+            ("storage_high_watermark_usage_percent", Slot::Number(&self.storage_high_watermark_usage_percent)),
             (
                 "stream_load_default_precommit_timeout_second",
                 Slot::Number(&self.stream_load_default_precommit_timeout_second),
@@ -266,7 +282,25 @@ impl Config {
         if self.query_memory_mb < 16 {
             return wrong("query_memory_mb", "must be at least 16");
         }
+        if self.balance_mib_s.get() == 0 {
+            return wrong("balance_mib_s", "must be at least 1; set disable_balance to stop balancing");
+        }
+        if !(1..=100).contains(&self.storage_high_watermark_usage_percent.get()) {
+            return wrong("storage_high_watermark_usage_percent", "must be 1 to 100");
+        }
+        if !self.notification_hosts.iter().all(|entry| host_and_port(entry).is_some()) {
+            return wrong(
+                "notification_hosts",
+                "each entry must be host or host:port, without scheme, path or wildcard",
+            );
+        }
         self.log.check()
+    }
+
+    /// Whether `notification_hosts` lists this host, without a port or with this one.
+    pub fn allows_notification_to(&self, host: &str, port: u16) -> bool {
+        let mut entries = self.notification_hosts.iter().filter_map(|entry| host_and_port(entry));
+        entries.any(|(listed, only)| listed.eq_ignore_ascii_case(host) && only.is_none_or(|only| only == port))
     }
 
     /// Refuse a backup or restore of more tablets than `max_backup_tablets_per_job`.
@@ -309,6 +343,19 @@ impl Config {
     }
 }
 
+/// Parses `host` or `host:port`. An IPv6 address must be in brackets, which the result keeps.
+fn host_and_port(entry: &str) -> Option<(&str, Option<u16>)> {
+    let (host, port) = match entry.rsplit_once(':').filter(|_| !entry.ends_with(']')) {
+        Some((host, port)) => (host, Some(port.parse().ok()?)),
+        None => (entry, None),
+    };
+    let is_valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
+    };
+    is_valid.then_some((host, port))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -318,7 +365,11 @@ mod tests {
     fn the_defaults_are_valid_and_every_wrong_value_is_named() {
         assert_eq!(Config::default().check(), Ok(()));
         type Spoil = fn(&mut Config);
-        let cases: [(&str, Spoil); 12] = [
+        let cases: [(&str, Spoil); 16] = [
+            ("balance_mib_s", |c| c.balance_mib_s = Live::new(0)),
+            ("storage_high_watermark_usage_percent", |c| c.storage_high_watermark_usage_percent = Live::new(101)),
+            ("notification_hosts", |c| c.notification_hosts = vec!["https://hooks.example".to_owned()]),
+            ("notification_hosts", |c| c.notification_hosts = vec!["*.example".to_owned()]),
             ("grpc_advertise", |c| c.grpc_advertise = "h".to_owned()),
             ("helper", |c| c.helper = ":1".to_owned()),
             ("host", |c| c.host = "h:1".to_owned()),

@@ -1,12 +1,13 @@
 //! Background management of the metadata key: creates one for a new cluster, loads one that was copied here, and on the
-//! leader encrypts secrets that an older version stored in plain text.
+//! leader encrypts secrets that an older version stored in plain text, and re-encrypts those of notifications after a key
+//! rotation.
 //!
 //! Nothing waits for this. After a crash, the remaining plain properties are encrypted at the next start. The plain
 //! text stays in the log until the next snapshot.
 
 use crate::backends::Backends;
 use crate::keyring::{Keyring, is_plain_secret};
-use coffer_fe_meta::command::{AlteredRepository, Command};
+use coffer_fe_meta::command::{AlteredRepository, Command, NotificationChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::{FIRST_NODE, Meta, NodeId};
@@ -32,7 +33,11 @@ fn makes_a_key(node: NodeId, frontends: usize) -> bool {
 
 /// Whether any secret is encrypted with a key that this frontend lacks.
 fn lacks_a_key(meta: &Meta, keyring: &Keyring) -> bool {
-    meta.view(|state| state.repositories.values().any(|one| keyring.lacks_key_of(&one.properties)))
+    meta.view(|state| {
+        let of_repositories = state.repositories.values().map(|one| &one.properties);
+        let mut sealed = of_repositories.chain(state.notifications.hooks.values().map(|hook| &hook.secrets));
+        sealed.any(|properties| keyring.lacks_key_of(properties))
+    })
 }
 
 /// Loads a key that was copied here and encrypts plain-text secrets, until shutdown.
@@ -97,6 +102,17 @@ async fn seal_plain_secrets(meta: &Meta, keyring: &Keyring) -> Result<()> {
         meta.propose(Command::AlterRepository(AlteredRepository { properties, ..change })).await?;
         tracing::info!(%repository, "encrypted the secrets that an older version stored in plain text");
     }
+    reseal_notifications(meta, keyring).await
+}
+
+/// Encrypts the secrets of notifications with the newest key, since no statement sets them again.
+async fn reseal_notifications(meta: &Meta, keyring: &Keyring) -> Result<()> {
+    let hooks = meta.view(|state| state.notifications.hooks.clone());
+    for hook in hooks.values().filter(|hook| keyring.has_older_key(&hook.secrets)) {
+        let secrets = keyring.seal(&keyring.open(&hook.secrets)?)?;
+        meta.propose(Command::Notification(NotificationChange::Reseal { id: hook.id.clone(), secrets })).await?;
+        tracing::info!(notification = hook.name, "encrypted the secrets of a notification with the new metadata key");
+    }
     Ok(())
 }
 
@@ -151,6 +167,23 @@ mod tests {
         std::fs::copy(kept, other).unwrap();
         check_keys(&meta, &lost).await.unwrap();
         assert!(lost.is_ready(), "a key that is copied is read");
+    }
+
+    #[tokio::test]
+    async fn notifications_follow_a_key_rotation() {
+        let (meta, dir) = (Meta::in_memory(), tempfile::tempdir().unwrap());
+        meta.propose(Command::UseRules { rules: coffer_fe_meta::feature_version::KNOWN }).await.unwrap();
+        let [old, new] = ["old.key", "new.key"].map(|name| Keyring::at(dir.path().join(name)));
+        old.create().and_then(|()| new.create()).unwrap();
+        let plain = BTreeMap::from([("secret".to_owned(), "hunter2".to_owned())]);
+        let (id, secrets, events) = (String::new(), old.seal(&plain).unwrap(), Default::default());
+        let create =
+            NotificationChange::Create { name: id.clone(), origin: id.clone(), id, secrets, events, now_ms: 1 };
+        meta.propose(Command::Notification(create)).await.unwrap();
+        assert!(lacks_a_key(&meta, &new));
+        let both = Keyring::at(dir.path().join("new.key")).or_at(dir.path().join("old.key"));
+        check_keys(&meta, &both).await.unwrap();
+        assert_eq!(meta.view(|state| new.open(&state.notifications.find("").unwrap().secrets)), Ok(plain));
     }
 
     #[test]

@@ -159,6 +159,13 @@ impl Keyring {
         sealed.into_iter().any(|id| !keys.iter().any(|key| key.id == id))
     }
 
+    /// Whether any property is encrypted with a key other than the one that now encrypts.
+    pub(crate) fn has_older_key(&self, properties: &BTreeMap<String, String>) -> bool {
+        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let mut sealed = properties.values().filter_map(|value| id_of(value));
+        keys.first().is_some_and(|newest| sealed.any(|id| id != newest.id))
+    }
+
     fn sealed(&self, name: &str, value: &str) -> Result<String> {
         let key = self.keys.read().unwrap_or_else(PoisonError::into_inner).first().cloned();
         let key = key.ok_or_else(|| {

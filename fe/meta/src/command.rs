@@ -19,12 +19,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 mod account;
+mod notification;
 mod protection;
 mod recovery;
 mod standby;
 
 pub use crate::definition::{NewPartition, Placement};
 pub use account::AccountChange;
+pub use notification::NotificationChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 pub use recovery::{LedgerChange, RollForward, Settlement};
 
@@ -279,6 +281,7 @@ pub enum Command {
         job: JobId,
         change: ConditionChange,
     },
+    Notification(NotificationChange),
     /// A change made by ALTER TABLE, RECOVER, view DDL or the recycle bin.
     Define(Definition),
     /// Several proposals batched into one log entry. They are applied in order, each with its own outcome.
@@ -308,9 +311,12 @@ impl Command {
                     labels.iter().map(String::len).sum()
                 }
                 Command::Truncate { partitions, .. } => partitions.iter().map(|(_, placement)| placed(placement)).sum(),
-                Command::Drain(DrainChange::Swap { swaps, .. }) => 4 * PER_TABLET * swaps.len(),
+                Command::Drain(DrainChange::Swap { swaps, .. } | DrainChange::Balance { swaps, .. }) => {
+                    4 * PER_TABLET * swaps.len()
+                }
                 Command::CommitTransaction { tablets, partitions, .. }
                 | Command::PrecommitTransaction { tablets, partitions, .. } => 16 * (tablets.len() + partitions.len()),
+                Command::Notification(NotificationChange::Health { databases, .. }) => 4 * SMALL * databases.len(),
                 // These carry whole job plans, so they are never batched.
                 Command::CreateRestore(_) | Command::AdvanceBackup { .. } => crate::limits::GROUP_BYTES,
                 _ => 0,
@@ -383,6 +389,9 @@ pub enum DrainChange {
     },
     /// Drops a decommissioning backend. Refused (Conflict) while anything still refers to it.
     Remove { backend: BackendId },
+    /// Like `Swap`, but between two backends that stay, to even out their load. Also skips the swaps that
+    /// [`State::may_balance`](crate::state::State::may_balance) does not allow.
+    Balance { swaps: Vec<ReplicaSwap>, together: bool },
 }
 
 /// The replacement of a replica by a complete copy on another backend.

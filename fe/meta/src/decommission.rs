@@ -1,8 +1,10 @@
-//! Finds the remaining references to a backend that is being decommissioned or replaced. No I/O.
+//! Finds the remaining references to a backend that is being decommissioned or replaced, and decides which replicas
+//! may move to balance backends. No I/O.
 
 use crate::catalog::job::{BackupJob, BackupState, RestoreJob};
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::{Partition, Table, Tablet};
+use crate::command::ReplicaSwap;
 pub use crate::compat::in_decommission::*;
 use crate::jobs::{JobRef, RunningJob};
 use crate::state::State;
@@ -69,6 +71,20 @@ impl State {
         });
         let dropped = self.bin.values().flat_map(|entry| of_dropped(&entry.what));
         live.chain(dropped)
+    }
+
+    /// Whether some backend has not been reconciled with the last metadata recovery.
+    pub fn is_recovering(&self) -> bool {
+        self.recovery.waiting.iter().any(|backend| self.backends.contains_key(backend))
+    }
+
+    /// Whether a replica may move just to balance backends: it belongs to a live table whose database has no running
+    /// job, and no metadata recovery is in progress.
+    pub fn may_balance(&self, swap: &ReplicaSwap) -> bool {
+        let has_partition = |table: &Table| table.partitions.contains_key(&swap.partition);
+        let database = self.databases.values().find(|db| db.tables.get(&swap.table).is_some_and(has_partition));
+        let is_idle = database.is_some_and(|database| self.running_job(database.id).is_none());
+        is_idle && !swap.lost && !swap.adds() && !self.is_recovering()
     }
 
     pub fn leftovers(&self, backend: BackendId) -> Leftovers {

@@ -105,6 +105,10 @@ pub fn table_exists(name: &str) -> Error {
     Error::already_exists(format!("Table '{name}' already exists")).numbered(number::TABLE_EXISTS)
 }
 
+pub fn unknown_notification(name: &str) -> Error {
+    Error::not_found(format!("Notification '{name}' does not exist; SHOW NOTIFICATIONS lists them"))
+}
+
 pub fn unknown_repository(name: &str) -> Error {
     Error::not_found(format!("Repository {name} does not exist"))
 }

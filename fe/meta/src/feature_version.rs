@@ -7,7 +7,7 @@
 
 use crate::catalog::schedule::VERIFY_EVERY;
 use crate::catalog::{database, partition_retention, rate};
-use crate::command::{Command, NewRestore, ScheduleChange};
+use crate::command::{Command, DrainChange, NewRestore, ScheduleChange};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -53,6 +53,7 @@ fn required_version(state: &State, command: &Command) -> u32 {
         Command::JobCondition { .. } => UNATTENDED,
         Command::CreateRepository(new) if rate::has_hours(&new.properties) => UNATTENDED,
         Command::AlterRepository(change) if rate::has_hours(&change.properties) => UNATTENDED,
+        Command::Drain(DrainChange::Balance { .. }) | Command::Notification(_) => UNATTENDED,
         Command::Settle(_) => RECOVERY,
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
         Command::SetProperties { properties, .. } if partition_retention::limit(properties).is_some() => ADOPTION,

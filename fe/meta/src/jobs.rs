@@ -239,6 +239,7 @@ impl State {
             repositories: _,
             schedules: _,
             ledgers: _,
+            notifications: _,
             recovery: _,
             users: _,
             roles: _,

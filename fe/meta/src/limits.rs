@@ -30,6 +30,11 @@ pub const KEEP_REQUESTS_MS: u64 = 10 * 60 * 1_000;
 pub const MAX_BROKERS: usize = 1_000;
 pub const MAX_REPOSITORIES: usize = 1_000;
 pub const MAX_SCHEDULES: usize = 256;
+pub const MAX_NOTIFICATIONS: usize = 32;
+/// Undelivered events that one notification keeps.
+pub const MAX_OUTBOX_EVENTS: usize = 1_000;
+/// Characters in the description of an event.
+pub const MAX_EVENT_CHARS: usize = 1_000;
 pub const MAX_LEDGER_SNAPSHOTS: usize = 100_000;
 /// Maximum labels that one log entry adds to or removes from the list of snapshots that a schedule owns.
 pub const MAX_LEDGER_CHANGE: usize = 5_000;

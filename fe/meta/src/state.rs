@@ -8,6 +8,7 @@ use crate::catalog::job::{BackupJob, RestoreJob};
 use crate::catalog::job_condition::JobCondition;
 use crate::catalog::ledger::Ledger;
 use crate::catalog::map::Map;
+use crate::catalog::notification::Notifications;
 use crate::catalog::recovery::Recovery;
 use crate::catalog::recycle_bin::BinEntry;
 use crate::catalog::schedule::Schedule;
@@ -49,6 +50,9 @@ pub struct State {
     /// The snapshots that each schedule owns, by schedule id. Empty before feature version 10.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub ledgers: Map<String, Ledger>,
+    /// Webhooks and their undelivered events. Empty before feature version 11.
+    #[serde(default, skip_serializing_if = "Notifications::is_empty")]
+    pub notifications: Notifications,
     /// The latest metadata recovery.
     #[serde(default, skip_serializing_if = "Recovery::is_none")]
     pub recovery: Recovery,
@@ -97,6 +101,7 @@ impl Default for State {
             repositories: BTreeMap::new(),
             schedules: Map::new(),
             ledgers: Map::new(),
+            notifications: Notifications::default(),
             recovery: Recovery::default(),
             users: BTreeMap::new(),
             roles: BTreeMap::new(),

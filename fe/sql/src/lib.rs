@@ -27,6 +27,7 @@ mod insert;
 mod known;
 pub mod mask;
 pub mod names;
+mod notification;
 mod partition_by;
 mod query;
 mod recycle_bin;
@@ -60,7 +61,7 @@ pub fn parse(sql: &str) -> Result<Statement> {
         [] => return Err(Error::invalid("Query was empty").numbered(number::EMPTY_QUERY)),
         [statement] => statement,
         [_, second, ..] => {
-            let near = cursor::excerpt(second);
+            let near = cursor::excerpt(&mask::masked(second));
             return Err(syntax(format!("You have an error in your SQL syntax near '{near}': expected one statement")));
         }
     };
@@ -133,6 +134,9 @@ fn starts_with(sql: &str, words: &[&str]) -> bool {
 fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if query::is_query(cursor) {
         return query::parse(cursor);
+    }
+    if notification::starts(cursor) {
+        return notification::parse(cursor);
     }
     if schedule::starts(cursor) {
         return schedule::parse(cursor);

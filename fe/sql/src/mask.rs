@@ -4,6 +4,8 @@
 //! masking: a string after anything that looks like a password or key name is masked, and nothing after an unclosed
 //! quote is trusted.
 
+mod webhook;
+
 use coffer_mysql::lex::{self, Comments, Kind};
 use coffer_stdx::secret::{MASK, is_secret_key, login_of_url};
 use std::ops::Range;
@@ -60,6 +62,21 @@ fn condensed(sql: &str, limit: usize) -> String {
 
 /// The byte ranges of the secrets, in order, excluding their quotes.
 pub fn secrets(sql: &str) -> Vec<Range<usize>> {
+    let mut found = named_secrets(sql);
+    found.extend(webhook::secrets(sql));
+    found.sort_by_key(|secret| secret.start);
+    found.dedup_by(|next, kept| {
+        let overlaps = next.start <= kept.end;
+        if overlaps {
+            kept.end = kept.end.max(next.end);
+        }
+        overlaps
+    });
+    found
+}
+
+/// The passwords, keys and URL credentials.
+fn named_secrets(sql: &str) -> Vec<Range<usize>> {
     if !may_hold_secrets(sql) {
         return Vec::new();
     }

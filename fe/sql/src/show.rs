@@ -7,7 +7,7 @@ use crate::ast::{
 use crate::cursor::Cursor;
 use crate::rows::{conditions, exactly, filter, optional_like};
 use crate::table::optional_partitions;
-use crate::{account, broker_load, known, schedule, show_empty};
+use crate::{account, broker_load, known, notification, schedule, show_empty};
 use coffer_fe_meta::error::{Error, Result};
 
 const BACKUP_WHERE: &str =
@@ -24,6 +24,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         Ok(Statement::Account(show))
     } else if let Some(show) = schedule::show(cursor)? {
         Ok(Statement::Schedule(show))
+    } else if let Some(show) = notification::show(cursor)? {
+        Ok(Statement::Notification(show))
     } else if let Some(show) = backup(cursor)? {
         Ok(Statement::Backup(show))
     } else if let Some(show) = broker_load::show(cursor)? {

@@ -5,8 +5,8 @@ use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
-    account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, privilege,
-    query, recycle_bin, repository, restore, schedule, settings, show, variables, verify, view,
+    account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, notification,
+    privilege, query, recycle_bin, repository, restore, schedule, settings, show, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::error::{Error, Result, database_denied};
@@ -29,6 +29,7 @@ pub async fn execute(context: &Context, session: &mut Session, statement: Statem
         Statement::Cluster(statement) => run_cluster(context, session, statement).await,
         Statement::Database(statement) => run_database(context, session, statement).await,
         Statement::Load(statement) => broker_load::run(context, session, statement).await,
+        Statement::Notification(statement) => notification::execute(context, statement).await,
         Statement::RecycleBin(statement) => run_recycle_bin(context, session, statement).await,
         Statement::Repository(statement) => run_repository(context, session, statement).await,
         Statement::Schedule(statement) => schedule::execute(context, session, statement).await,

@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 119] = files![
+pub(super) static FILES: [&str; 123] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -41,6 +41,7 @@ pub(super) static FILES: [&str; 119] = files![
     "cancel-verify",
     "create-backup-schedule",
     "create-database",
+    "create-notification",
     "create-repository",
     "create-role",
     "create-table",
@@ -51,6 +52,7 @@ pub(super) static FILES: [&str; 119] = files![
     "drop-backup-schedule",
     "drop-catalog-recycle-bin",
     "drop-database",
+    "drop-notification",
     "drop-repository",
     "drop-role",
     "drop-snapshot",
@@ -105,6 +107,7 @@ pub(super) static FILES: [&str; 119] = files![
     "show-grants",
     "show-index",
     "show-load",
+    "show-notifications",
     "show-partitions",
     "show-proc",
     "show-processlist",
@@ -123,6 +126,7 @@ pub(super) static FILES: [&str; 119] = files![
     "show-view",
     "show-warnings",
     "stream-load",
+    "test-notification",
     "truncate-table",
     "update",
     "use",

@@ -20,6 +20,7 @@ mod help_topics;
 pub mod insert;
 pub mod names;
 mod node_config;
+mod notification;
 pub(crate) mod partition_scheduler;
 pub mod privilege;
 pub mod processes;

@@ -62,7 +62,7 @@ fn need(statement: &Statement) -> Need<'_> {
         Statement::Load(statement) => need_of_load(statement),
         Statement::RecycleBin(statement) => need_of_recycle_bin(statement),
         Statement::Repository(statement) => need_of_repository(statement),
-        Statement::Schedule(_) => Need::Global(&[Admin]),
+        Statement::Notification(_) | Statement::Schedule(_) => Need::Global(&[Admin]),
         Statement::Session(statement) => need_of_session(statement),
         Statement::Table(statement) => need_of_table(statement),
         Statement::View(statement) => need_of_view(statement),

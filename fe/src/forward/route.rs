@@ -36,7 +36,7 @@ pub(super) fn of(statement: &Statement) -> Place {
         Statement::Load(LoadStatement::Show { .. }) => Place::Reader,
         Statement::RecycleBin(statement) => of_recycle_bin(statement),
         Statement::Repository(statement) => of_repository(statement),
-        Statement::Schedule(_) => Place::Leader,
+        Statement::Notification(_) | Statement::Schedule(_) => Place::Leader,
         Statement::Session(statement) => of_session(statement),
         Statement::Table(statement) => of_table(statement),
         Statement::View(statement) => of_view(statement),

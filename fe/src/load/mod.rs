@@ -40,6 +40,7 @@ pub use crate::compat::in_load::*;
 use crate::login::Login;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::replica::balance::Balancer;
 use coffer_fe_cluster::replica::{Replicas, decommission};
 use coffer_fe_meta::account::{Privilege, Who};
 use coffer_fe_meta::catalog::table::Table;
@@ -98,6 +99,7 @@ struct Shared {
     turn: AtomicUsize,
     /// Tracks replica moves, which delay new loads and change the backends on which loads are published.
     replicas: Replicas,
+    balancer: Balancer,
     /// Stream loads, for the audit log.
     ledger: Ledger,
     /// The transactions of the INSERT statements and Broker Load jobs that run here.
@@ -110,7 +112,7 @@ struct Shared {
     broker_slots: tokio::sync::Semaphore,
 }
 
-/// Starts the load publisher and the task that drains decommissioned and lost backends. Both stop at `shutdown`.
+/// Starts the load publisher and the tasks that drain and balance backends. All stop at `shutdown`.
 pub fn spawn(
     meta: Meta,
     backends: Backends,
@@ -122,10 +124,15 @@ pub fn spawn(
     let loads = Loads::new(meta, backends, config, login, audit, shutdown.clone());
     shutdown.spawn(publisher::run(loads.clone(), loads.shared.backends.events(), shutdown.clone()));
     shutdown.spawn(decommission::run(loads.shared.replicas.clone(), shutdown.clone()));
+    shutdown.spawn(loads.balancer().clone().run(loads.shared.replicas.clone(), shutdown.clone()));
     loads
 }
 
 impl Loads {
+    pub(crate) fn balancer(&self) -> &Balancer {
+        &self.shared.balancer
+    }
+
     fn new(
         meta: Meta,
         backends: Backends,
@@ -146,6 +153,7 @@ impl Loads {
             shutdown,
             turn,
             replicas,
+            balancer: Balancer::default(),
             ledger,
             inserts: Active::default(),
             unreported: Mutex::default(),

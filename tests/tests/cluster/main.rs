@@ -1,5 +1,6 @@
 //! End-to-end tests of replication, fail-over and crash recovery.
 
+mod balance;
 mod broker_load;
 mod crash_loop;
 mod decommission;
@@ -7,6 +8,7 @@ mod disks;
 mod frontends;
 mod lost_backends;
 mod metadata;
+mod notifications;
 mod orphaned_loads;
 mod power;
 mod repair;

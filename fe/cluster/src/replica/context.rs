@@ -5,7 +5,7 @@ use crate::backends::Backends;
 use crate::config::Config;
 use coffer_fe_raft::Meta;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Coordinates replica moves with loads. Clones share their state.
 #[derive(Clone)]
@@ -15,11 +15,13 @@ pub struct Replicas {
     pub(super) config: Arc<Config>,
     holds: Holds,
     moved: Arc<AtomicU64>,
+    /// Whether replicas are being moved off decommissioned or lost backends, or added to tablets that lack some.
+    pub(super) draining: Arc<AtomicBool>,
 }
 
 impl Replicas {
     pub fn new(meta: Meta, backends: Backends, config: Arc<Config>) -> Replicas {
-        Replicas { meta, backends, config, holds: Holds::default(), moved: Arc::default() }
+        Replicas { meta, backends, config, holds: Holds::default(), moved: Arc::default(), draining: Arc::default() }
     }
 
     /// The tables whose new loads must wait for a move.

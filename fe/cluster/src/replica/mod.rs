@@ -1,6 +1,7 @@
-//! Replica maintenance on the leader: [`repair`] replaces a damaged replica in place, and [`decommission`] moves replicas off
-//! decommissioned or lost backends.
+//! Replica maintenance on the leader: [`repair`] replaces a damaged replica in place, [`decommission`] moves replicas off
+//! decommissioned or lost backends, and [`balance`] evens out the others.
 
+pub mod balance;
 mod context;
 pub mod decommission;
 #[cfg(any(test, feature = "testing"))]

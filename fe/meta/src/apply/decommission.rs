@@ -1,4 +1,4 @@
-//! Moves replicas off decommissioned or lost backends.
+//! Moves replicas off decommissioned or lost backends, and between backends to balance them.
 //!
 //! A copy replaces a replica only if nothing was loaded since it was made: the copy has the partition's visible
 //! version, no commit is waiting to become visible, and the table has no open load, which would still write to the old
@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 pub(super) fn change(state: &mut State, change: &DrainChange) -> Result<Outcome> {
     match change {
         DrainChange::Decommission { backends, on } => decommission(state, backends, *on),
-        DrainChange::Swap { swaps, together } => swap(state, swaps, *together),
+        DrainChange::Swap { swaps, together } => swap(state, swaps, *together, must_move),
+        DrainChange::Balance { swaps, together } => swap(state, swaps, *together, State::may_balance),
         DrainChange::Remove { backend } => remove(state, *backend),
     }
 }
@@ -44,13 +45,24 @@ fn unknown_backend(backend: BackendId) -> Error {
     Error::not_found(format!("backend does not exist[{backend}]"))
 }
 
-fn swap(state: &mut State, swaps: &[ReplicaSwap], together: bool) -> Result<Outcome> {
+/// Whether the swap adds a replica, or replaces one that is lost or on a decommissioned backend.
+fn must_move(state: &State, swap: &ReplicaSwap) -> bool {
+    swap.adds() || swap.lost || state.backends.get(&swap.from).is_some_and(|backend| backend.decommissioned)
+}
+
+fn swap(
+    state: &mut State,
+    swaps: &[ReplicaSwap],
+    together: bool,
+    is_allowed: fn(&State, &ReplicaSwap) -> bool,
+) -> Result<Outcome> {
     let busy = LoadingTables::of(state);
-    if together && !swaps.iter().all(|swap| check_swap(state, swap, &busy).is_some()) {
+    let check = |state: &State, swap: &ReplicaSwap| check_swap(state, swap, &busy).filter(|_| is_allowed(state, swap));
+    if together && !swaps.iter().all(|swap| check(state, swap).is_some()) {
         return Ok(Outcome::Done);
     }
     for swap in swaps {
-        let Some(place) = check_swap(state, swap, &busy) else { continue };
+        let Some(place) = check(state, swap) else { continue };
         let Some(partition) = partition_mut(state, place, swap) else { continue };
         let Some(tablet) = partition.tablets.iter_mut().find(|tablet| tablet.id == swap.tablet) else { continue };
         if swap.adds() {
@@ -93,10 +105,9 @@ enum PartitionLocation {
 
 /// Check whether `swap` is safe to apply now. If so, returns the location of its partition.
 fn check_swap(state: &State, swap: &ReplicaSwap, busy: &LoadingTables) -> Option<PartitionLocation> {
-    let leaves = swap.adds() || swap.lost || state.backends.get(&swap.from)?.decommissioned;
     let stays = !state.backends.get(&swap.to)?.decommissioned;
     let busy = if swap.lost { &busy.open } else { &busy.unsettled };
-    if !leaves || !stays || busy.contains(&swap.table) {
+    if !stays || busy.contains(&swap.table) {
         return None;
     }
     let (place, partition) = find(state, swap)?;
@@ -359,6 +370,36 @@ mod tests {
         assert_eq!(whole.state.leftovers(backend).describe(), None, "a table");
         whole.ok(&remove);
         whole.refuses(&remove, ErrorKind::NotFound, "does not exist");
+    }
+
+    #[test]
+    fn a_balancing_swap_waits_for_loads_jobs_and_a_recovery() {
+        let mut sample = Sample::new();
+        let balance = |swaps| Command::Drain(DrainChange::Balance { swaps, together: false });
+        let command = balance(swaps(&sample, "p1", 1));
+        let old = State { rules: crate::feature_version::RECOVERY, ..sample.state.clone() };
+        assert!(crate::feature_version::check(&old, &command).is_err());
+
+        let transaction = sample.begin("l");
+        sample.ok(&command);
+        assert_eq!(left(&sample), 2, "a load is open");
+        sample.ok(&Command::AbortTransaction { transaction, reason: String::new(), now_ms: 1 });
+        let job = sample.backup();
+        sample.ok(&command);
+        assert_eq!(left(&sample), 2, "a backup is running");
+        let error = crate::catalog::job::JobError { kind: "CANCELLED".to_owned(), message: "user".to_owned() };
+        sample.ok(&Command::CancelJob { job, error, now_ms: 1 });
+        let lost = swaps(&sample, "p1", 1).into_iter().map(|swap| ReplicaSwap { lost: true, ..swap }).collect();
+        sample.ok(&balance(lost));
+        assert_eq!(left(&sample), 2, "balancing must not use the weaker checks for lost replicas");
+
+        let settled = sample.state.clone();
+        crate::apply::begin_epoch(&mut sample.state, 1_000_000);
+        sample.ok(&command);
+        assert_eq!(left(&sample), 2, "the backends are not reconciled");
+        sample.state = settled;
+        sample.ok(&command);
+        assert_eq!(left(&sample), 1);
     }
 
     #[test]

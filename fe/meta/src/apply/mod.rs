@@ -16,6 +16,7 @@ mod global;
 mod job;
 mod job_condition;
 mod legacy;
+mod notification;
 mod partition;
 mod recover;
 mod recovery;
@@ -133,6 +134,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Schedule { id, change, now_ms } => schedule::change(state, id, change, *now_ms),
         Command::Verify { change, now_ms } => verify::change(state, change, *now_ms),
         Command::RestoreGlobal { restore, now_ms } => global::restore(state, restore, *now_ms),
+        Command::Notification(change) => notification::change(state, change),
         Command::Define(definition) => define(state, definition),
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }
@@ -148,6 +150,7 @@ fn use_rules(state: &mut State, rules: u32) {
 fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobError, now_ms: u64) -> Result<Outcome> {
     let outcome = job::cancel(state, job, error, now_ms)?;
     job_condition::after_step(state, job);
+    notification::after_job_step(state, job);
     schedule::record_outcome(state, job);
     verify::record_outcome(state, job);
     Ok(outcome)
@@ -171,6 +174,7 @@ fn advance_backup(state: &mut State, job: JobId, step: &BackupStep<'_>, now_ms: 
     job::warn_backup(state, job, step.passed_over);
     step.counts.iter().for_each(|counts| schedule::record_rows(state, job, counts));
     schedule::record_outcome(state, job);
+    notification::after_job_step(state, job);
     Ok(outcome)
 }
 
@@ -178,6 +182,7 @@ fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, n
     job_condition::check_may_advance(state, job)?;
     let outcome = restore::advance(state, job, from, to, now_ms)?;
     job_condition::after_step(state, job);
+    notification::after_job_step(state, job);
     if to == RestoreStep::Committing {
         standby::after_switch(state, job, now_ms);
     }

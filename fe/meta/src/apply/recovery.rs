@@ -1,6 +1,6 @@
 //! Starts a recovery epoch, and records what the leader found on the backends afterwards.
 
-use super::{cancel_job, job, schedule, transaction, use_rules};
+use super::{cancel_job, job, notification, schedule, transaction, use_rules};
 use crate::catalog::job::{JobError, Sweep};
 use crate::catalog::recovery::{Lineage, Recovery};
 use crate::catalog::recycle_bin::Dropped;
@@ -55,7 +55,9 @@ fn end_jobs(state: &mut State, now_ms: u64) {
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message: message.to_owned() };
     for id in state.active_jobs().map(JobRef::id).collect::<Vec<JobId>>() {
         // Ignore the error for a restore that has already installed its tables and only has to clean up.
-        let _ = cancel_job(state, id, &error, now_ms);
+        if cancel_job(state, id, &error, now_ms).is_ok() {
+            notification::job_interrupted(state, id);
+        }
     }
     state.backups.values_mut().for_each(|backup| backup.sweep = Sweep::Over);
     for id in state.backups.values().filter(|backup| !backup.cleaned).map(|backup| backup.id).collect::<Vec<_>>() {

@@ -1,6 +1,7 @@
 //! Changes to backup schedules, and how jobs, renames and repositories affect them.
 
 use super::job::create_backup;
+use super::notification;
 use crate::catalog::job::{BackupState, ScheduledRun};
 use crate::catalog::ledger::Ledger;
 use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
@@ -59,6 +60,9 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             let target = queued(known(state, id)?, database, *ticket)?;
             target.error = error.as_deref().map(|message| Failure::new(message, now_ms));
             target.ticket = retry.then_some(*ticket);
+            if let Some(error) = error {
+                notification::run_not_started(state, id, database, *ticket, error, now_ms);
+            }
         }
         ScheduleChange::Retained { sequences, error, retry } => {
             let schedule = known(state, id)?;

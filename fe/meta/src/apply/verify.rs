@@ -1,6 +1,7 @@
 //! VERIFY and REPAIR jobs, and how their results reach their schedule and repository.
 
 use super::job::{keep_newest, unknown};
+use super::notification;
 use crate::catalog::job::JobTimes;
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::{Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
@@ -24,6 +25,7 @@ pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> R
         VerifyChange::Finish { job: id, result } => {
             let job = active(state, *id)?;
             (job.state, job.times.finished, job.result) = (VerifyState::Finished, now_ms, Some(result.clone()));
+            notification::after_job_step(state, *id);
             record_outcome(state, *id);
         }
     }

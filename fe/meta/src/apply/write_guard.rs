@@ -100,6 +100,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         | Command::PlanSweep { .. }
         | Command::Sweep { .. }
         | Command::Schedule { .. }
+        | Command::Notification(_)
         | Command::Verify { .. }
         | Command::RestoreGlobal { .. } => None,
     }

@@ -9,6 +9,7 @@ pub mod job_condition;
 pub mod ledger;
 pub mod map;
 pub mod name;
+pub mod notification;
 pub mod partition_retention;
 pub mod rate;
 pub mod recovery;

@@ -7,6 +7,7 @@ mod clauses;
 mod cluster;
 mod database;
 mod dml;
+mod notification;
 mod recycle_bin;
 mod repository;
 mod schedule;
@@ -24,6 +25,7 @@ pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};
 pub use cluster::{AlterSystem, ClusterStatement, NodeConfig};
 pub use database::DatabaseStatement;
 pub use dml::{Assignment, Delete, Insert, OverwriteScope, Rewrite, Selection};
+pub use notification::NotificationStatement;
 pub use recycle_bin::{BinKind, Recover, RecycleBinStatement};
 pub use repository::{CreateRepository, RepositoryAccess, RepositoryStatement};
 pub use schedule::{CreateSchedule, ScheduleStatement, ScheduleTiming, ScheduleUnit};
@@ -52,6 +54,7 @@ pub enum Statement {
     Cluster(ClusterStatement),
     Database(DatabaseStatement),
     Load(LoadStatement),
+    Notification(NotificationStatement),
     RecycleBin(RecycleBinStatement),
     Repository(RepositoryStatement),
     Schedule(ScheduleStatement),
@@ -71,6 +74,7 @@ impl Statement {
             Self::Cluster(statement) => statement.is_show(),
             Self::Database(statement) => statement.is_show(),
             Self::Load(statement) => statement.is_show(),
+            Self::Notification(statement) => statement.is_show(),
             Self::RecycleBin(statement) => statement.is_show(),
             Self::Repository(statement) => statement.is_show(),
             Self::Schedule(statement) => statement.is_show(),

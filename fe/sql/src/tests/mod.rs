@@ -6,6 +6,7 @@ mod defines;
 mod definitions;
 mod jobs;
 mod manual;
+mod notifications;
 mod queries;
 mod robust;
 mod schedules;

@@ -3,8 +3,8 @@
 use super::*;
 use coffer_fe_sql::ast::{
     AccountStatement, AlterSystem, BackupStatement, ClusterStatement, DatabaseStatement, GrantsOf, LoadStatement,
-    RecycleBinStatement, RepositoryStatement, ScheduleStatement, SessionStatement, Statement, TableStatement,
-    ViewStatement,
+    NotificationStatement, RecycleBinStatement, RepositoryStatement, ScheduleStatement, SessionStatement, Statement,
+    TableStatement, ViewStatement,
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -136,6 +136,10 @@ fn topic_of(statement: &Statement) -> &'static str {
         Statement::Load(LoadStatement::Submit(_)) => "BROKER LOAD",
         Statement::Load(LoadStatement::Cancel { .. }) => "CANCEL LOAD",
         Statement::Load(LoadStatement::Show { .. }) => "SHOW LOAD",
+        Statement::Notification(NotificationStatement::Create { .. }) => "CREATE NOTIFICATION",
+        Statement::Notification(NotificationStatement::Drop { .. }) => "DROP NOTIFICATION",
+        Statement::Notification(NotificationStatement::Test { .. }) => "TEST NOTIFICATION",
+        Statement::Notification(NotificationStatement::Show { .. }) => "SHOW NOTIFICATIONS",
         Statement::RecycleBin(statement) => topic_of_recycle_bin(statement),
         Statement::Repository(statement) => topic_of_repository(statement),
         Statement::Schedule(statement) => topic_of_schedule(statement),

@@ -70,7 +70,7 @@ const OF_EVERYBODY: [&str; 18] = [
     "SHOW CHARACTER SET",
     "SET PASSWORD = PASSWORD('x')",
 ];
-const OF_ADMINS: [&str; 35] = [
+const OF_ADMINS: [&str; 39] = [
     "CREATE REPOSITORY r WITH S3 ON LOCATION 's3://b/p'",
     "CREATE READ ONLY REPOSITORY r WITH BROKER b ON LOCATION 's3://b/p'",
     "ALTER REPOSITORY r PROPERTIES (\"a\" = \"b\")",
@@ -101,6 +101,10 @@ const OF_ADMINS: [&str; 35] = [
     "DROP BACKUP SCHEDULE s",
     "SHOW CREATE BACKUP SCHEDULE s",
     "SHOW BACKUP SCHEDULES",
+    "CREATE NOTIFICATION n URL 'https://h/'",
+    "DROP NOTIFICATION n",
+    "TEST NOTIFICATION n",
+    "SHOW NOTIFICATIONS",
     "SHOW TABLET 1",
     "ADMIN SHOW FRONTEND CONFIG",
     "ADMIN SET FRONTEND CONFIG ('default_buckets' = '2')",

@@ -61,6 +61,7 @@ pub(in crate::exec) fn proc_path(context: &Context, session: &Session, state: &S
     let parts: Vec<&str> = path.split('/').map(str::trim).filter(|part| !part.is_empty()).collect();
     match parts.split_first() {
         Some((&"jobs", rest)) => jobs::show(context, session, state, rest).unwrap_or_else(|| Err(proc::no_path(path))),
+        Some((&"cluster_balance", [])) => Ok(nodes::balance(context)),
         _ => proc::show(state, &context.backends, path),
     }
 }

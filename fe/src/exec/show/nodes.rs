@@ -1,4 +1,4 @@
-//! SHOW BACKENDS and SHOW BROKER.
+//! SHOW BACKENDS, SHOW BROKER, and the SHOW PROC paths about backends.
 
 use crate::exec::answer::RowSet;
 use crate::exec::cluster::drain::decommission_blocker;
@@ -80,6 +80,31 @@ pub(in crate::exec) fn backends(context: &Context) -> RowSet {
         let placed = placed.get(&backend.id).copied().unwrap_or_default();
         set.push(backend_row(&backend, &status, placed));
     }
+    set
+}
+
+/// SHOW PROC "/cluster_balance".
+pub(super) fn balance(context: &Context) -> RowSet {
+    let status = context.loads.balancer().status();
+    let percent = |fraction: f64| format!("{:.2} %", fraction * 100.0);
+    let mut set = RowSet::new([
+        "State",
+        "Reason",
+        "ReplicaDeviation",
+        "DataDeviation",
+        "MovedReplicas",
+        "MovedBytes",
+        "LastError",
+    ]);
+    set.rows.push(vec![
+        Some(status.activity.name().to_owned()),
+        Some(status.activity.reason().to_owned()),
+        Some(percent(status.replica_deviation)),
+        Some(percent(status.byte_deviation)),
+        Some(status.moved_replicas.to_string()),
+        Some(status.moved_bytes.to_string()),
+        status.last_error,
+    ]);
     set
 }
 

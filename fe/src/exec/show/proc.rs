@@ -14,9 +14,10 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const ROOT_ENTRIES: [&str; 10] = [
+const ROOT_ENTRIES: [&str; 11] = [
     "backends",
     "brokers",
+    "cluster_balance",
     "cluster_health",
     "colocation_group",
     "dbs",

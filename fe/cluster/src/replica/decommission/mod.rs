@@ -12,8 +12,8 @@
 //! reuses where it can; a crash after it leaves nothing to do. A new leader starts from the catalog. After CANCEL, the
 //! entries of running rounds have no effect, and replicas that have already moved stay where they are.
 
-mod mover;
-mod plan;
+pub(super) mod mover;
+pub(super) mod plan;
 
 use super::context::Replicas;
 use crate::backends::{Backends, Presence};
@@ -26,6 +26,7 @@ use mover::{Mover, Slots};
 use plan::{Key, Plan, Round};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -46,7 +47,7 @@ const WARN_EVERY_PASSES: u64 = 30;
 /// Planning passes between searches for lost replicas while idle.
 const SEARCH_EVERY_PASSES: u64 = 5;
 /// Minimum free disk space for a backend to receive replicas.
-const MIN_ROOM_BYTES: u64 = 1 << 30;
+pub(super) const MIN_ROOM_BYTES: u64 = 1 << 30;
 
 /// Moves replicas off decommissioned or lost backends whenever this frontend is the leader, until `shutdown`.
 pub async fn run(replicas: Replicas, shutdown: Shutdown) {
@@ -135,6 +136,7 @@ impl Drain {
             self.keys.insert(round.key.clone());
             self.running.spawn(run_round(self.replicas.clone(), Arc::clone(&self.slots), round));
         }
+        self.replicas.draining.store(!self.keys.is_empty(), Ordering::Relaxed);
         for backend in leaving {
             if self.replicas.meta.view(State::clone).leftovers(backend).describe().is_some() {
                 self.free.remove(&backend);

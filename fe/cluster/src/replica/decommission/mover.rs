@@ -22,13 +22,13 @@ use tokio::sync::Semaphore;
 const MAX_COPIES_PER_BACKEND: usize = 4;
 const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Maximum time for which a table's new loads are blocked during its final copies.
-const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
+pub(in crate::replica) const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How much of `HOLD_TIMEOUT` to wait for committed loads to become visible, when a lost replica may be blocking them.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Per-backend permits that limit concurrent copies.
 #[derive(Debug, Default)]
-pub(super) struct Slots {
+pub(in crate::replica) struct Slots {
     backends: Mutex<HashMap<BackendId, Arc<Semaphore>>>,
 }
 
@@ -48,14 +48,16 @@ impl Slots {
     }
 }
 
-pub(super) struct Mover {
+pub(in crate::replica) struct Mover {
     replicas: Replicas,
     slots: Arc<Slots>,
     together: bool,
+    /// Whether the moves only balance backends, so that they are abandoned when anything else needs the tables.
+    balancing: bool,
     hold_timeout: Duration,
     visible_timeout: Duration,
     /// Backends to which a copy failed.
-    pub(super) faulty: BTreeSet<BackendId>,
+    pub(in crate::replica) faulty: BTreeSet<BackendId>,
     /// Guards that protect the copies from being dropped until they are in the catalog or abandoned.
     kept: Mutex<Vec<CopyGuard>>,
 }
@@ -66,6 +68,7 @@ impl Mover {
             replicas,
             slots,
             together,
+            balancing: false,
             hold_timeout: HOLD_TIMEOUT,
             visible_timeout: VISIBLE_TIMEOUT,
             faulty: BTreeSet::new(),
@@ -73,7 +76,11 @@ impl Mover {
         }
     }
 
-    pub(super) async fn run(&mut self, moves: Vec<Move>) -> Result<()> {
+    pub(in crate::replica) fn balancing(replicas: Replicas, slots: Arc<Slots>, together: bool) -> Mover {
+        Mover { balancing: true, ..Mover::new(replicas, slots, together) }
+    }
+
+    pub(in crate::replica) async fn run(&mut self, moves: Vec<Move>) -> Result<()> {
         let wanted: Vec<ReplicaSwap> = moves.iter().map(|found| found.swap).collect();
         let failed = self.copy_and_swap(moves).await?;
         if self.together
@@ -144,7 +151,10 @@ impl Mover {
         let swaps: Vec<ReplicaSwap> = copied.collect();
         if !swaps.is_empty() && (failed.is_empty() || !self.together) {
             let lost = swaps.iter().any(|swap| swap.lost);
-            let change = DrainChange::Swap { swaps, together: self.together };
+            let change = match self.balancing {
+                true => DrainChange::Balance { swaps, together: self.together },
+                false => DrainChange::Swap { swaps, together: self.together },
+            };
             let done = self.replicas.meta.propose(Command::Drain(change)).await;
             if lost {
                 // Record the move even if the proposal failed, since it may still have been committed.
@@ -208,7 +218,7 @@ impl Mover {
                 .filter(|swap| !failed.contains_key(&swap.tablet))
                 .map(|swap| (swap.tablet, swap))
                 .collect();
-            shared.backends.look(|replica| still_to_move(state, replica, &wanted))
+            shared.backends.look(|replica| still_to_move(state, replica, &wanted, self.balancing))
         })
     }
 }
@@ -217,12 +227,18 @@ fn still_to_move(
     state: &State,
     look: &dyn Fn(TabletId, BackendId) -> Replica,
     wanted: &HashMap<TabletId, &ReplicaSwap>,
+    balancing: bool,
 ) -> Vec<Move> {
     let mut moves = Vec::new();
-    for placed in state.all_partitions() {
+    let tables: BTreeSet<TableId> = wanted.values().map(|swap| swap.table).collect();
+    for placed in state.all_partitions().filter(|placed| tables.contains(&placed.table)) {
         for tablet in &placed.partition.tablets {
             let Some(swap) = wanted.get(&tablet.id) else { continue };
-            let leaves = swap.lost || state.backends.get(&swap.from).is_some_and(|backend| backend.decommissioned);
+            let is_leaving = |backend| state.backends.get(backend).is_some_and(|backend| backend.decommissioned);
+            let leaves = match balancing {
+                true => state.may_balance(swap) && !is_leaving(&swap.to),
+                false => swap.lost || is_leaving(&swap.from),
+            };
             let wanted = match swap.adds() {
                 true => placed.lacks_replicas(tablet),
                 false => leaves && tablet.replicas.contains(&swap.from),

@@ -28,10 +28,10 @@ pub(super) enum Key {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Move {
-    pub(super) swap: ReplicaSwap,
+pub(in crate::replica) struct Move {
+    pub(in crate::replica) swap: ReplicaSwap,
     /// Healthy replicas to copy from, newest first. An empty tablet needs none.
-    pub(super) sources: Vec<BackendId>,
+    pub(in crate::replica) sources: Vec<BackendId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,305 @@
+//! Changes to notifications, and the events that jobs and schedules queue for them.
+//!
+//! An event is queued by the same log entry that causes it, so a fail-over cannot lose it.
+
+use crate::catalog::notification::{Event, EventKind, Notification, Notifications, Problems, Subject};
+use crate::catalog::schedule::{Failure, GLOBAL};
+use crate::command::{NotificationChange, Outcome};
+use crate::error::{Error, ErrorKind, Result};
+use crate::jobs::JobRef;
+use crate::limits;
+use crate::state::State;
+use coffer_proto::ids::{DbId, JobId};
+
+pub(super) fn change(state: &mut State, change: &NotificationChange) -> Result<Outcome> {
+    match change {
+        NotificationChange::Create { id, name, origin, secrets, events, now_ms } => {
+            let (id, name, origin) = (id.clone(), name.clone(), origin.clone());
+            let (secrets, events, created_ms) = (secrets.clone(), events.clone(), *now_ms);
+            create(state, Notification { id, name, origin, secrets, events, created_ms, ..Notification::default() })?;
+        }
+        NotificationChange::Drop { name } => {
+            let hook = state.notifications.find(name).ok_or_else(|| crate::error::unknown_notification(name))?;
+            let id = hook.id.clone();
+            state.notifications.hooks.remove(&id);
+            if state.notifications.is_empty() {
+                state.notifications = Notifications::default();
+            }
+        }
+        NotificationChange::Reseal { id, secrets } => known(state, id)?.secrets.clone_from(secrets),
+        NotificationChange::Delivered { id, sequence, dropped, now_ms } => {
+            let hook = known(state, id)?;
+            hook.delivered += u64::from(hook.outbox.remove(sequence).is_some());
+            hook.dropped_reported = hook.dropped_reported.max(*dropped);
+            (hook.delivered_ms, hook.error) = (*now_ms, None);
+        }
+        NotificationChange::Undelivered { id, error, now_ms } => {
+            known(state, id)?.error = Some(Failure::new(error, *now_ms));
+        }
+        NotificationChange::Health { databases, now_ms } => {
+            databases.iter().for_each(|(db, problems)| report(state, *db, problems, *now_ms));
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// Adds a notification, and tells it about the problems that already exist.
+fn create(state: &mut State, mut hook: Notification) -> Result<()> {
+    if state.notifications.find(&hook.name).is_some() {
+        let name = &hook.name;
+        return Err(Error::already_exists(format!(
+            "Notification '{name}' already exists; drop it or choose another name"
+        )));
+    }
+    if state.notifications.hooks.len() >= limits::MAX_NOTIFICATIONS {
+        let most = limits::MAX_NOTIFICATIONS;
+        return Err(Error::limit(format!("a cluster has at most {most} notifications; drop one first")));
+    }
+    for (db, problems) in state.notifications.reported.iter() {
+        let Some(database) = state.databases.get(db) else { continue };
+        let now_ms = hook.created_ms;
+        problem_events(&database.name, problems, &Problems::new(), now_ms).iter().for_each(|event| hook.offer(event));
+    }
+    state.notifications.hooks.insert(hook.id.clone(), hook);
+    Ok(())
+}
+
+fn known<'a>(state: &'a mut State, id: &String) -> Result<&'a mut Notification> {
+    state.notifications.hooks.get_mut(id).ok_or_else(|| Error::not_found("The notification was dropped"))
+}
+
+fn publish(state: &mut State, event: &Event) {
+    state.notifications.hooks.values_mut().for_each(|hook| hook.offer(event));
+}
+
+/// Records a database's problems. Announces the new ones, or a recovery if the last one is gone.
+fn report(state: &mut State, db: DbId, problems: &Problems, now_ms: u64) {
+    let before = state.notifications.reported.remove(&db).unwrap_or_default();
+    let database = state.databases.get(&db).filter(|_| !state.notifications.is_empty());
+    let Some(name) = database.map(|database| database.name.clone()) else { return };
+    problem_events(&name, problems, &before, now_ms).iter().for_each(|event| publish(state, event));
+    if !problems.is_empty() {
+        state.notifications.reported.insert(db, problems.clone());
+    } else if !before.is_empty() {
+        let were: Vec<&str> = before.keys().map(|kind| adjective(*kind)).collect();
+        let text = format!("Backups of database {name} have recovered: they are no longer {}", were.join(" or "));
+        publish(state, &Event::new(EventKind::Recovered, now_ms, &text, of_database(&name)));
+    }
+}
+
+/// The events for the problems that are not in `before`. A failure gets none here, because its job announced it.
+fn problem_events(database: &str, problems: &Problems, before: &Problems, now_ms: u64) -> Vec<Event> {
+    let new = problems.iter().filter(|(kind, _)| **kind != EventKind::Failed && !before.contains_key(kind));
+    let event = |(kind, detail): (&EventKind, &String)| {
+        let text = format!("Backups of database {database} are {}: {detail}", adjective(*kind));
+        Event::new(*kind, now_ms, &text, of_database(database))
+    };
+    new.map(event).collect()
+}
+
+fn adjective(kind: EventKind) -> &'static str {
+    if kind == EventKind::Failed { "failing" } else { kind.name() }
+}
+
+fn of_database(name: &str) -> Subject {
+    Subject { database: Some(name.to_owned()), ..Subject::default() }
+}
+
+/// Call after a job changed state. Announces its end, unless it was cancelled on purpose.
+pub(super) fn after_job_step(state: &mut State, id: JobId) {
+    let job = state.job(id).filter(|job| !job.is_active() && !state.notifications.is_empty());
+    let Some(event) = job.and_then(|job| end_of(state, job, false)) else { return };
+    // Damage must not pass unnoticed by a notification that asks only for failures.
+    let as_failure = Event { kind: EventKind::Failed, ..event.clone() };
+    for hook in state.notifications.hooks.values_mut() {
+        let wants_failure = event.kind == EventKind::Damaged && !hook.events.contains(&EventKind::Damaged);
+        hook.offer(if wants_failure { &as_failure } else { &event });
+    }
+}
+
+/// Announces that a metadata recovery cancelled a job.
+pub(super) fn job_interrupted(state: &mut State, id: JobId) {
+    if let Some(event) = state.job(id).and_then(|job| end_of(state, job, true)) {
+        publish(state, &event);
+    }
+}
+
+fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Event> {
+    let (label, some) = (job.label(), |text: &String| Some(text.clone()));
+    let (what, times, error, warnings, subject) = match job {
+        JobRef::Backup(job) => {
+            let schedule = job.schedule.as_ref().map(|run| run.name.clone());
+            let subject = Subject { repository: some(&job.repository_name), schedule, ..of_database(&job.db_name) };
+            let what = format!("Backup {label} of database {} to repository {}", job.db_name, job.repository_name);
+            (what, &job.times, &job.error, job.warnings.first(), subject)
+        }
+        JobRef::Restore(job) => {
+            let subject = Subject { repository: some(&job.repository_name), ..of_database(&job.db_name) };
+            let what =
+                format!("Restore of {label} from repository {} into database {}", job.repository_name, job.db_name);
+            (what, &job.times, &job.error, job.warnings.first(), subject)
+        }
+        JobRef::Verify(job) => {
+            let schedule = job.schedule().and_then(|id| state.schedules.get(id)).map(|one| one.spec.name.clone());
+            let subject = Subject { repository: some(&job.repository_name), schedule, ..Subject::default() };
+            let warning = job.result.as_ref().and_then(|result| result.warnings.first());
+            (
+                format!("Verification {} of repository {}", job.id, job.repository_name),
+                &job.times,
+                &job.error,
+                warning,
+                subject,
+            )
+        }
+    };
+    let damaged = match job {
+        JobRef::Verify(job) => job.result.as_ref().map_or(0, |result| result.damaged_objects),
+        JobRef::Backup(_) | JobRef::Restore(_) => 0,
+    };
+    let (kind, text) = match (error, warnings) {
+        (Some(error), _) if error.kind == ErrorKind::Cancelled.name() && !cancel_is_failure => return None,
+        (Some(error), _) => (EventKind::Failed, format!("{what} failed: {}", error.message)),
+        (None, _) if damaged > 0 => {
+            (EventKind::Damaged, format!("{what} found {damaged} damaged object(s); see SHOW VERIFY"))
+        }
+        (None, Some(warning)) => (EventKind::Finished, format!("{what} finished with a warning: {warning}")),
+        (None, None) => (EventKind::Finished, format!("{what} finished")),
+    };
+    let label = (!label.is_empty()).then(|| label.to_owned());
+    let subject = Subject { job_kind: Some(job.kind().name().to_owned()), job_id: Some(job.id()), label, ..subject };
+    Some(Event::new(kind, times.finished, &text, subject))
+}
+
+/// Announces that a scheduled run could not start, once however often the run is retried.
+pub(super) fn run_not_started(state: &mut State, id: &str, database: &str, ticket: u64, error: &str, now_ms: u64) {
+    let id = id.to_owned();
+    let Some(schedule) = state.schedules.get(&id).filter(|_| !state.notifications.is_empty()) else { return };
+    let unstarted = &mut state.notifications.unstarted;
+    unstarted.retain(|id, _| state.schedules.contains_key(id));
+    let mut tickets = unstarted.remove(&id).unwrap_or_default();
+    let is_new = tickets.insert(database.to_owned(), ticket) != Some(ticket);
+    if tickets.len() > schedule.targets.len() {
+        tickets.retain(|name, _| schedule.targets.contains_key(name));
+    }
+    unstarted.insert(id, tickets);
+    if !is_new {
+        return;
+    }
+    let name = &schedule.spec.name;
+    let what = if database == GLOBAL { "global snapshot".to_owned() } else { format!("backup of database {database}") };
+    let subject = Subject {
+        database: (database != GLOBAL).then(|| database.to_owned()),
+        repository: state.repositories.get(&schedule.spec.repository).map(|repository| repository.name.clone()),
+        schedule: Some(name.clone()),
+        ..Subject::default()
+    };
+    let text = format!("Schedule {name} could not start its {what}: {error}");
+    publish(state, &Event::new(EventKind::Failed, now_ms, &text, subject));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::fixtures::Sample;
+    use crate::catalog::job::JobError;
+    use crate::catalog::verify::{Share, VerifyMode, VerifyResult, VerifySpec, VerifyTarget};
+    use crate::command::{Command, VerifyChange};
+    use EventKind::{Damaged, Failed, Finished, Overdue, Recovered, Stalled};
+
+    fn create(name: &str, events: &[EventKind]) -> Command {
+        Command::Notification(NotificationChange::Create {
+            id: name.to_owned(),
+            name: name.to_owned(),
+            origin: "http://h".to_owned(),
+            secrets: Default::default(),
+            events: events.iter().copied().collect(),
+            now_ms: 1,
+        })
+    }
+
+    fn queued(sample: &Sample, name: &str) -> Vec<EventKind> {
+        sample.state.notifications.find(name).unwrap().outbox.values().map(|event| event.kind).collect()
+    }
+
+    fn health(sample: &mut Sample, kinds: &[EventKind]) {
+        let databases = vec![(sample.db, kinds.iter().map(|kind| (*kind, "why".to_owned())).collect())];
+        sample.ok(&Command::Notification(NotificationChange::Health { databases, now_ms: 2 }));
+    }
+
+    #[test]
+    fn a_failure_is_announced_once_and_a_cancel_is_not() {
+        let mut sample = Sample::new();
+        sample.ok(&create("all", &EventKind::ALL));
+        sample.ok(&create("good", &[Finished]));
+        for kind in ["CANCELLED", "TIMEOUT"] {
+            let error = JobError { kind: kind.to_owned(), message: "x".repeat(5_000) };
+            let cancel = Command::CancelJob { job: sample.backup(), error, now_ms: 1 };
+            sample.ok(&cancel);
+            sample.refused(&cancel);
+        }
+        assert_eq!((queued(&sample, "all"), queued(&sample, "good")), (vec![Failed], vec![]));
+        assert_eq!(sample.state.notifications.find("all").unwrap().outbox[&1].text.len(), limits::MAX_EVENT_CHARS);
+        sample.backup();
+        crate::apply::begin_epoch(&mut sample.state, 1_000_000);
+        assert_eq!(queued(&sample, "all"), [Failed, Failed], "nobody asked for the recovery to cancel the job");
+    }
+
+    #[test]
+    fn a_verification_that_finds_damage_is_never_reported_as_finished() {
+        let mut sample = Sample::new();
+        sample.ok(&create("all", &EventKind::ALL));
+        sample.ok(&create("jobs", &[Failed, Finished]));
+        for damaged_objects in [0, 2] {
+            let (repository, target) = (sample.repository, VerifyTarget::Repository);
+            let spec = VerifySpec { repository, target, mode: VerifyMode::Repair, share: Share::All, timeout_s: 1 };
+            let job = JobId(sample.create(&Command::Verify { change: VerifyChange::Create(spec), now_ms: 1 }));
+            let result = VerifyResult { damaged_objects, ..VerifyResult::default() };
+            sample.ok(&Command::Verify { change: VerifyChange::Finish { job, result }, now_ms: 2 });
+        }
+        assert_eq!(
+            (queued(&sample, "all"), queued(&sample, "jobs")),
+            (vec![Finished, Damaged], vec![Finished, Failed])
+        );
+    }
+
+    #[test]
+    fn each_change_of_health_is_announced_once() {
+        let mut sample = Sample::new();
+        sample.ok(&create("first", &EventKind::ALL));
+        for kinds in [&[][..], &[Stalled], &[Stalled], &[Stalled, Overdue], &[Failed, Overdue]] {
+            health(&mut sample, kinds);
+        }
+        sample.ok(&create("late", &EventKind::ALL));
+        for kinds in [&[Failed][..], &[], &[]] {
+            health(&mut sample, kinds);
+        }
+        assert_eq!(queued(&sample, "first"), [Stalled, Overdue, Recovered]);
+        assert_eq!(queued(&sample, "late"), [Overdue, Recovered]);
+        let json = serde_json::to_string(&sample.state.notifications).unwrap();
+        assert_eq!(serde_json::from_str::<Notifications>(&json).unwrap(), sample.state.notifications);
+    }
+
+    #[test]
+    fn a_full_outbox_drops_routine_events_first_and_counts_them() {
+        let mut hook = Notification { events: EventKind::ALL.into(), ..Notification::default() };
+        let event = |kind| Event::new(kind, 1, "", Subject::default());
+        [Failed, Finished].into_iter().for_each(|kind| hook.offer(&event(kind)));
+        (1..limits::MAX_OUTBOX_EVENTS).for_each(|_| hook.offer(&event(Stalled)));
+        assert_eq!((hook.dropped, hook.outbox.contains_key(&1), hook.outbox.contains_key(&2)), (1, true, false));
+        hook.offer(&event(Stalled));
+        assert_eq!(
+            (hook.dropped, hook.outbox.contains_key(&1), hook.outbox.len()),
+            (2, false, limits::MAX_OUTBOX_EVENTS)
+        );
+    }
+
+    #[test]
+    fn names_are_unique_and_the_number_is_limited() {
+        let mut sample = Sample::new();
+        (0..limits::MAX_NOTIFICATIONS).for_each(|number| drop(sample.ok(&create(&format!("n{number}"), &[Failed]))));
+        sample.refuses(&create("n0", &[Failed]), ErrorKind::AlreadyExists, "already exists");
+        sample.refuses(&create("more", &[Failed]), ErrorKind::Limit, "at most 32");
+        let drop = Command::Notification(NotificationChange::Drop { name: "more".to_owned() });
+        sample.refuses(&drop, ErrorKind::NotFound, "'more' does not exist");
+    }
+}
