@@ -107,7 +107,7 @@ pub struct Config {
     pub disable_balance: Flag,
     /// The average rate at which balancing copies to or from one backend, MiB per second. Default 50.
     pub balance_mib_s: Live,
-    /// Balancing fills no backend's disks beyond this percentage. Default 85.
+    /// Balancing fills no backend's disks beyond this percentage. Default 90.
     pub storage_high_watermark_usage_percent: Live,
 
     /// The hosts that notifications may call, each as `host` or `host:port`. Empty (the default) allows none.
@@ -168,7 +168,7 @@ impl Default for Config {
             tablet_repair_delay_factor_second: Live::new(1_800),
             disable_balance: Flag::new(false),
             balance_mib_s: Live::new(50),
-            storage_high_watermark_usage_percent: Live::new(85),
+            storage_high_watermark_usage_percent: Live::new(90),
             notification_hosts: Vec::new(),
             show_default_cluster: false,
             repository_check_s: 60,

@@ -81,8 +81,7 @@ fn report(state: &mut State, db: DbId, problems: &Problems, now_ms: u64) {
     if !problems.is_empty() {
         state.notifications.reported.insert(db, problems.clone());
     } else if !before.is_empty() {
-        let were: Vec<&str> = before.keys().map(|kind| adjective(*kind)).collect();
-        let text = format!("Backups of database {name} have recovered: they are no longer {}", were.join(" or "));
+        let text = format!("Backups of database {name} are healthy again");
         publish(state, &Event::new(EventKind::Recovered, now_ms, &text, of_database(&name)));
     }
 }
@@ -91,14 +90,10 @@ fn report(state: &mut State, db: DbId, problems: &Problems, now_ms: u64) {
 fn problem_events(database: &str, problems: &Problems, before: &Problems, now_ms: u64) -> Vec<Event> {
     let new = problems.iter().filter(|(kind, _)| **kind != EventKind::Failed && !before.contains_key(kind));
     let event = |(kind, detail): (&EventKind, &String)| {
-        let text = format!("Backups of database {database} are {}: {detail}", adjective(*kind));
+        let text = format!("Backups of database {database} are {}: {detail}", kind.name());
         Event::new(*kind, now_ms, &text, of_database(database))
     };
     new.map(event).collect()
-}
-
-fn adjective(kind: EventKind) -> &'static str {
-    if kind == EventKind::Failed { "failing" } else { kind.name() }
 }
 
 fn of_database(name: &str) -> Subject {
