@@ -3,11 +3,17 @@
 //!
 //! A message states what failed, on which object, why and, where helpful, what to do. Add context with
 //! [`Context::context`]. Messages never contain secrets.
+//!
+//! An error that an operator must act on has the form `<lead sentence> Details: <chain>`; see [`Error::with_lead`]. The
+//! lead is part of the text, so it survives gRPC statuses and job records.
 
 use std::fmt;
 
 /// `Result` with our [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Ends the lead sentence of a message and starts its details. The console splits messages at it.
+const DETAILS: &str = ". Details: ";
 
 /// The class of an error, which tells the caller what to do. Exhaustive, so that every match must handle a new kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -208,6 +214,44 @@ impl Error {
     pub fn message(&self) -> &str {
         &self.message
     }
+
+    /// Puts `sentence`, which says what failed and what to do, before the message. It has no full stop. An error that
+    /// already has a lead keeps it, because that one is closer to the cause.
+    pub fn with_lead(mut self, sentence: impl fmt::Display) -> Error {
+        if self.lead().is_none() {
+            self.message = format!("{sentence}{DETAILS}{}", self.message);
+        }
+        self
+    }
+
+    /// The sentence given by [`Error::with_lead`].
+    pub fn lead(&self) -> Option<&str> {
+        self.message.split_once(DETAILS).map(|(lead, _)| lead)
+    }
+
+    /// The message without its lead.
+    pub fn details(&self) -> &str {
+        self.message.split_once(DETAILS).map_or(&self.message, |(_, details)| details)
+    }
+
+    /// Adds the operation that failed, as [`Context::context`] does.
+    pub fn while_doing(self, doing: &str) -> Error {
+        let details = self.details();
+        let message = match self.lead() {
+            Some(lead) if !doing.starts_with(char::is_uppercase) => match repeats_path(doing, details) {
+                true => return self,
+                false => format!("{lead}{DETAILS}{doing}: {details}"),
+            },
+            _ => format!("{doing}: {}", self.message),
+        };
+        Error { message, ..self }
+    }
+}
+
+/// Whether `doing` ends with a quoted path that `details` already names.
+fn repeats_path(doing: &str, details: &str) -> bool {
+    let quoted = doing.strip_suffix('\'').and_then(|rest| rest.rsplit_once('\''));
+    quoted.is_some_and(|(_, path)| path.contains('/') && details.contains(path))
 }
 
 macro_rules! constructors {
@@ -263,16 +307,14 @@ impl From<std::io::Error> for Error {
 
 /// Prefixes an error's message with the operation that failed, keeping the error's kind.
 pub trait Context<T> {
-    /// Prefix the message with `doing()` and a colon.
+    /// Prefixes the message with `doing()` and a colon. If the error has a lead, `doing()` goes before the details
+    /// instead, unless it starts with a capital letter, as the phrases do that clients expect at the start.
     fn context<S: Into<String>>(self, doing: impl FnOnce() -> S) -> Result<T>;
 }
 
 impl<T, E: Into<Error>> Context<T> for std::result::Result<T, E> {
     fn context<S: Into<String>>(self, doing: impl FnOnce() -> S) -> Result<T> {
-        self.map_err(|error| {
-            let error = error.into();
-            Error { message: format!("{}: {}", doing().into(), error.message), ..error }
-        })
+        self.map_err(|error| error.into().while_doing(&doing().into()))
     }
 }
 
@@ -294,5 +336,16 @@ mod tests {
         let error = failed.context(|| "open /x").unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Denied);
         assert!(error.message().starts_with("open /x: "));
+    }
+
+    #[test]
+    fn the_lead_stays_first_and_a_path_is_named_once() {
+        let error = Error::no_space("put s3://b/r/pack: 507").with_lead("The bucket is full; free space").numbered(7);
+        let error = error.while_doing("write 'r/pack'").while_doing("backend 1").with_lead("Something failed");
+        assert_eq!(error.message(), "The bucket is full; free space. Details: backend 1: put s3://b/r/pack: 507");
+        assert_eq!((error.kind(), error.number()), (ErrorKind::NoSpace, 7));
+        let received = Error::new(error.kind(), error.message()).while_doing("Failed to create repository");
+        assert_eq!(received.lead(), Some("Failed to create repository: The bucket is full; free space"));
+        assert_eq!(received.details(), error.details());
     }
 }

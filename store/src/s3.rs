@@ -11,7 +11,7 @@
 //! (`progress`).
 //!
 //! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `splitter`,
-//! `client`, `dialect`, `progress` | `copy`, `listing`, `locks`, `sweep`, `upload`.
+//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `sweep`, `upload`.
 
 mod buffers;
 mod client;
@@ -23,6 +23,7 @@ mod locks;
 mod names;
 mod parts;
 mod progress;
+mod renewal;
 mod schemes;
 mod settings;
 mod splitter;
@@ -47,13 +48,13 @@ use failure::{Failure, Request};
 use futures::{StreamExt, TryStreamExt, stream};
 use listing::Depth;
 pub use names::{is_ignored, same_property};
+use renewal::RenewableClient;
 pub use schemes::SCHEMES;
 use settings::Settings;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tokio::sync::OnceCell;
 use upload::Upload;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -98,7 +99,7 @@ pub struct S3Store {
 
 #[derive(Debug)]
 struct Inner {
-    client: OnceCell<Client>,
+    client: RenewableClient,
     settings: Settings,
     dialect: Dialect,
     parts: Budget,
@@ -122,7 +123,8 @@ impl S3Store {
         let settings = Settings::parse(spec)?;
         let swept = AtomicBool::new(false);
         let dialect = Dialect::new(&settings);
-        let inner = Inner { client: OnceCell::new(), settings, dialect, parts: parts.clone(), scale, swept };
+        let client = RenewableClient::new(settings.login.is_none() || settings.role.is_some());
+        let inner = Inner { client, settings, dialect, parts: parts.clone(), scale, swept };
         Ok(S3Store { inner: Arc::new(inner) })
     }
 
@@ -152,8 +154,8 @@ impl S3Store {
 }
 
 impl Inner {
-    async fn client(&self) -> &Client {
-        self.client.get_or_init(|| client::client(&self.settings, self.scale.stall)).await
+    async fn client(&self) -> Client {
+        self.client.slot().get_or_init(|| client::client(&self.settings, self.scale.stall)).await.clone()
     }
 
     fn key(&self, path: &str) -> Result<String> {
@@ -177,6 +179,10 @@ impl Inner {
     }
 
     async fn head(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
+        self.client.send(|| self.head_once(key)).await
+    }
+
+    async fn head_once(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
         let sent = self.client().await.head_object().bucket(&self.settings.bucket).key(key).send();
         match await_response(&self.request("look at", key), RESPONSE_TIMEOUT, sent).await {
             Err(failure) if failure.lacks_reason => Err(self.rejection_reason(key).await.unwrap_or(failure)),
@@ -206,8 +212,11 @@ impl Inner {
 
     async fn delete_one(&self, path: &str) -> Result<()> {
         let key = self.key(path)?;
-        let sent = self.client().await.delete_object().bucket(&self.settings.bucket).key(&key).send();
-        match await_response(&self.request("delete", &key), RESPONSE_TIMEOUT, sent).await {
+        let send = || async {
+            let sent = self.client().await.delete_object().bucket(&self.settings.bucket).key(&key).send();
+            await_response(&self.request("delete", &key), RESPONSE_TIMEOUT, sent).await
+        };
+        match self.client.send(send).await {
             Err(failure) if failure.error.kind() == ErrorKind::NotFound && failure.code != "NoSuchBucket" => Ok(()),
             other => Ok(other.map(|_| ())?),
         }
@@ -233,11 +242,12 @@ impl Inner {
         let delete = Delete::builder().quiet(true).set_objects(Some(keys.collect::<Result<_>>()?)).build();
         let delete = delete.map_err(|error| Error::bug(format!("delete of many objects: {error}")))?;
         let request = self.request("delete objects below", &self.settings.prefix);
-        let attempt = || async {
+        let send = || async {
             let sent = self.client().await.delete_objects().bucket(&self.settings.bucket).delete(delete.clone());
-            Ok(await_response(&request, SLOW_REQUEST_TIMEOUT, sent.customize().mutate_request(dialect::add_md5).send())
-                .await?)
+            await_response(&request, SLOW_REQUEST_TIMEOUT, sent.customize().mutate_request(dialect::add_md5).send())
+                .await
         };
+        let attempt = || async { Ok(self.client.send(&send).await?) };
         let answer = S3Store::UPLOAD_RETRY.run_within(SLOW_REQUEST_TIMEOUT, attempt).await?;
         match answer.errors().iter().find(|error| error.code() != Some("NoSuchKey")) {
             None => Ok(()),
@@ -290,9 +300,12 @@ impl Store for S3Store {
             Some(Range { start, end: u64::MAX }) => Some(format!("bytes={start}-")),
             Some(Range { start, end }) => Some(format!("bytes={start}-{}", end - 1)),
         };
-        let get = self.inner.client().await.get_object().bucket(&self.inner.settings.bucket).key(&key);
         let request = self.inner.request("get", &key);
-        let body = match await_response(&request, RESPONSE_TIMEOUT, get.set_range(header).send()).await {
+        let send = || async {
+            let get = self.inner.client().await.get_object().bucket(&self.inner.settings.bucket).key(&key);
+            await_response(&request, RESPONSE_TIMEOUT, get.set_range(header.clone()).send()).await
+        };
+        let body = match self.inner.client.send(send).await {
             Ok(answer) => answer.body,
             // A range that starts at or past the end is empty.
             Err(failure) if failure.code == "InvalidRange" => return Ok(stream::empty().boxed()),

@@ -8,7 +8,7 @@
 mod mounts;
 
 use crate::stall_timer::StallTimer;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -105,7 +105,13 @@ impl Threads {
         let own = self.unless_stalled(acquire(&self.mount.free), || self.stall_error()).await?;
         let any = self.unless_stalled(acquire(&self.pool.free), || self.pool_exhausted_error()).await?;
         let done = self.start([own, any], work);
-        joined(self.unless_stalled(done, || self.stall_error()).await?)
+        joined(self.unless_stalled(done, || self.stall_error()).await?).map_err(|error| match error.kind() {
+            ErrorKind::NoSpace => error.with_lead("The file system is full; free space or raise the quota"),
+            ErrorKind::Denied => {
+                error.with_lead("Access to the directory was denied; check the location and its permissions")
+            }
+            _ => error,
+        })
     }
 
     /// Wraps a value so that it is dropped on one of this mount's blocking threads.

@@ -60,17 +60,20 @@ const GAP: &str = " ... ";
 
 pub fn to_server_error(error: &Error) -> ServerError {
     let number = number_of(error);
-    ServerError::new(number, state_of(number), shortened(error.message()))
+    ServerError::new(number, state_of(number), shortened(error))
 }
 
 /// Shortens a long message by removing its middle. The MySQL and MariaDB clients would cut off the end, which holds the
-/// cause and the remedy. The audit log has the full text.
-fn shortened(message: &str) -> String {
+/// cause and the remedy. A lead sentence stays whole. The audit log has the full text.
+fn shortened(error: &Error) -> String {
+    let message = error.message();
     if message.len() <= SHOWN_BYTES {
         return message.to_owned();
     }
-    let first = message.floor_char_boundary(FIRST_BYTES);
-    let last = message.ceil_char_boundary(message.len() - (SHOWN_BYTES - FIRST_BYTES - GAP.len()));
+    let lead_bytes = message.len() - error.details().len();
+    let first_bytes = lead_bytes.clamp(FIRST_BYTES, SHOWN_BYTES - GAP.len());
+    let first = message.floor_char_boundary(first_bytes);
+    let last = message.ceil_char_boundary(message.len() - (SHOWN_BYTES - first_bytes - GAP.len()));
     format!("{}{GAP}{}", &message[..first], &message[last..])
 }
 
@@ -121,5 +124,13 @@ mod tests {
             };
             assert_eq!(number_of(&Error::new(kind, "x")), expected, "{kind}");
         }
+    }
+
+    #[test]
+    fn shortening_keeps_the_lead() {
+        let lead = "a".repeat(300);
+        let told = shortened(&Error::denied(format!("{} cause", "ü".repeat(400))).with_lead(&lead));
+        assert!(told.starts_with(&format!("{lead}. Details: ")) && told.ends_with("ü cause"), "{told}");
+        assert!(told.len() <= SHOWN_BYTES);
     }
 }

@@ -42,16 +42,23 @@ const CONTEXT_CALL: i32 = -3;
 /// being written, and `block_bytes` its block size.
 pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u64>, error: Error) -> Error {
     let settings = &cluster.settings;
+    let with_details = |details: String| {
+        let lead = "The transfer to or from an HDFS DataNode failed; check that the DataNodes run and that this host can \
+                    reach them";
+        let lead = error.lead().filter(|_| !error.kind().is_transient()).unwrap_or(lead);
+        Error::new(error.kind(), details).with_lead(lead)
+    };
     if settings.kerberos.is_some() {
-        return Error::new(error.kind(), format!("{}; {}", error.message(), kerberos_advice(settings)));
+        return with_details(format!("{}; {}", error.details(), kerberos_advice(settings)));
     }
     let block = block_bytes.unwrap_or(DEFAULT_BLOCK_BYTES).max(DEFAULT_BLOCK_BYTES);
-    let doing = error.message().split_once(": ").map_or(error.message(), |(doing, _)| doing);
+    let doing = error.details().split_once(": ").map_or(error.details(), |(doing, _)| doing);
     let no_room = |of: String, free: u64| {
         Error::no_space(format!(
-            "{doing}: {of} has no room for another block, {} MiB are left on its disks; free space or add DataNodes",
+            "{doing}: {of} has no room for another block, {} MiB are left on its disks",
             free >> 20
         ))
+        .with_lead(super::failure::NO_ROOM)
     };
     let mut said = Vec::new();
     for asked in 0..FREE_SPACE_CHECKS {
@@ -75,9 +82,9 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
     }
     // If a DataNode is unreachable, drop the original message, which may wrongly blame the NameNode.
     let head =
-        if said.iter().all(|node| node.responds) { format!("{};", error.message()) } else { format!("{doing}:") };
+        if said.iter().all(|node| node.responds) { format!("{};", error.details()) } else { format!("{doing}:") };
     let said: Vec<String> = said.into_iter().map(|node| node.description).collect();
-    if said.is_empty() { error } else { Error::new(error.kind(), format!("{head} {}", said.join("; "))) }
+    if said.is_empty() { error } else { with_details(format!("{head} {}", said.join("; "))) }
 }
 
 /// Generic advice for Kerberos clusters, where the DataNodes cannot be looked up.

@@ -13,12 +13,38 @@ use std::io;
 pub(super) const HOSTNAME_ADVICE: &str = "when DataNodes announce addresses that cannot be reached from here, set \
                                dfs.client.use.datanode.hostname = true";
 const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and check that the realm's KDC is in krb5.conf";
+pub(super) const NO_ROOM: &str = "HDFS is full; free space or add DataNodes";
+const OVER_QUOTA: &str = "An HDFS quota is exceeded; free space or raise the quota";
+const NOT_PERMITTED: &str = "HDFS denied access; act as another user (property username), or change owner or mode";
+const UNREACHABLE: &str = "HDFS is not available; check the location, and that its NameNode and DataNodes are running";
 
 pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
     let (kind, cause) = classify(cluster, error);
     // Detect a failed block placement by its text, because the NameNode reports it as a plain IOException.
     let not_placed = kind == ErrorKind::NoSpace && cause.contains("minReplication");
-    Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced))
+    let error = Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced));
+    match lead(kind, &cause) {
+        Some(lead) => error.with_lead(lead),
+        None => error,
+    }
+}
+
+/// The lead sentence for a failure that an operator must act on.
+fn lead(kind: ErrorKind, cause: &str) -> Option<&'static str> {
+    let says = |text| cause.contains(text);
+    Some(match kind {
+        ErrorKind::Denied if says("says AccessControlException") || says("says AuthorizationException") => {
+            NOT_PERMITTED
+        }
+        ErrorKind::Denied => "The login to HDFS failed; check the repository's Kerberos properties",
+        ErrorKind::NoSpace if cause.starts_with("quota exceeded") => OVER_QUOTA,
+        ErrorKind::NoSpace => NO_ROOM,
+        ErrorKind::Unavailable if says("is in safe mode") => {
+            "HDFS is in safe mode; wait for it to end, or ask its administrator"
+        }
+        ErrorKind::Unavailable | ErrorKind::Timeout => UNREACHABLE,
+        _ => return None,
+    })
 }
 
 /// The error for a call that got no response within `seconds`.
@@ -28,6 +54,7 @@ pub(super) fn timed_out(doing: &str, cluster: &ClusterSettings, seconds: u64) ->
         "{doing}: no answer within {seconds} s from {name}; check host and RPC port (that of fs.defaultFS), and that a \
          firewall lets this host reach it"
     ))
+    .with_lead(UNREACHABLE)
 }
 
 /// Whether a DataNode caused the error. `diagnose` may identify which one.
@@ -135,9 +162,7 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
             let advice = "set hadoop.security.authentication = kerberos, kerberos_principal and kerberos_keytab";
             (ErrorKind::Denied, format!("{name} requires Kerberos: {advice} ({text})"))
         }
-        "AccessControlException" | "AuthorizationException" => {
-            (ErrorKind::Denied, format!("{said}; act as another user (property username), or change owner or mode"))
-        }
+        "AccessControlException" | "AuthorizationException" => (ErrorKind::Denied, said),
         "SaslException" | "GSSException" | "InvalidToken" => {
             (ErrorKind::Denied, format!("{said}; {}", login_advice(text, cluster.kerberos.as_ref())))
         }
@@ -146,9 +171,7 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
         "NSQuotaExceededException"
         | "DSQuotaExceededException"
         | "QuotaByStorageTypeExceededException"
-        | "QuotaExceededException" => {
-            (ErrorKind::NoSpace, format!("quota exceeded at {name}: {text}; free space or raise the quota"))
-        }
+        | "QuotaExceededException" => (ErrorKind::NoSpace, format!("quota exceeded at {name}: {text}")),
         // Report this exception as transient, because hdfs-native does not retry it.
         "NotReplicatedYetException" => {
             let busy = "DataNodes are late to report a block; are they, or the NameNode, overloaded?";
@@ -166,10 +189,9 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
         _ if text.contains("minReplication") && text.contains("There are 0 datanode") => {
             (ErrorKind::Unavailable, format!("{name} has no live DataNode: {text}"))
         }
-        _ if text.contains("minReplication") => (
-            ErrorKind::NoSpace,
-            format!("no DataNode of {name} has room for a block: {text}; free space or add DataNodes"),
-        ),
+        _ if text.contains("minReplication") => {
+            (ErrorKind::NoSpace, format!("no DataNode of {name} has room for a block: {text}"))
+        }
         _ => (ErrorKind::Unavailable, said),
     }
 }
@@ -294,7 +316,7 @@ mod tests {
         ] {
             let error = convert("put hdfs://h:1/x", &cluster("hdfs://h:1/"), error);
             assert_eq!(error.kind(), kind, "{error}");
-            assert!(error.message().contains(says) && error.message().starts_with("put hdfs://h:1/x: "), "{error}");
+            assert!(error.message().contains(says) && error.details().starts_with("put hdfs://h:1/x: "), "{error}");
             assert!(!error.message().contains("java.Stack"), "{error}");
         }
     }

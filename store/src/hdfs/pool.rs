@@ -9,7 +9,7 @@ use super::settings::{ClusterSettings, Kerberos};
 use super::sweep_schedule::SweepSchedule;
 use base64::Engine;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result, retry};
+use coffer_stdx::{Error, ErrorKind, Result, retry};
 use hdfs_native::{Client, ClientBuilder, HdfsError};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,6 +34,8 @@ const FAILOVER_RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 const SINGLE_NAMENODE_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a NameNode with default settings may keep assigning blocks to a dead DataNode.
 const DEAD_DATANODE_WINDOW: Duration = Duration::from_secs(16 * 60);
+/// Minimum time between two new logins after a refusal. Each replaces the client, which may leave a connection behind.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(30);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A dummy configuration folder for hdfs-native, because Coffer has already read Hadoop's `*-site.xml` files.
@@ -92,6 +94,8 @@ pub(super) struct Cluster {
     rounds: Mutex<SweepSchedule>,
     /// When a write last failed at a DataNode.
     last_datanode_failure: Mutex<Option<Instant>>,
+    /// When a refusal last caused a new login.
+    last_login: Mutex<Option<Instant>>,
     /// The file and offset that a DataNode last delivered.
     last_read: Mutex<Option<(String, u64)>>,
 }
@@ -141,6 +145,7 @@ impl Cluster {
             current,
             rounds: Mutex::default(),
             last_datanode_failure: Mutex::default(),
+            last_login: Mutex::default(),
             last_read: Mutex::default(),
         })
     }
@@ -182,8 +187,13 @@ impl Cluster {
         let timeout =
             if self.settings.namenodes.len() > 1 { FAILOVER_RETRY_TIMEOUT } else { SINGLE_NAMENODE_RETRY_TIMEOUT };
         let (begun, mut pause) = (Instant::now(), INITIAL_BACKOFF);
+        let mut first_client = Some(self.generation());
         loop {
             match self.call_once(doing, within, &ask).await {
+                // Repeat a denied call once if there was a new login since it began.
+                Err(error)
+                    if error.kind() == ErrorKind::Denied
+                        && first_client.take().is_some_and(|first| first != self.generation()) => {}
                 Err(error) if error.kind().is_transient() && begun.elapsed() + pause < timeout => {
                     retry::note(&error);
                     tracing::debug!(%error, "asking again");
@@ -206,7 +216,13 @@ impl Cluster {
             (current.client.clone(), current.generation)
         };
         match tokio::time::timeout(within, on_io(ask(client))).await {
-            Ok(outcome) => outcome?.map_err(|error| failure::convert(doing, &self.settings, error)),
+            Ok(outcome) => {
+                let outcome = outcome?.map_err(|error| failure::convert(doing, &self.settings, error));
+                if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
+                    self.log_in_again(number);
+                }
+                outcome
+            }
             Err(_) => {
                 self.reconnect(number);
                 Err(failure::timed_out(doing, &self.settings, within.as_secs()))
@@ -214,7 +230,21 @@ impl Cluster {
         }
     }
 
-    /// Reconnects after a timeout, starting with the next NameNode. hdfs-native would keep using the unresponsive one.
+    fn generation(&self) -> u64 {
+        locked(&self.current).generation
+    }
+
+    /// Replaces a client that was denied, so that a rotated keytab or ticket cache is read. Without Kerberos there are
+    /// no credentials to reload.
+    fn log_in_again(&self, number: u64) {
+        let mut last = locked(&self.last_login);
+        if self.settings.kerberos.is_some() && last.is_none_or(|at| at.elapsed() >= LOGIN_INTERVAL) {
+            *last = Some(Instant::now());
+            self.reconnect(number);
+        }
+    }
+
+    /// Replaces the client, starting with the next NameNode, because hdfs-native would keep using an unresponsive one.
     fn reconnect(&self, number: u64) {
         let mut current = locked(&self.current);
         if current.generation != number {

@@ -124,8 +124,12 @@ impl Brokers {
             unreachable.truncate(self.all.len());
             // A broker with no wait limit never reports busy, so the loop terminates.
             if waits_for_memory.is_empty() || wait == 0 {
+                let lead = match busy.is_empty() {
+                    true => "No broker can be reached; start one, or check the addresses in SHOW BROKER",
+                    false => "No broker can take the request now; try again later, or add a broker",
+                };
                 unreachable.append(&mut busy);
-                return Err(Error::unavailable(unreachable.join("; ")));
+                return Err(Error::unavailable(unreachable.join("; ")).with_lead(lead));
             }
             (candidates, wait) = (waits_for_memory, 0);
         }
@@ -225,9 +229,9 @@ impl PingTracker {
 /// Like [`Broker::error`], given only the broker's name.
 pub(super) fn error_of(status: &Status, broker: &str) -> Error {
     let error = from_status(status, broker);
-    match error.message().starts_with(broker) {
+    match error.details().starts_with(broker) {
         true => error,
-        false => Error::new(error.kind(), format!("{broker}: {}", error.message())),
+        false => error.while_doing(broker),
     }
 }
 

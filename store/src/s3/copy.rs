@@ -8,14 +8,15 @@ impl Inner {
     pub(super) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let request = self.request("copy to", to);
         let source = encoded(&self.settings.bucket, from);
-        let attempt = || async {
+        let send = || async {
             let settings = &self.settings;
             let copy = self.client().await.copy_object().copy_source(&source).bucket(&settings.bucket).key(to);
             let copy = copy.set_server_side_encryption(settings.encryption.clone());
             let copy = copy.set_ssekms_key_id(settings.kms_key.clone());
             let copy = copy.set_storage_class(settings.storage_class.clone());
-            Ok(await_response(&request, SLOW_REQUEST_TIMEOUT, copy.send()).await?)
+            await_response(&request, SLOW_REQUEST_TIMEOUT, copy.send()).await
         };
+        let attempt = || async { Ok(self.client.send(&send).await?) };
         S3Store::UPLOAD_RETRY.run_within(SLOW_REQUEST_TIMEOUT, attempt).await.map(|_| ())
     }
 }

@@ -23,6 +23,8 @@ const PERMANENT_CREDENTIAL_ERRORS: [&str; 6] = [
     "SignatureDoesNotMatch",
     "ValidationError",
 ];
+const NO_CREDENTIALS: &str =
+    "There are no usable S3 credentials; set s3.access_key and s3.secret_key, or check the role or profile in use";
 
 /// The context of a request, for building its error message.
 #[derive(Debug, Clone)]
@@ -66,11 +68,9 @@ impl Request {
     }
 
     fn timeout_failure(&self, what: &str) -> Failure {
-        let message = format!(
-            "{}: {} {what}; check s3.endpoint, and that a firewall lets this host reach it",
-            self.doing, self.endpoint
-        );
-        Failure { error: Error::timeout(message), code: String::new(), lacks_reason: false }
+        let details = format!("{}: {} {what}", self.doing, self.endpoint);
+        let advice = "; check s3.endpoint, and that a firewall lets this host reach it";
+        Failure { error: explained(ErrorKind::Timeout, details, advice), code: String::new(), lacks_reason: false }
     }
 
     pub(super) fn failed<E>(&self, error: SdkError<E, HttpResponse>) -> Failure
@@ -96,9 +96,9 @@ impl Request {
             clock_skew_s: seconds_ahead(header("date")),
         };
         let advice = self.advice(kind, &code, &told);
-        let message = format!("{}: endpoint {} answered {status}: {cause}{advice}", self.doing, self.endpoint);
+        let message = format!("{}: endpoint {} answered {status}: {cause}", self.doing, self.endpoint);
         let untold = code.is_empty() && said.is_empty() && (300..404).contains(&status);
-        Failure { error: Error::new(kind, message), code, lacks_reason: untold }
+        Failure { error: explained(kind, message, &advice), code, lacks_reason: untold }
     }
 
     /// Converts an SDK error that has no HTTP response, adding the cause and advice.
@@ -148,8 +148,12 @@ impl Request {
         let proxy = proxy_variable(&self.endpoint)
             .map(|name| format!("; {name} is set, so requests use that proxy unless NO_PROXY lists the host"))
             .unwrap_or_default();
-        let message = format!("{}: endpoint {}: {what}: {cause}{advice}{proxy}", self.doing, self.endpoint);
-        Failure { error: Error::new(kind, message), code: String::new(), lacks_reason: false }
+        let message = format!("{}: endpoint {}: {what}: {cause}{proxy}", self.doing, self.endpoint);
+        let error = match lacks_credentials {
+            true => Error::new(kind, message).with_lead(NO_CREDENTIALS),
+            false => explained(kind, message, advice),
+        };
+        Failure { error, code: String::new(), lacks_reason: false }
     }
 
     /// The failure for one object that a batch request rejected.
@@ -158,7 +162,7 @@ impl Request {
         // Per-object errors have no HTTP status, so treat unknown codes as server errors.
         let kind = kind(code, 500);
         let message = format!("{}: endpoint {} refused '{key}': {code}: {said}", self.doing, self.endpoint);
-        Failure { error: Error::new(kind, message), code: code.to_owned(), lacks_reason: false }
+        Failure { error: explained(kind, message, ""), code: code.to_owned(), lacks_reason: false }
     }
 
     /// The error for a truncated response body.
@@ -207,7 +211,7 @@ impl Request {
             (_, "SignatureDoesNotMatch") => "; check s3.secret_key".to_owned(),
             (_, "InvalidToken") => "; check s3.session_token".to_owned(),
             (ErrorKind::Denied, _) => format!(
-                "; check the keys and their permissions on the bucket '{bucket}': reading needs s3:GetObject and \
+                "; check the keys and their permissions on the bucket '{bucket}'; reading needs s3:GetObject and \
                  s3:ListBucket (without it a missing object answers 403), writing also s3:PutObject, s3:DeleteObject and \
                  s3:AbortMultipartUpload; SSE-KMS needs kms:GenerateDataKey and kms:Decrypt on its key"
             ),
@@ -215,6 +219,21 @@ impl Request {
             _ => String::new(),
         }
     }
+}
+
+/// Builds an error whose lead says what failed and gives the first clause of `advice`. Each clause starts with "; ".
+/// Errors that callers handle themselves, such as a missing object, have no advice and get no lead.
+fn explained(kind: ErrorKind, details: String, advice: &str) -> Error {
+    let (what, default) = match kind {
+        ErrorKind::Denied => ("The S3 service denied access", "check the keys and their permissions"),
+        ErrorKind::NoSpace => ("The S3 bucket is full", "free space or raise its quota"),
+        ErrorKind::Unavailable | ErrorKind::Timeout => ("The S3 service is not available", "try again later"),
+        _ if advice.is_empty() => return Error::new(kind, details),
+        _ => ("The S3 service rejected the request", ""),
+    };
+    let advice = advice.strip_prefix("; ").unwrap_or(default);
+    let (first, rest) = advice.split_at(advice.find("; ").unwrap_or(advice.len()));
+    Error::new(kind, details + rest).with_lead(format_args!("{what}; {first}"))
 }
 
 /// Details of a response other than its error code.

@@ -68,22 +68,27 @@ impl Inner {
     }
 
     async fn page(&self, folder: &str, depth: Depth, at: &Cursor) -> Result<Page> {
-        let (client, request) = (self.client().await, self.request("list", folder));
+        let request = self.request("list", folder);
         let delimiter = (depth == Depth::One).then(|| "/".to_owned());
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (objects, folders, is_truncated, next) = match at {
             Cursor::Token(token) => {
-                let list =
-                    client.list_objects_v2().bucket(&self.settings.bucket).prefix(folder).set_delimiter(delimiter);
-                let page =
-                    await_response(&request, RESPONSE_TIMEOUT, list.set_continuation_token(token.clone()).send())
-                        .await?;
+                let send = || async {
+                    let list = self.client().await.list_objects_v2().bucket(&self.settings.bucket).prefix(folder);
+                    let list = list.set_delimiter(delimiter.clone()).set_continuation_token(token.clone());
+                    await_response(&request, RESPONSE_TIMEOUT, list.send()).await
+                };
+                let page = self.client.send(send).await?;
                 let next = given(page.next_continuation_token).map(|token| Cursor::Token(Some(token)));
                 (page.contents, page.common_prefixes, page.is_truncated, next)
             }
             Cursor::Marker(marker) => {
-                let list = client.list_objects().bucket(&self.settings.bucket).prefix(folder).set_delimiter(delimiter);
-                let page = await_response(&request, RESPONSE_TIMEOUT, list.marker(marker).send()).await?;
+                let send = || async {
+                    let list = self.client().await.list_objects().bucket(&self.settings.bucket).prefix(folder);
+                    let list = list.set_delimiter(delimiter.clone()).marker(marker);
+                    await_response(&request, RESPONSE_TIMEOUT, list.send()).await
+                };
+                let page = self.client.send(send).await?;
                 (page.contents, page.common_prefixes, page.is_truncated, given(page.next_marker).map(Cursor::Marker))
             }
         };

@@ -121,6 +121,10 @@ impl Upload {
     }
 
     async fn put_object(&self, body: &Bytes, headers: Headers) -> Result<(), Failure> {
+        self.inner.client.send(|| self.put_object_once(body, headers)).await
+    }
+
+    async fn put_object_once(&self, body: &Bytes, headers: Headers) -> Result<(), Failure> {
         let (request, settings) = (self.request("put"), &self.inner.settings);
         let put = self.inner.client().await.put_object().bucket(&settings.bucket).key(&self.key);
         let put = put.set_server_side_encryption(settings.encryption.clone());
@@ -176,7 +180,7 @@ impl Upload {
 
     async fn begin(&self) -> Result<MultipartUpload> {
         let request = self.request("begin to put");
-        let attempt = || async {
+        let send = || async {
             let settings = &self.inner.settings;
             let create = self.inner.client().await.create_multipart_upload().bucket(&settings.bucket).key(&self.key);
             let create = create.set_server_side_encryption(settings.encryption.clone());
@@ -184,8 +188,9 @@ impl Upload {
             let create = create.set_storage_class(self.class.clone());
             let create = create.set_checksum_algorithm(settings.checksums.then_some(ChecksumAlgorithm::Crc32));
             let create = create.set_metadata(Some(self.id_metadata()));
-            Ok(await_response(&request, RESPONSE_TIMEOUT, create.send()).await?)
+            await_response(&request, RESPONSE_TIMEOUT, create.send()).await
         };
+        let attempt = || async { Ok(self.inner.client.send(&send).await?) };
         let created = S3Store::RETRY.run_within(RETRY_DEADLINE, attempt).await?;
         let id = created.upload_id().map(str::to_owned);
         let id = id.ok_or_else(|| Error::unavailable(format!("{}: the answer has no upload id", request.doing)))?;
@@ -289,17 +294,21 @@ impl Upload {
         let request = self.request("complete");
         let parts = CompletedMultipartUpload::builder().set_parts(Some(parts)).build();
         let tried = AtomicBool::new(false);
-        let attempt = || async {
-            let client = self.inner.client().await;
-            let complete = client.complete_multipart_upload().bucket(&self.inner.settings.bucket);
-            let complete = complete.key(&self.key).upload_id(id).multipart_upload(parts.clone());
-            let send = |headers: Headers| {
+        let (request, parts) = (&request, &parts);
+        let send = |headers: Headers| {
+            self.inner.client.send(move || async move {
+                let complete =
+                    self.inner.client().await.complete_multipart_upload().bucket(&self.inner.settings.bucket);
+                let complete = complete.key(&self.key).upload_id(id).multipart_upload(parts.clone());
                 await_response(
-                    &request,
+                    request,
                     SLOW_REQUEST_TIMEOUT,
-                    complete.clone().set_if_none_match(headers.if_none_match()).send(),
+                    complete.set_if_none_match(headers.if_none_match()).send(),
                 )
-            };
+                .await
+            })
+        };
+        let attempt = || async {
             let answer = self.inner.dialect.send(Write::Completion { create_new: self.options.create_new }, send).await;
             let again = tried.swap(true, Ordering::Relaxed);
             match answer {
@@ -410,13 +419,16 @@ impl Inner {
         headers: Headers,
     ) -> Result<UploadPartOutput, Failure> {
         let request = self.request(&format!("put part {number} of"), key);
-        let part = self.client().await.upload_part().bucket(&self.settings.bucket).key(key).upload_id(id);
-        let part = part.part_number(number).set_content_md5(headers.content_md5(body));
-        let part = part.body(Payload::from(body.clone())).customize();
-        let part = if headers.signs_payload() { part } else { part.disable_payload_signing() };
-        let moving = UploadProgress::new(body);
-        let sent = part.interceptor(moving.clone()).send();
-        moving.await_response(&request, self.scale.stall, sent).await
+        let send = || async {
+            let part = self.client().await.upload_part().bucket(&self.settings.bucket).key(key).upload_id(id);
+            let part = part.part_number(number).set_content_md5(headers.content_md5(body));
+            let part = part.body(Payload::from(body.clone())).customize();
+            let part = if headers.signs_payload() { part } else { part.disable_payload_signing() };
+            let moving = UploadProgress::new(body);
+            let sent = part.interceptor(moving.clone()).send();
+            moving.await_response(&request, self.scale.stall, sent).await
+        };
+        self.client.send(send).await
     }
 
     /// Aborts a multipart upload. Succeeds if it no longer exists.

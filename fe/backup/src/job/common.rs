@@ -39,7 +39,7 @@ pub(crate) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
 pub(crate) fn timeout_error(text: String, memory: &Memory) -> Error {
     let last = memory.tasks.values().filter(|task| task.error.is_some()).max_by_key(|task| task.retry_at);
     match last.and_then(|task| task.error.as_ref()) {
-        Some(error) => Error::timeout(format!("{text}; the last error of a task was: {error}")),
+        Some(error) => Error::timeout(error.message()).while_doing(&format!("{text}; the last error of a task was")),
         None => Error::timeout(text),
     }
 }
