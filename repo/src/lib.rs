@@ -35,6 +35,7 @@ pub use read::{places, snapshots};
 pub use write::{body, reuse};
 
 pub use crypto::{Credential, KeyObject, MasterKey};
+pub use delete::progress::PruneProgress;
 pub use delete::prune::{PruneItem, PruneReport};
 pub use delete::removal::Removed;
 pub use format::checksum::Checksum;

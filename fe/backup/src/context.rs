@@ -1,6 +1,7 @@
 //! The frontend handles that backup operations need.
 
 use crate::job::lease::LeaseAttempts;
+use crate::prunes::Prunes;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{Purpose, Repositories};
@@ -16,6 +17,7 @@ pub struct Context {
     pub(crate) backends: Backends,
     pub(crate) config: Arc<Config>,
     pub(crate) lease_attempts: LeaseAttempts,
+    pub(crate) prunes: Prunes,
 }
 
 impl Context {

@@ -5,8 +5,8 @@
 //! after every event and executes the actions; `scheduler::runner` runs the tasks. Each state is logged before its
 //! tasks run, and every task is idempotent. A proposal names the state it was made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job` | `context`, `backup`, `restore` | `repository` | `submit` | `global` | `schedule` |
-//! `verify`, `status` | `scheduler`, `notification`.
+//! Modules, bottom to top: `job`, `prunes` | `context`, `backup`, `restore` | `repository` | `submit` | `global` |
+//! `schedule` | `verify`, `status` | `scheduler`, `notification`.
 
 pub mod backup;
 mod compat;
@@ -14,6 +14,7 @@ mod context;
 pub mod global;
 pub mod job;
 pub mod notification;
+mod prunes;
 pub mod repository;
 pub mod restore;
 #[cfg(test)]
@@ -38,6 +39,7 @@ use coffer_fe_raft::Meta;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
 use job::lease::LeaseAttempts;
+use prunes::Prunes;
 use status::health::Monitor;
 use status::progress::ProgressBoard;
 use std::sync::Arc;
@@ -48,6 +50,7 @@ pub struct Jobs {
     board: ProgressBoard,
     lease_attempts: LeaseAttempts,
     monitor: Monitor,
+    prunes: Prunes,
 }
 
 /// Drives all jobs whenever this frontend is the leader, until `shutdown`.
@@ -62,7 +65,7 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
 impl Jobs {
     /// The context for backup operations on the frontend that runs these jobs.
     pub fn context(&self, meta: Meta, backends: Backends, config: Arc<Config>) -> Context {
-        Context { meta, backends, config, lease_attempts: self.lease_attempts.clone() }
+        Context { meta, backends, config, lease_attempts: self.lease_attempts.clone(), prunes: self.prunes.clone() }
     }
 
     /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.

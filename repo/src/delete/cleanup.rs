@@ -11,7 +11,7 @@ use crate::read::ownership::{self, Owner};
 use crate::read::survey::evidence_of_meta;
 use crate::repository::Repository;
 use crate::write::writer::meta_object;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 
 impl Repository {
     /// Removes all objects of a job, including packs that a lost backend never reported. Writes nothing, so it works on
@@ -61,14 +61,7 @@ impl Repository {
         let mut collector = Collector::new(self, remover);
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
-        match collector.sweep(&mut garbage).await {
-            // The storage is full. Delete the job's manifest parts and `__meta` to make room for the deletion intent.
-            Err(error) if error.kind() == ErrorKind::NoSpace => {
-                self.delete_all(garbage.paths(&self.layout, |_| true)).await?;
-                collector.sweep(&mut garbage).await
-            }
-            swept => swept,
-        }
+        collector.sweep(&mut garbage).await
     }
 }
 

@@ -3,18 +3,23 @@
 //! The caller proposes [`Garbage`]. The collector excludes everything that snapshots and leases reference, announces
 //! the rest in a deletion [intent](crate::protect::intent), checks for references again, and deletes packs first and
 //! `__drop_` markers last. A crash leaves an intent and unreferenced objects, which the next run removes.
+//!
+//! If the storage is too full for the intent, the collector deletes only what no job could still commit: it treats
+//! expired leases as valid, and keeps the packs of every remaining manifest part. It returns to the normal procedure as
+//! soon as the intent fits. `Repository::commit` has the matching check.
 
 use crate::delete::garbage::Garbage;
 use crate::delete::locked::Locked;
+use crate::delete::progress::PruneProgress;
 use crate::format::info::SnapshotInfo;
-use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::stray::Stray;
 use crate::protect::lease::{FoundLease, Remover};
 use crate::read::census::TopLevel;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, Stat, concurrently, unless_transient};
 use coffer_stdx::{Error, ErrorKind, Result};
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type ObjectKey = (SnapshotId, SnapshotObject);
@@ -61,6 +66,13 @@ pub(crate) struct Collector<'a> {
     pub(crate) unreadable: BTreeMap<String, Unreadable>,
     /// The garbage that the last sweep left because of Object Lock.
     pub(crate) locked: Locked,
+    /// Every lease seen so far whose job is not known to be over, even if it has been removed.
+    open_leases: Vec<FoundLease>,
+    /// The path and content of a `__drop_` marker that did not fit into the storage.
+    pub(crate) unwritten_marker: Option<(String, Vec<u8>)>,
+    /// Whether the last sweep left garbage because its intent did not fit into the storage.
+    pub(crate) kept_for_lack_of_space: bool,
+    pub(crate) progress: PruneProgress,
 }
 
 impl Scan {
@@ -108,16 +120,37 @@ impl Root {
 impl<'a> Collector<'a> {
     pub(crate) fn new(repository: &'a Repository, remover: &'a Remover) -> Collector<'a> {
         let (roots, marked, unreadable, locked) = Default::default();
-        Collector { repository, remover, clock: None, salvages: true, roots, marked, unreadable, locked }
+        Collector {
+            repository,
+            remover,
+            clock: None,
+            salvages: true,
+            roots,
+            marked,
+            unreadable,
+            locked,
+            open_leases: Vec::new(),
+            unwritten_marker: None,
+            kept_for_lack_of_space: false,
+            progress: PruneProgress::default(),
+        }
     }
 
     pub(crate) async fn leases(&mut self) -> Result<Vec<FoundLease>> {
-        self.repository.leases(self.remover, &mut self.clock).await
+        let leases = self.repository.leases(self.remover, &mut self.clock).await?;
+        self.open_leases.extend(leases.iter().filter(|found| !found.has_ended).cloned());
+        Ok(leases)
+    }
+
+    /// The leases that count on full storage: all that were seen, as if they never expired.
+    pub(crate) fn leases_without_expiry(&self) -> Vec<FoundLease> {
+        self.open_leases.iter().map(|found| FoundLease { remaining_ms: u64::MAX, ..found.clone() }).collect()
     }
 
     /// Lists the repository and reads the `__info_` objects that are not yet in `roots`.
     pub(crate) async fn scan(&mut self) -> Result<Scan> {
         let repository = self.repository;
+        self.progress.begin("listing snapshots", 0);
         // A reference moves from a lease to an `__info_` object at commit, and the other way when a base is dropped. To
         // miss neither move, read the leases both before and after the `__info_` objects.
         let (leases, top) = (self.leases().await?, repository.top_level().await?);
@@ -170,7 +203,9 @@ impl<'a> Collector<'a> {
         // remaining garbage is skipped.
         infos.sort_by(|a, b| b.0.timestamp().cmp(a.0.timestamp()));
         let mut parts = Vec::new();
+        self.progress.begin("reading snapshots", infos.len());
         for key in infos {
+            self.progress.advance(1);
             match self.roots.get(&key).cloned() {
                 None => continue,
                 Some(Ok(root)) => {
@@ -295,25 +330,33 @@ impl<'a> Collector<'a> {
             let advice = if *is_stray { "" } else { ". Make it readable or drop it" };
             format!("Cannot read the references of {subject}, so {kept}: {error}{advice}, then run PRUNE REPOSITORY")
         };
-        self.unreadable.iter().map(explain).collect()
+        let full = self.kept_for_lack_of_space.then(|| {
+            "Some objects were kept because the storage is too full to announce their deletion, and an unfinished backup \
+             or a job with an expired lease may still use them. Drop another snapshot or add space, then run PRUNE \
+             REPOSITORY"
+                .to_owned()
+        });
+        self.unreadable.iter().map(explain).chain(full).collect()
     }
 
     /// Deletes `garbage`, which must have been through `mark`. On return, `garbage` holds only what was deleted.
     pub(crate) async fn sweep(&mut self, garbage: &mut Garbage) -> Result<()> {
         let (repository, layout) = (self.repository, &self.repository.layout);
         self.locked = repository.keep_locked(garbage, &mut self.clock).await?;
-        let mut intents = Vec::new();
-        if let Err(error) = self.announce_and_recheck(garbage, &mut intents).await {
-            // No delete was sent, so the intents can be withdrawn.
-            repository.delete_all(intents).await?;
-            return Err(error);
-        }
+        let intents = match self.announce_and_recheck(garbage).await? {
+            Some(intents) => intents,
+            None => self.make_room(garbage).await?,
+        };
         let confirmed = garbage.intent(layout);
-        let delete_folder = |job: PackPrefix| repository.delete(layout.job_packs(&job), true).boxed();
-        concurrently(Vec::from_iter(confirmed.pack_prefixes), delete_folder).await?;
-        let packs = confirmed.packs.iter().map(|pack| layout.pack(pack)).collect();
-        repository.delete_all(packs).await?;
-        repository.delete_all(Vec::from_iter(confirmed.objects)).await?;
+        let progress = &self.progress;
+        progress.begin("deleting objects", garbage.packs.len() + confirmed.objects.len());
+        let delete = |(path, recursive, objects): (String, bool, usize)| {
+            repository.delete(path, recursive).map_ok(move |()| progress.advance(objects)).boxed()
+        };
+        let folder = |job: &PackPrefix| (layout.job_packs(job), true, garbage.packs.range(job.pack_ids()).count());
+        concurrently(confirmed.pack_prefixes.iter().map(folder).collect(), delete).await?;
+        concurrently(confirmed.packs.iter().map(|pack| (layout.pack(pack), false, 1)).collect(), delete).await?;
+        concurrently(confirmed.objects.into_iter().map(|path| (path, false, 1)).collect(), delete).await?;
         repository.delete_all(intents).await?;
         repository.remove_spent_intents(self.clock).await?;
         for snapshot in garbage.objects.keys() {
@@ -325,12 +368,72 @@ impl<'a> Collector<'a> {
         repository.check_there().await
     }
 
-    async fn announce_and_recheck(&mut self, garbage: &mut Garbage, intents: &mut Vec<String>) -> Result<()> {
-        self.repository.announce(garbage.intent(&self.repository.layout), intents).await?;
-        if intents.is_empty() {
-            return Ok(());
+    /// Announces `garbage`, marks it again, and returns the paths of the intents. `None` if the storage is full.
+    async fn announce_and_recheck(&mut self, garbage: &mut Garbage) -> Result<Option<Vec<String>>> {
+        let mut intents = Vec::new();
+        let announced = async {
+            self.write_marker().await?;
+            self.repository.announce(garbage.intent(&self.repository.layout), &mut intents).await?;
+            if !intents.is_empty() {
+                let scan = self.scan().await?;
+                self.mark(&scan, garbage).await?;
+            }
+            Ok::<(), Error>(())
+        };
+        let Err(error) = announced.await else { return Ok(Some(intents)) };
+        // No delete relies on the intents yet, so they can be withdrawn.
+        self.repository.delete_all(intents).await?;
+        if error.kind() == ErrorKind::NoSpace { Ok(None) } else { Err(error) }
+    }
+
+    async fn write_marker(&mut self) -> Result<()> {
+        if let Some((path, bytes)) = &self.unwritten_marker {
+            self.repository.put_small(path, bytes.clone()).await?;
+            self.unwritten_marker = None;
         }
-        let scan = self.scan().await?;
-        self.mark(&scan, garbage).await
+        Ok(())
+    }
+
+    /// Deletes packs that need no intent, in growing batches, until the intent fits, and returns its paths. If it never
+    /// fits, reduces `garbage` to what needs none.
+    async fn make_room(&mut self, garbage: &mut Garbage) -> Result<Vec<String>> {
+        let repository = self.repository;
+        let unreachable = self.beyond_any_commit(garbage).await?;
+        let packs: Vec<&PackId> = unreachable.packs.keys().collect();
+        let mut deleted = 0;
+        self.progress.begin("making room in full storage", packs.len());
+        while deleted < packs.len() {
+            let batch = &packs[deleted..packs.len().min(2 * deleted + 1)];
+            repository.delete_all(batch.iter().map(|pack| repository.layout.pack(pack)).collect()).await?;
+            deleted += batch.len();
+            self.progress.advance(batch.len());
+            if let Some(intents) = self.announce_and_recheck(garbage).await? {
+                return Ok(intents);
+            }
+        }
+        self.kept_for_lack_of_space = unreachable.len() < garbage.len();
+        *garbage = unreachable;
+        if self.kept_for_lack_of_space {
+            // The markers tell the next prune that the jobs which wrote the kept packs have ended.
+            garbage.keep_markers();
+        }
+        Ok(Vec::new())
+    }
+
+    /// The part of `garbage` that no backup can commit, however long it has been paused.
+    async fn beyond_any_commit(&mut self, garbage: &mut Garbage) -> Result<Garbage> {
+        let mut scan = self.scan().await?;
+        self.mark(&scan, garbage).await?;
+        let mut unreachable = garbage.clone();
+        scan.leases = self.leases_without_expiry();
+        self.mark_leases(&scan, &mut unreachable).await?;
+        for (id, objects) in &scan.snapshots {
+            let roots = objects.keys().filter_map(|info| self.roots.get(&(id.clone(), info.clone()))?.as_ref().ok());
+            let roots: Vec<&Root> = roots.collect();
+            if objects.keys().any(|object| object.is_part() && !roots.iter().any(|root| root.names(object))) {
+                self.mark_folder(&scan, id, &mut unreachable).await?;
+            }
+        }
+        Ok(unreachable)
     }
 }

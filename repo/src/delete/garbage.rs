@@ -61,6 +61,12 @@ impl Garbage {
         }
     }
 
+    pub(crate) fn keep_markers(&mut self) {
+        for objects in self.objects.values_mut() {
+            objects.retain(|found| found.object.kind != ObjectKind::Drop);
+        }
+    }
+
     /// The deletion intent for this garbage. It omits `__drop_` markers, which no snapshot references.
     pub(crate) fn intent(&self, layout: &Layout) -> Intent {
         Intent {

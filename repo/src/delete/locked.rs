@@ -50,9 +50,7 @@ impl Repository {
             locked.objects.push((id, object, lock));
         }
         if locked.len() > 0 {
-            for objects in garbage.objects.values_mut() {
-                objects.retain(|found| found.object.kind != ObjectKind::Drop);
-            }
+            garbage.keep_markers();
         }
         Ok(locked)
     }

@@ -4,6 +4,7 @@ pub(crate) mod cleanup;
 mod collector;
 mod garbage;
 mod locked;
+pub(crate) mod progress;
 pub(crate) mod prune;
 pub(crate) mod removal;
 pub(crate) mod wipe;

@@ -4,22 +4,28 @@
 //! A crash before `__info_` is deleted leaves the snapshot intact. After that, the marker lets another DROP or a PRUNE
 //! finish. Another cluster may use the same label and timestamp; [`crate::read::ownership`] decides which objects
 //! belong to the snapshot.
+//!
+//! If the storage is too full for the marker, deleting `__info_` takes its place, because holds and jobs check for that
+//! object too. The marker is written as soon as it fits. A crash before then leaves an incomplete snapshot.
 
 use crate::FORMAT_VERSION;
 use crate::delete::collector::{Collector, Scan};
 use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::format::checksum::Checksum;
-use crate::format::info::{DropMarker, to_json_within};
+use crate::format::info::{DropMarker, MAX_INFO_BYTES, to_json_within};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, timestamp_text};
 use crate::protect::intent::ABANDONED_MS;
-use crate::protect::lease::{FoundLease, Remover};
+use crate::protect::lease::{FoundLease, Lease, Remover};
 use crate::read::ownership::{self, Owned, Owner, Surveyed};
 use crate::repository::Repository;
+use crate::repository::objects::if_present;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::{PutOptions, from_bytes, read_all};
 use std::collections::BTreeSet;
 
 const MAX_MARKER_BYTES: u64 = 1 << 20;
+const PUT_BACK_ATTEMPTS: u32 = 5;
 
 /// Returns an error if a job of the calling cluster uses the snapshot.
 type InUse<'a> = &'a (dyn Fn() -> Result<()> + Send + Sync);
@@ -75,7 +81,19 @@ impl Repository {
             return Err(found.error.clone())
                 .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
         }
-        let marker = self.unlink(snapshot, &owned, &mut collector, in_use).await?;
+        let (marker, bytes) = marker_for(snapshot, &owned)?;
+        let path = self.layout.path_of(snapshot, &marker);
+        match self.put_small(&path, bytes.clone()).await {
+            Ok(()) => self.unlink(snapshot, &owned, path, &mut collector, in_use).await?,
+            Err(full) if full.kind() == ErrorKind::NoSpace => {
+                self.check_unprotected(snapshot, &owned, &mut collector).await?;
+                check_no_paused_job(snapshot, &owned.jobs, &collector.leases_without_expiry(), full)?;
+                in_use()?;
+                self.unlink_without_marker(snapshot, &owned, &candidates).await?;
+                collector.unwritten_marker = Some((path, bytes));
+            }
+            Err(error) => return Err(error),
+        }
         let (packs, shares) = (candidates.packs.len(), garbage.len() < candidates.len());
         garbage = candidates;
         let marker = GarbageObject { object: marker, jobs: owned.jobs.clone() };
@@ -100,6 +118,7 @@ impl Repository {
     }
 
     /// Drops a snapshot but leaves its objects to [`Repository::prune`], which frees those of many snapshots in one pass.
+    /// On full storage it frees them itself, because without a marker a prune would take them for a running backup's.
     pub async fn expire_snapshot(&self, snapshot: &SnapshotId, remover: &Remover, in_use: InUse<'_>) -> Result<()> {
         let folder = self.survey(snapshot).await?;
         let owned = owned_by(snapshot, &folder, remover.now_ms)?;
@@ -107,7 +126,15 @@ impl Repository {
         let mut collector = Collector::new(&repository, remover);
         repository.check_unprotected(snapshot, &owned, &mut collector).await?;
         repository.check_no_stray_hold(snapshot).await?;
-        repository.unlink(snapshot, &owned, &mut collector, in_use).await.map(drop)
+        let (marker, bytes) = marker_for(snapshot, &owned)?;
+        let path = self.layout.path_of(snapshot, &marker);
+        match repository.put_small(&path, bytes).await {
+            Ok(()) => repository.unlink(snapshot, &owned, path, &mut collector, in_use).await,
+            Err(error) if error.kind() == ErrorKind::NoSpace => {
+                repository.drop_and_collect(snapshot, remover, in_use).await.map(drop)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The snapshot's objects except `__info_`, and all packs of its own job and of the jobs whose packs it reuses.
@@ -124,25 +151,75 @@ impl Repository {
         Ok(Garbage { packs, folders, objects: [(snapshot.clone(), objects)].into(), unfinished: false })
     }
 
-    /// Replaces the snapshot's `__info_` object with a `__drop_` marker, and returns the marker.
+    /// Deletes the snapshot's `__info_` object, or else the `__drop_` marker that was just written to `marker_path`.
     async fn unlink(
         &self,
         snapshot: &SnapshotId,
         owned: &Owned<'_>,
+        marker_path: String,
         collector: &mut Collector<'_>,
         in_use: InUse<'_>,
-    ) -> Result<SnapshotObject> {
-        let bytes = to_json_within(&marker_for(snapshot, owned), MAX_MARKER_BYTES, "the drop marker")?;
-        let (timestamp, checksum) = (snapshot.timestamp().to_owned(), Checksum::of(&bytes));
-        let marker = SnapshotObject { timestamp, kind: ObjectKind::Drop, checksum };
-        let path = self.layout.path_of(snapshot, &marker);
-        self.put_small(&path, bytes).await?;
+    ) -> Result<()> {
         if let Err(refusal) = self.check_unprotected(snapshot, owned, collector).await.and_then(|()| in_use()) {
-            self.delete(path, false).await?;
+            self.delete(marker_path, false).await?;
             return Err(refusal);
         }
-        self.delete_infos(snapshot, owned).await?;
-        Ok(marker)
+        self.delete_infos(snapshot, owned).await
+    }
+
+    /// Deletes the snapshot's `__info_` object, and puts it back unless there is certainly no hold afterwards. A job that
+    /// took a lease meanwhile needs no such step, because the sweep keeps what it reads.
+    async fn unlink_without_marker(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<()> {
+        let mut saved = Vec::new();
+        for info in owned.infos() {
+            let path = self.layout.path_of(snapshot, info);
+            // Read the stored bytes, since a damaged object may not decrypt. Encryption adds far less than a factor of two.
+            let bytes = if_present(read_all(&*self.raw, &path, 2 * MAX_INFO_BYTES).await)?;
+            saved.extend(bytes.map(|bytes| (path, bytes)));
+        }
+        // Check as late as possible, so that putting the object back is rarely needed.
+        self.check_not_held(snapshot).await?;
+        let unlinked = async {
+            self.delete_infos(snapshot, owned).await?;
+            self.check_not_held(snapshot).await
+        };
+        let Err(refusal) = unlinked.await else { return Ok(()) };
+        for (path, bytes) in &saved {
+            let options = PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) };
+            let mut put = self.raw.put_metadata(path, from_bytes(bytes.clone()), options).await;
+            for _ in 1..PUT_BACK_ATTEMPTS {
+                if put.is_err() {
+                    put = self.raw.put_metadata(path, from_bytes(bytes.clone()), options).await;
+                }
+            }
+            if let Err(error) = put {
+                return Err(Error::new(
+                    error.kind(),
+                    format!("{}; the drop stopped because: {refusal}", error.details()),
+                )
+                .with_lead(format_args!(
+                    "Snapshot {snapshot} is now incomplete, because its info object was deleted to free space and \
+                         could not be put back; take a new backup"
+                )));
+            }
+        }
+        // As in a commit, do not leave a snapshot visible whose objects another drop has begun to delete.
+        if self.is_being_deleted(snapshot, owned, contents).await? {
+            self.delete_infos(snapshot, owned).await?;
+        }
+        Err(refusal)
+    }
+
+    /// Whether an object or pack that the snapshot had in `contents` is announced for deletion or already gone.
+    async fn is_being_deleted(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<bool> {
+        let deletions = self.pending_deletions().await?;
+        let (packs, objects) = (self.packs_of(&contents.folders).await?, self.objects_of(snapshot).await?);
+        let is_lost = |pack| contents.packs.contains_key(pack) && (deletions.covers(pack) || !packs.contains_key(pack));
+        Ok(owned.objects.iter().filter(|found| !found.is_root()).any(|found| {
+            !objects.contains(&found.object)
+                || deletions.objects.contains(&self.layout.path_of(snapshot, &found.object))
+                || found.evidence.packs.iter().any(is_lost)
+        }))
     }
 
     pub(crate) async fn delete_infos(&self, snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<()> {
@@ -150,12 +227,17 @@ impl Repository {
         self.delete_all(paths).await
     }
 
-    async fn check_unprotected(&self, id: &SnapshotId, owned: &Owned<'_>, collector: &mut Collector<'_>) -> Result<()> {
+    async fn check_not_held(&self, id: &SnapshotId) -> Result<()> {
         if self.exists(&self.layout.hold(id)).await? {
             return Err(Error::conflict(format!(
                 "snapshot {id} is on hold. Release it first with ALTER SNAPSHOT ... SET (\"hold\" = \"false\")"
             )));
         }
+        Ok(())
+    }
+
+    async fn check_unprotected(&self, id: &SnapshotId, owned: &Owned<'_>, collector: &mut Collector<'_>) -> Result<()> {
+        self.check_not_held(id).await?;
         for info in owned.infos() {
             if let Some(lock) = self.lock_on(&self.layout.path_of(id, info), &mut collector.clock).await? {
                 return Err(Error::conflict(format!("snapshot {id} is {lock}. It can be dropped after the lock ends")));
@@ -181,7 +263,7 @@ fn check_not_leased(snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>, leases: 
         let lease = found.content.as_ref().map_err(Error::clone).context(|| {
             format!("nothing was removed, because the references of lease '{}' cannot be read", found.path)
         })?;
-        if lease.reads.contains(snapshot) || lease.writes.as_ref().is_some_and(|new| jobs.contains(&new.pack_prefix)) {
+        if uses(lease, snapshot, jobs) {
             return Err(Error::conflict(format!(
                 "snapshot {snapshot} is in use by {}. Wait for the job or cancel it; if its cluster is gone, its lease \
                  expires in {} s",
@@ -193,18 +275,44 @@ fn check_not_leased(snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>, leases: 
     Ok(())
 }
 
-fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> DropMarker {
+/// Fails with `full` if the job of one of these expired leases could resume and use the snapshot. Nothing of the
+/// snapshot could be freed then.
+fn check_no_paused_job(
+    snapshot: &SnapshotId,
+    jobs: &BTreeSet<PackPrefix>,
+    leases: &[FoundLease],
+    full: Error,
+) -> Result<()> {
+    let may_use = |found: &&FoundLease| found.content.as_ref().map_or(true, |lease| uses(lease, snapshot, jobs));
+    let Some(found) = leases.iter().find(may_use) else { return Ok(()) };
+    let details =
+        format!("if that job is certainly over, delete its expired lease '{}'; {}", found.path, full.details());
+    Err(Error::no_space(details).with_lead(format_args!(
+        "Snapshot {snapshot} was kept because the storage is full and a paused job may still use it; drop another \
+         snapshot first"
+    )))
+}
+
+fn uses(lease: &Lease, snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>) -> bool {
+    lease.reads.contains(snapshot) || lease.writes.as_ref().is_some_and(|new| jobs.contains(&new.pack_prefix))
+}
+
+/// A new `__drop_` marker and its content.
+fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(SnapshotObject, Vec<u8>)> {
     let needs_naming = |found: &&&Surveyed| {
         !found.is_root() && !found.evidence.packs.iter().any(|pack| owned.jobs.contains(&pack.prefix()))
     };
-    DropMarker {
+    let marker = DropMarker {
         format: FORMAT_VERSION,
         label: snapshot.label().to_owned(),
         timestamp: snapshot.timestamp().to_owned(),
         pack_prefixes: owned.jobs.iter().map(PackPrefix::to_string).collect(),
         objects: owned.objects.iter().filter(needs_naming).map(|found| found.object.name()).collect(),
         nonce: Some(PackPrefix::random()),
-    }
+    };
+    let bytes = to_json_within(&marker, MAX_MARKER_BYTES, "the drop marker")?;
+    let (timestamp, checksum) = (snapshot.timestamp().to_owned(), Checksum::of(&bytes));
+    Ok((SnapshotObject { timestamp, kind: ObjectKind::Drop, checksum }, bytes))
 }
 
 /// The objects that belong to the snapshot. Fails for a recent snapshot without an `__info_` or `__drop_` object, since

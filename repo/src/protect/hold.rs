@@ -1,7 +1,8 @@
 //! Holds protect a snapshot from DROP SNAPSHOT and retention on every cluster.
 //!
 //! Setting a hold writes the hold object and then checks for a `__drop_` marker. A drop writes its marker and then
-//! checks for a hold, so at least one of the two operations sees the other.
+//! checks for a hold, so at least one of the two operations sees the other. On full storage, a drop deletes
+//! `__info_` instead of writing a marker, and puts it back if it then finds a hold.
 
 use crate::format::layout::{ObjectKind, SnapshotId, timestamp_in};
 use crate::format::stray::{Stray, is_opaque};

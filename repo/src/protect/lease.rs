@@ -50,12 +50,14 @@ struct StoredLease<T> {
     lease: T,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct FoundLease {
     pub(crate) path: String,
     pub(crate) content: Result<Lease>,
     /// The time left on the lease; zero once it has expired.
     pub(crate) remaining_ms: u64,
+    /// Whether the job is known to be over. If its lease has merely expired, it may be paused.
+    pub(crate) has_ended: bool,
 }
 
 /// The state of the cluster that runs a drop or prune, used to decide which leases have expired.
@@ -90,7 +92,12 @@ impl Repository {
                 Entry::Object(object) => object,
                 Entry::Unreadable { reason, .. } if may_be_lease => {
                     // The lease's age is unknown, so it never expires.
-                    found.push(FoundLease { path, content: Err(Error::invalid(reason)), remaining_ms: u64::MAX });
+                    found.push(FoundLease {
+                        path,
+                        content: Err(Error::invalid(reason)),
+                        remaining_ms: u64::MAX,
+                        has_ended: false,
+                    });
                     continue;
                 }
                 _ => continue,
@@ -107,21 +114,36 @@ impl Repository {
             }
             let duration_ms = content.as_ref().map_or(UNREADABLE_LEASE_MS, |lease| lease.duration_ms);
             let ended = path.rsplit('/').next().is_some_and(|name| remover.ended_leases.contains(name));
-            let remaining_ms = match ended || duration_ms == 0 {
+            let has_ended = ended || duration_ms == 0;
+            let remaining_ms = match has_ended {
                 true => 0,
                 false => object.modified_ms.saturating_add(duration_ms).saturating_sub(self.store_time(clock).await?),
             };
-            found.push(FoundLease { path, content, remaining_ms });
+            found.push(FoundLease { path, content, remaining_ms, has_ended });
         }
         Ok(found)
     }
 
-    /// The store's current time, read from the modification time of a probe object. The probe is written as an expired
-    /// lease, so that PRUNE removes it if a crash leaves it behind.
+    /// A time that the store's clock has reached, for deciding what has expired. On full storage it is the newest
+    /// modification time of a lease or pack.
     pub(crate) async fn store_time(&self, cache: &mut Option<u64>) -> Result<u64> {
         if let Some(now_ms) = *cache {
             return Ok(now_ms);
         }
+        let now_ms = match self.probe_clock().await {
+            Err(error) if error.kind() == ErrorKind::NoSpace => {
+                let (leases, packs) = (self.list_small(&self.layout.leases()).await?, self.all_packs().await?);
+                let times = leases.iter().map(|lease| lease.modified_ms);
+                times.chain(packs.values().map(|pack| pack.modified_ms)).max().unwrap_or(0)
+            }
+            probed => probed?,
+        };
+        Ok(*cache.insert(now_ms))
+    }
+
+    /// The store's current time, read from the modification time of a probe object. The probe is written as an expired
+    /// lease, so that PRUNE removes it if a crash leaves it behind.
+    pub(crate) async fn probe_clock(&self) -> Result<u64> {
         let name = format!("clock-{}", PackPrefix::random());
         self.put_lease(&name, &Lease::default()).await?;
         let now_ms = match self.store.stat(&self.layout.lease(&name)).await {
@@ -130,6 +152,6 @@ impl Repository {
             found => found?.modified_ms,
         };
         self.release_lease(&name).await?;
-        Ok(*cache.insert(now_ms))
+        Ok(now_ms)
     }
 }

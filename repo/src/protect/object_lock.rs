@@ -171,7 +171,7 @@ impl Repository {
     /// Locks a committed snapshot and the packs that it uses, if this handle has a retention period. Idempotent.
     pub(crate) async fn lock_snapshot(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<()> {
         let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(()) };
-        let now_ms = self.store_time(&mut None).await?;
+        let now_ms = self.probe_clock().await?;
         if now_ms == 0 {
             return Err(Error::unavailable("a concurrent PRUNE removed the probe that reads the storage's clock"));
         }

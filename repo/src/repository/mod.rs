@@ -77,7 +77,7 @@ pub(crate) enum EncryptionEvidence {
 
 impl Repository {
     /// Checks write, read and delete access to the location, then creates the plain repository `name` or attaches to it
-    /// if it exists.
+    /// if it exists. An existing repository may be full.
     pub async fn create(store: Arc<dyn Store>, name: &str, now_ms: u64) -> Result<(Repository, Opened)> {
         Repository::create_with(store, name, now_ms, &Credential::None).await
     }
@@ -90,7 +90,16 @@ impl Repository {
         credential: &Credential,
     ) -> Result<(Repository, Opened)> {
         let layout = Layout::new(name)?;
-        probe(&*store, &layout).await.context(|| format!("repository '{name}' cannot use its location"))?;
+        if let Err(error) = probe(&*store, &layout).await {
+            // Attach to a full repository, so that this cluster can free space in it.
+            if error.kind() == ErrorKind::NoSpace
+                && let Some(found) = Repository::find(&store, name, credential).await?
+            {
+                found.check_not_downgraded().await?;
+                return Ok((found, Opened::Attached));
+            }
+            return Err(error).context(|| format!("repository '{name}' cannot use its location"));
+        }
         let mut new_key = None;
         let (repository, opened) = match (Repository::find(&store, name, credential).await?, credential) {
             (Some(found), _) => (found, Opened::Attached),

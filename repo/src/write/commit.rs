@@ -23,7 +23,8 @@ impl Repository {
         let names = info.manifests.iter().map(|part| part.name.clone()).collect();
         let parts = concurrently(names, |name| self.references_of(id.clone(), name).boxed());
         // Round trips dominate a small backup, so reads whose order does not matter run together.
-        let (own_folder, parts, unusable) = join!(self.check_own_folder(&info), parts, self.unusable_objects());
+        let (own_folder, parts, unusable, dropped_base) =
+            join!(self.check_own_folder(&info), parts, self.unusable_objects(), self.dropped_base(bases));
         own_folder?;
         let mut references = References::default();
         parts.context(|| format!("commit snapshot {id}"))?.iter().for_each(|part| references.include(part));
@@ -34,6 +35,13 @@ impl Repository {
         // This early check keeps a broken snapshot from appearing. Only the second check, after `__info_` is written,
         // is free of races.
         self.check_references(&info, &references, &unusable?).await?;
+        // A drop on full storage writes no intent. It deletes the base's `__info_` and then reads the manifest parts of
+        // unfinished backups, so it has seen ours if the base still exists now.
+        if let Some(base) = dropped_base?.filter(|_| !shared.is_empty())
+            && !self.has_info(&id).await?
+        {
+            return Err(Error::conflict(format!("cannot commit snapshot {id}: its base {base} was dropped. {ADVICE}")));
+        }
         if !shared.is_empty() || origin.incremental || origin.schedule.is_some() {
             self.put_guard(&id).await?;
         }
@@ -46,6 +54,15 @@ impl Repository {
             join!(self.check_references(&info, &references, &unusable), self.check_own_folder(&info));
         packs.and(own_folder)?;
         self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
+    }
+
+    async fn dropped_base<'a>(&self, bases: &'a [SnapshotId]) -> Result<Option<&'a SnapshotId>> {
+        let exists = concurrently(bases.to_vec(), |base| async move { self.has_info(&base).await }.boxed()).await?;
+        Ok(exists.iter().position(|exists| !exists).map(|at| &bases[at]))
+    }
+
+    async fn has_info(&self, id: &SnapshotId) -> Result<bool> {
+        Ok(self.objects_of(id).await?.iter().any(|object| object.kind == ObjectKind::Info))
     }
 
     /// Checks that the snapshot's objects are complete and not being dropped. A commit repeated after a failover must

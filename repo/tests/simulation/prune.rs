@@ -1,11 +1,11 @@
 //! Fixed scenarios for PRUNE and for snapshots that share packs.
 
 use crate::job::{Job, LEASE_MS, Upload};
-use crate::store::{Client, DAY_MS, NAME, Outcome, complete};
+use crate::store::{Client, DAY_MS, NAME, Outcome, Target, Verb, complete};
 use crate::tablet::Tablet;
 use crate::task::Task;
 use coffer_repo::layout::{ObjectKind, SnapshotObject};
-use coffer_repo::{BaseIndex, Checksum, PruneReport, Remover, Repository};
+use coffer_repo::{BaseIndex, Checksum, Opened, PruneProgress, PruneReport, Remover, Repository};
 use coffer_stdx::{ErrorKind, Result};
 use std::collections::BTreeSet;
 
@@ -419,4 +419,74 @@ fn a_rolled_back_cluster_that_cancels_a_finished_job_destroys_nothing() {
     fixture.drop_snapshot(&base, &fixture.remover()).unwrap();
     abandon();
     fixture.verify(&next);
+}
+
+#[test]
+fn storage_that_refuses_every_put_can_be_attached_and_emptied() {
+    let mut fixture = Fixture::new();
+    let base = fixture.backup(None);
+    let kept = fixture.backup(Some(&base));
+    let [expired, pruned] = [(); 2].map(|()| fixture.backup(None));
+    fixture.expire(&pruned);
+    fixture.client.bucket().quota = Some(0);
+    assert_eq!(complete(Repository::create(fixture.client.store.clone(), NAME, 0)).unwrap().1, Opened::Attached);
+    let new = complete(Repository::create(fixture.client.store.clone(), "new", 0));
+    assert_eq!(new.unwrap_err().kind(), ErrorKind::NoSpace);
+    let progress = PruneProgress::default();
+    complete(fixture.repository().prune_with_progress(&fixture.remover(), false, &progress)).unwrap();
+    assert_eq!(progress.to_string(), "deleting objects: 3/3");
+    fixture.expire(&expired);
+    assert!(!fixture.has_pack(&pruned) && !fixture.has_pack(&expired));
+    assert!(fixture.drop_snapshot(&base, &fixture.remover()).unwrap().is_empty());
+    fixture.verify(&kept);
+    fixture.drop_snapshot(&kept, &fixture.remover()).unwrap();
+    assert_eq!(fixture.client.paths(), EMPTY);
+}
+
+#[test]
+fn full_storage_keeps_what_a_paused_backup_may_commit() {
+    let mut fixture = Fixture::new();
+    let base = fixture.backup(None);
+    let (paused, upload) = fixture.upload(Some(&base));
+    fixture.advance(2 * LEASE_MS);
+    fixture.backup(None);
+    fixture.client.bucket().quota = Some(0);
+    let refusal = fixture.drop_snapshot(&base, &fixture.remover()).unwrap_err();
+    assert!(refusal.lead().unwrap().contains("paused job"), "{refusal}");
+    assert!(fixture.prune().problems[0].contains("too full"));
+    fixture.client.bucket().quota = None;
+    fixture.commit(&paused, &upload).unwrap();
+    fixture.verify(&paused);
+}
+
+#[test]
+fn a_backup_without_a_lease_does_not_commit_after_its_base_was_dropped() {
+    let mut fixture = Fixture::new();
+    let base = fixture.backup(None);
+    let (late, upload) = fixture.upload(Some(&base));
+    complete(fixture.repository().release_lease(&late.lease_name())).unwrap();
+    let info = fixture.path(&base, "__info_");
+    fixture.client.bucket().remove(&info);
+    assert_eq!(fixture.commit(&late, &upload).unwrap_err().kind(), ErrorKind::Conflict);
+}
+
+#[test]
+fn a_hold_that_races_with_a_drop_on_full_storage_wins() {
+    let mut fixture = Fixture::new();
+    let job = fixture.backup(None);
+    let (client, remover) = (fixture.client.scheduled(), fixture.remover());
+    fixture.client.bucket().quota = Some(0);
+    let mut task = Task::new(async {
+        let refusal = client.repository.drop_snapshot(&job.id, &remover, &|| Ok(())).await.unwrap_err();
+        assert!(refusal.message().contains("on hold"), "{refusal}");
+    });
+    while !task.advance() {
+        let waiting = client.next_request(|_| 0);
+        if (waiting.request.verb, waiting.request.target) == (Verb::Delete, Target::Info) {
+            fixture.client.bucket().quota = None;
+            complete(fixture.repository().set_hold(&job.id, true)).unwrap();
+        }
+        waiting.reply.send(Outcome::Succeed).unwrap();
+    }
+    fixture.verify(&job);
 }

@@ -35,6 +35,10 @@ impl Run {
     fn of(seed: u64, hidden: &'static [&'static str]) -> Run {
         let world = World::new(seed);
         world.observer.bucket().hidden = hidden;
+        Run::in_world(seed, world)
+    }
+
+    fn in_world(seed: u64, world: World) -> Run {
         let steps = scheduler::run(&world);
         world.finish();
         Run { seed, steps, events: world.events.into_inner(), violations: world.violations.into_inner() }
@@ -76,6 +80,21 @@ fn finished_snapshots_survive_any_interleaving() {
 }
 
 #[test]
+fn finished_snapshots_survive_on_storage_that_fills_up() {
+    let (mut runs, mut drops) = (0, 0);
+    for seed in coffer_stdx::testing::seeds(1_000) {
+        let world = World::new(seed);
+        world.fills_up.set(true);
+        let run = Run::in_world(seed, world);
+        run.assert_safe();
+        runs += 1;
+        drops += run.events.get(&Event::DroppedWhileFull).unwrap_or(&0);
+    }
+    println!("{runs} seeds, {drops} drops on full storage");
+    assert!(runs < SEEDS_FOR_COVERAGE || drops > 0);
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in 0..30 {
         assert_eq!(Run::of(seed, &[]).trace(), Run::of(seed, &[]).trace(), "seed {seed}");
@@ -98,9 +117,4 @@ fn first_loss(hidden: &'static [&'static str]) -> String {
 #[test]
 fn a_snapshot_is_lost_without_deletion_intents() {
     println!("{}", first_loss(&["deleting"]));
-}
-
-#[test]
-fn a_snapshot_is_lost_without_deletion_intents_and_leases() {
-    println!("{}", first_loss(&["deleting", "leases"]));
 }

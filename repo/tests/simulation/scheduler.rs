@@ -153,6 +153,7 @@ pub(crate) fn run(world: &World) -> Vec<Step> {
             world.observer.bucket().now_ms += ROUND_MS;
             continue;
         }
+        world.vary_quota();
         let actor = &mut actors[ready[world.pick(ready.len())]];
         for _ in 0..=world.pick(longest_burst) {
             trace.extend(actor.step(round));

@@ -106,6 +106,8 @@ pub(crate) struct Bucket {
     markers: Vec<String>,
     /// Folders of the repository that always list as empty.
     pub(crate) hidden: &'static [&'static str],
+    /// Puts are refused while the bucket has this many objects or more.
+    pub(crate) quota: Option<usize>,
     pub(crate) now_ms: u64,
     pub(crate) requests: u64,
     /// Number of puts and deletes.
@@ -217,6 +219,9 @@ impl Store for Connection {
         self.request(Verb::Put, path, move |bucket| {
             if options.create_new && bucket.find(path).is_ok() {
                 return Err(Error::already_exists(format!("object '{path}' already exists")));
+            }
+            if bucket.quota.is_some_and(|quota| bucket.objects.len() >= quota) {
+                return Err(Error::no_space("the bucket is full"));
             }
             Ok(bucket.write(path, bytes))
         })

@@ -45,6 +45,7 @@ pub(crate) enum Event {
     DropRefused,
     Pruned,
     Crashed,
+    DroppedWhileFull,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +101,8 @@ pub(crate) struct World {
     tablets: RefCell<Vec<Vec<Tablet>>>,
     backups: RefCell<Vec<Rc<Backup>>>,
     restores: Cell<usize>,
+    /// Whether the storage is full at times.
+    pub(crate) fills_up: Cell<bool>,
 }
 
 impl World {
@@ -114,6 +117,7 @@ impl World {
             tablets: RefCell::new(vec![tablets; CLUSTERS]),
             backups: RefCell::default(),
             restores: Cell::new(0),
+            fills_up: Cell::new(false),
         };
         let first = world.backup(world.submit_backup(0));
         complete(world.drive(&world.observer, &first)).unwrap();
@@ -126,6 +130,14 @@ impl World {
 
     pub(crate) fn one_in(&self, count: usize) -> bool {
         self.pick(count) == 0
+    }
+
+    /// Now and then makes the storage refuse every put, leaves it a few objects from its quota, or lifts the quota.
+    pub(crate) fn vary_quota(&self) {
+        if self.fills_up.get() && self.one_in(6) {
+            let near = (self.observer.paths().len() + self.pick(5)).saturating_sub(2);
+            self.observer.bucket().quota = [None, None, Some(0), Some(near)][self.pick(4)];
+        }
     }
 
     pub(crate) fn count(&self, event: Event, happened: bool) {
@@ -217,6 +229,7 @@ impl World {
         let Err(error) = result else { return };
         let is_expected = match error.kind() {
             ErrorKind::Unavailable => true,
+            ErrorKind::NoSpace => self.fills_up.get() && !matches!(operation, Operation::Prune | Operation::Cancel(_)),
             ErrorKind::NotFound | ErrorKind::Conflict => !matches!(operation, Operation::Prune | Operation::Cancel(_)),
             ErrorKind::Corrupt => matches!(operation, Operation::Backup(_)),
             _ => false,
@@ -317,6 +330,7 @@ impl World {
             false => repository.expire_snapshot(id, &remover, &last_check).await,
         };
         self.count(if frees { Event::Dropped } else { Event::Expired }, result.is_ok());
+        self.count(Event::DroppedWhileFull, result.is_ok() && self.observer.bucket().quota == Some(0));
         self.count(Event::DropRefused, result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict));
         result
     }
@@ -331,9 +345,15 @@ impl World {
     /// skipped: a cancelled job deletes its snapshot despite a hold.
     fn check(&self, backup: &Backup) {
         let held = backup.progress.held.get();
+        let repository = &self.observer.repository;
+        let restore = || match backup.progress.uploaded.get() {
+            // A drop on full storage that races with a hold may fail to put `__info_` back. It must delete nothing else.
+            Some(info) if self.fills_up.get() && backup.is_dropped() => complete(backup.job.download(repository, info)),
+            _ => complete(backup.job.verify(repository)),
+        };
         if backup.progress.finished.get()
             && (held || !backup.is_dropped())
-            && let Err(error) = complete(backup.job.verify(&self.observer.repository))
+            && let Err(error) = restore()
         {
             self.report(Violation::SnapshotLost, format!("{} (held: {held}): {error}", backup.job.id));
         }
@@ -344,6 +364,7 @@ impl World {
         for backup in self.backups.borrow().iter() {
             self.check(backup);
         }
+        self.observer.bucket().quota = None;
         self.observer.bucket().now_ms += 8 * DAY_MS;
         let emptied = complete(self.remove_everything());
         let paths = self.observer.paths();

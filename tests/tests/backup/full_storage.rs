@@ -1,5 +1,5 @@
 //! The storage fills up during a job: the job fails with the cause in one sentence and leaves nothing in the
-//! repository, and a smaller backup then succeeds.
+//! repository, and a smaller backup then succeeds. Storage that refuses every write can be emptied.
 
 use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -33,6 +33,8 @@ async fn fills_up(sql: &mut Sql, says: &[&str]) -> Outcome {
         assert!(row.get("Status").contains(part), "{part}: {row:?}");
     }
     assert!(!row.get("Status").contains('\n'), "{row:?}");
+    let lead = row.get("Status").split_once(" Details: ").map_or("", |(lead, _)| lead);
+    assert!(lead.starts_with("[NO_SPACE, msg: ") && lead.contains("free space") && lead.len() < 100, "{row:?}");
     assert!(sql.query("SHOW SNAPSHOT ON r").await?.is_empty());
 
     let before = fingerprint(sql, "d.small").await?;
@@ -76,5 +78,18 @@ async fn an_hdfs_folder_that_fills_up_ends_the_job_with_the_cause() -> Outcome {
     fills_up(&mut sql, &["quota exceeded", &location, "/few", "raise the quota"]).await?;
     let listed = hdfs.tell("web GET /few/r/__coffer_repository_r op=LISTSTATUS")?;
     assert!(!listed.contains(".coffer-tmp-"), "{listed}");
+
+    // Both quotas are so low that no deletion makes room for a write.
+    for (label, quota) in [("space", "-setSpaceQuota 1"), ("names", "-setQuota 1")] {
+        sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r ON (small) PROPERTIES ('type' = 'full')")).await?;
+        sql.job_finished("SHOW BACKUP FROM d").await?;
+        hdfs.tell(&format!("admin {quota} /few"))?;
+        sql.run("DROP REPOSITORY r").await?;
+        sql.run(&format!("CREATE REPOSITORY r WITH HDFS ON LOCATION \"{location}\" PROPERTIES ({properties})")).await?;
+        sql.run(&format!("DROP SNAPSHOT {label} ON r")).await?;
+        assert_eq!(sql.query("PRUNE REPOSITORY r").await?.len(), 1, "only the total is listed");
+        assert_eq!(sql.query("SHOW SNAPSHOT ON r").await?.len(), 1);
+        hdfs.tell("admin -clrSpaceQuota /few")?;
+    }
     Ok(())
 }

@@ -83,11 +83,18 @@ pub(crate) async fn expire(
 pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
     check_writable(repository)?;
     let open = within("the repository", context.open(repository)).await?;
-    let report = within_more("the repository", REMOVE_TIMEOUT, open.prune(&remover(context), dry_run)).await;
+    let (remover, progress) = (remover(context), context.prunes.register(repository.id));
+    let pruning = open.prune_with_progress(&remover, dry_run, &progress);
+    let report = within_more("the repository", REMOVE_TIMEOUT, pruning).await;
     let report = report.context(|| format!("prune repository {}", repository.name))?;
     let bytes: u64 = report.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
     tracing::info!(repository = %repository.name, dry_run, bytes, problems = report.problems.len(), "repository pruned");
     Ok(report)
+}
+
+/// What a running [`prune`] of the repository is doing.
+pub fn prune_progress(context: &Context, repository: RepositoryId) -> Option<String> {
+    context.prunes.progress(repository)
 }
 
 fn remover(context: &Context) -> Remover {

@@ -6,13 +6,14 @@ use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
 use coffer_fe_backup::repository::hide_master_key;
 use coffer_fe_backup::repository::properties::{REMOTE_NAME, limit_properties};
+use coffer_fe_backup::repository::removal::prune_progress;
 use coffer_fe_cluster::rate_hours;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{self, Result};
 use coffer_fe_schema::text;
 use coffer_stdx::secret::masked;
 
-const COLUMNS: [&str; 12] = [
+const COLUMNS: [&str; 13] = [
     "RepoId",
     "RepoName",
     "CreateTime",
@@ -25,10 +26,11 @@ const COLUMNS: [&str; 12] = [
     "MaxUploadBytesPerSecond",
     "MaxDownloadBytesPerSecond",
     "RateLimitHours",
+    "PruneProgress",
 ];
 
 pub fn show(context: &Context) -> Answer {
-    let mut set = RowSet::new(COLUMNS);
+    let (mut set, backup) = (RowSet::new(COLUMNS), context.backup());
     context.meta.view(|state| {
         for repository in state.repositories.values() {
             let way = context.backends.storage_spec(state, repository, &context.config.host, 0);
@@ -39,13 +41,13 @@ pub fn show(context: &Context) -> Answer {
                     .repository_fault(repository.id)
                     .map(|fault| format!("{}: {}", text::time(fault.at_ms), fault.message)),
             };
-            set.rows.push(row(repository, fault));
+            set.rows.push(row(repository, fault, prune_progress(&backup, repository.id)));
         }
     });
     Answer::Rows(set)
 }
 
-fn row(repository: &Repository, fault: Option<String>) -> Vec<Option<String>> {
+fn row(repository: &Repository, fault: Option<String>, prune: Option<String>) -> Vec<Option<String>> {
     let (broker, kind) = match &repository.access {
         Access::Broker(name) => (name.as_str(), "BROKER"),
         Access::S3 => ("-", "S3"),
@@ -66,6 +68,7 @@ fn row(repository: &Repository, fault: Option<String>) -> Vec<Option<String>> {
         Some(limits.upload.to_string()),
         Some(limits.download.to_string()),
         Some(rate_hours::describe(repository).unwrap_or_default()),
+        Some(prune.unwrap_or_default()),
     ]
 }
 
@@ -134,10 +137,11 @@ mod tests {
 
     #[test]
     fn a_row_has_every_column_and_no_property() {
-        let shown = row(&repository(Access::S3, "s3://b/p", &[("s3.secret_key", "hunter2")]), Some("down".to_owned()));
+        let shown =
+            row(&repository(Access::S3, "s3://b/p", &[("s3.secret_key", "hunter2")]), Some("down".to_owned()), None);
         assert_eq!(shown.len(), COLUMNS.len());
         let cells: Vec<&str> = shown.iter().flatten().map(String::as_str).collect();
-        assert_eq!(cells[4..], ["s3://b/p", "-", "S3", "down", "r", "0", "0", ""]);
-        assert_eq!(row(&repository(Access::Local, "/r", &[]), None)[7].as_deref(), Some("NULL"));
+        assert_eq!(cells[4..], ["s3://b/p", "-", "S3", "down", "r", "0", "0", "", ""]);
+        assert_eq!(row(&repository(Access::Local, "/r", &[]), None, None)[7].as_deref(), Some("NULL"));
     }
 }

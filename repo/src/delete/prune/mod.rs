@@ -10,6 +10,7 @@ pub use report::{PruneItem, PruneReport};
 
 use crate::delete::collector::{Collector, Scan};
 use crate::delete::garbage::Garbage;
+use crate::delete::progress::PruneProgress;
 use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject};
 use crate::protect::lease::Remover;
 use crate::repository::Repository;
@@ -42,7 +43,10 @@ impl PrunePlan<'_> {
     /// deletes only objects that are still unreferenced.
     async fn execute(mut self) -> Result<PruneReport> {
         self.collector.sweep(&mut self.garbage).await?;
-        if self.collector.unreadable.is_empty() && self.collector.locked.len() == 0 {
+        if self.collector.unreadable.is_empty()
+            && self.collector.locked.len() == 0
+            && !self.collector.kept_for_lack_of_space
+        {
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
         }
         Ok(self.report())
@@ -71,18 +75,34 @@ impl PrunePlan<'_> {
 impl Repository {
     /// Deletes what no snapshot or running job needs. A dry run writes nothing and reports what would be deleted.
     pub async fn prune(&self, remover: &Remover, dry_run: bool) -> Result<PruneReport> {
+        self.prune_with_progress(remover, dry_run, &PruneProgress::default()).await
+    }
+
+    /// Like [`Repository::prune`], and keeps `progress` up to date.
+    pub async fn prune_with_progress(
+        &self,
+        remover: &Remover,
+        dry_run: bool,
+        progress: &PruneProgress,
+    ) -> Result<PruneReport> {
         let repository = self.lock_aware().await?;
         if dry_run {
-            repository.plan_prune(remover, Some(remover.now_ms)).await?.explain().await
+            repository.plan_prune(remover, Some(remover.now_ms), progress).await?.explain().await
         } else {
-            repository.plan_prune(remover, None).await?.execute().await
+            repository.plan_prune(remover, None, progress).await?.execute().await
         }
     }
 
     /// Plans a prune. Writes nothing, except for a probe object that reads the store's time if `clock` is `None`.
-    async fn plan_prune<'a>(&'a self, remover: &'a Remover, clock: Option<u64>) -> Result<PrunePlan<'a>> {
+    async fn plan_prune<'a>(
+        &'a self,
+        remover: &'a Remover,
+        clock: Option<u64>,
+        progress: &PruneProgress,
+    ) -> Result<PrunePlan<'a>> {
         let mut collector = Collector::new(self, remover);
-        (collector.salvages, collector.clock) = (false, clock);
+        (collector.salvages, collector.clock, collector.progress) = (false, clock, progress.clone());
+        progress.begin("listing packs", 0);
         let now_ms = self.store_time(&mut collector.clock).await?;
         let packs = self.all_packs().await?;
         let mut scan = collector.scan().await?;
