@@ -25,14 +25,14 @@ const REPOSITORY: &str = "the repository";
 struct Report {
     /// The first problem.
     error: Option<String>,
-    /// Whether to repeat the pass, because an error was transient or a snapshot was in use.
+    /// Whether to repeat the pass, because an error was transient, the storage was full or a snapshot was in use.
     retry: bool,
 }
 
 impl Report {
     fn add(&mut self, error: &Error) {
         let in_use = error.kind() == ErrorKind::Conflict;
-        self.retry |= in_use || error.kind().is_transient();
+        self.retry |= in_use || error.kind().is_transient() || error.kind() == ErrorKind::NoSpace;
         if !in_use && self.error.is_none() {
             self.error = Some(error.to_string());
         }
@@ -56,8 +56,18 @@ pub(super) async fn run(context: &Context, id: String) -> Result<bool> {
     if let Some(error) = &error {
         tracing::warn!(schedule = %schedule.spec.name, retry, %error, "retention failed");
     }
-    let change = ScheduleChange::Retained { sequences, error, retry };
-    context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
+    let record = |retry| {
+        let change = ScheduleChange::Retained { sequences: sequences.clone(), error: error.clone(), retry };
+        context.meta.propose(Command::Schedule { id: id.clone(), change, now_ms: now_ms() })
+    };
+    // A pass under an old policy must leave retention due, also if the change is applied just before its report.
+    let is_outdated = || context.meta.view(|state| state.schedules.contains_key(&id) && !is_current(state, schedule));
+    let retry = retry || is_outdated();
+    record(retry).await?;
+    if !retry && is_outdated() {
+        record(true).await?;
+        return Ok(false);
+    }
     Ok(!retry)
 }
 
@@ -127,8 +137,10 @@ fn choose(state: &State, schedule: &Schedule, listed: Vec<Listed>, report: &mut 
 /// Fails if the schedule was dropped or its properties changed, even under a newer leader, so that deletion stops.
 async fn check_unchanged(context: &Context, schedule: &Schedule) -> Result<()> {
     context.meta.barrier().await?;
-    let unchanged = context.meta.view(|state| {
-        state.schedules.get(&schedule.id).is_some_and(|current| current.spec.properties == schedule.spec.properties)
-    });
+    let unchanged = context.meta.view(|state| is_current(state, schedule));
     if unchanged { Ok(()) } else { Err(Error::conflict("the backup schedule changed during retention")) }
+}
+
+fn is_current(state: &State, schedule: &Schedule) -> bool {
+    state.schedules.get(&schedule.id).is_some_and(|current| current.spec.properties == schedule.spec.properties)
 }

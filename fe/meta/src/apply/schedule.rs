@@ -19,7 +19,17 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             spec.database.iter().try_for_each(|database| state.database(database).map(drop))?;
             insert(state, id, spec, now_ms)?;
         }
-        ScheduleChange::Alter { timing, properties } => alter(revise(state, id)?, timing.as_ref(), properties, now_ms),
+        ScheduleChange::Alter { timing, properties } => {
+            let schedule = revise(state, id)?;
+            let old = &schedule.spec.properties;
+            let changes_policy = properties
+                .iter()
+                .any(|(key, value)| key.starts_with("keep_") && old.get(key).map_or("", String::as_str) != value);
+            alter(schedule, timing.as_ref(), properties, now_ms);
+            if changes_policy {
+                request_retention(state, id)?;
+            }
+        }
         ScheduleChange::Pause => pause(revise(state, id)?),
         ScheduleChange::Resume => {
             let schedule = revise(state, id)?;
@@ -27,7 +37,11 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
                 schedule.paused = false;
                 schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
             }
+            let was_recovered = is_paused_by_recovery(state, id);
             with_ledger(state, id, |ledger| ledger.paused_by_recovery = false);
+            if was_recovered {
+                request_retention(state, id)?;
+            }
         }
         ScheduleChange::Run => queue(state, id)?,
         ScheduleChange::Drop => {
@@ -65,11 +79,13 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             }
         }
         ScheduleChange::Retained { sequences, error, retry } => {
+            // A pass that finds its policy changed asks for a retry, which undoes its own earlier report.
+            let may_request = may_request_retention(state, id);
             let schedule = known(state, id)?;
             schedule.retention_error = error.as_deref().map(|message| Failure::new(message, now_ms));
             for target in schedule.targets.values_mut() {
                 if target.success.as_ref().is_some_and(|success| sequences.binary_search(&success.sequence).is_ok()) {
-                    target.retention_pending &= *retry;
+                    target.retention_pending = *retry && (target.retention_pending || may_request);
                 }
             }
         }
@@ -144,6 +160,26 @@ fn change_ledger(ledger: &mut Ledger, change: &LedgerChange) {
             ledger.unowned = *unowned;
         }
     }
+}
+
+fn is_paused_by_recovery(state: &State, id: &str) -> bool {
+    state.ledgers.get(&id.to_owned()).is_some_and(|ledger| ledger.paused_by_recovery)
+}
+
+fn may_request_retention(state: &State, id: &str) -> bool {
+    state.rules >= feature_version::UNATTENDED && !is_paused_by_recovery(state, id)
+}
+
+/// Makes retention due without a new backup, which full storage would refuse.
+fn request_retention(state: &mut State, id: &str) -> Result<()> {
+    let may_request = may_request_retention(state, id);
+    let schedule = known(state, id)?;
+    if may_request && schedule.spec.has_retention() {
+        for target in schedule.targets.values_mut() {
+            target.retention_pending |= target.success.is_some();
+        }
+    }
+    Ok(())
 }
 
 fn pause(schedule: &mut Schedule) {

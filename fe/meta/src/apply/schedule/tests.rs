@@ -132,3 +132,31 @@ fn schedules_are_stored_only_when_present_and_need_upgraded_frontends() {
     let read: State = serde_json::from_str(&serde_json::to_string(&sample.state).unwrap()).unwrap();
     assert_eq!(read.schedules, sample.state.schedules);
 }
+
+#[test]
+fn a_changed_keep_count_makes_retention_due_without_a_backup() {
+    let mut sample = scheduled(Some("db"));
+    let job = run(&mut sample);
+    finish(&mut sample, job);
+    let sequence = record(&sample).sequence;
+    let retained = |retry| ScheduleChange::Retained { sequences: vec![sequence], error: None, retry };
+    let keep = |count: &str| {
+        let properties = BTreeMap::from([("keep_last".to_owned(), count.to_owned())]);
+        ScheduleChange::Alter { timing: None, properties }
+    };
+    let is_due_after = |sample: &mut Sample, change| {
+        sample.ok(&command(change));
+        record(sample).pending_retention().count() == 1
+    };
+    sample.state.rules = feature_version::RECOVERY;
+    assert!(!is_due_after(&mut sample, retained(false)));
+    assert!(!is_due_after(&mut sample, keep("5")), "an older frontend would not do the same");
+    sample.state.rules = feature_version::UNATTENDED;
+    assert!(!is_due_after(&mut sample, keep("5")));
+    assert!(is_due_after(&mut sample, keep("1")));
+    assert!(!is_due_after(&mut sample, retained(false)));
+    assert!(is_due_after(&mut sample, retained(true)));
+    pause_for_recovery(&mut sample.state);
+    assert!(!is_due_after(&mut sample, keep("2")));
+    assert!(is_due_after(&mut sample, ScheduleChange::Resume));
+}
