@@ -193,7 +193,7 @@ pub(crate) struct TourArgs {
     /// Directory of a local cluster, which supplies the addresses and the repository location.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// MySQL address of a frontend, host:port.
+    /// A frontend: host[:port] or mysql://user[:password]@host[:port].
     #[arg(long)]
     pub(crate) mysql: Option<String>,
     /// HTTP address of a frontend, host:port.

@@ -2,9 +2,11 @@
 
 use crate::cli::{BackupJobArgs, JobArgs, Output, RestoreJobArgs, VerifyJobArgs, VerifyMode};
 use crate::client::{self, job};
+use crate::repository::finding;
 use crate::screen;
 use crate::sql::{Row, Session, properties_clause};
 use coffer_mysql::{quote, quote_identifier as name};
+use coffer_repo::verify::Finding;
 use coffer_stdx::{Error, Result};
 use serde_json::Value;
 use std::process::ExitCode;
@@ -30,7 +32,7 @@ pub(crate) async fn backup(args: &BackupJobArgs) -> Result<ExitCode> {
         on_clause(args.tables.iter().map(|table| name(table))),
         properties(&args.job, args.incremental.then_some(("type", "incremental")))
     );
-    let mut session = connect(&args.job);
+    let mut session = connect(&args.job)?;
     submit(&mut session, &statement).await?;
     let show = client::show_backup(&args.database, &label);
     let row = job::follow_with_progress(&mut session, &show, "backup").await?.row;
@@ -39,7 +41,7 @@ pub(crate) async fn backup(args: &BackupJobArgs) -> Result<ExitCode> {
 }
 
 pub(crate) async fn restore(args: &RestoreJobArgs) -> Result<ExitCode> {
-    let (statement, mut session) = (restore_statement(args), connect(&args.job));
+    let (statement, mut session) = (restore_statement(args), connect(&args.job)?);
     if args.dry_run {
         let plan = session.query(&format!("EXPLAIN {statement}")).await?;
         let columns = ["Action", "Type", "Table", "Partition", "Bytes", "Detail"];
@@ -82,20 +84,39 @@ pub(crate) async fn verify(args: &VerifyJobArgs) -> Result<ExitCode> {
         None => format!("REPOSITORY {repository}"),
     };
     let mode = (args.mode == VerifyMode::Quick).then_some(("mode", "quick"));
-    let mut session = connect(&args.job);
+    let mut session = connect(&args.job)?;
     let reply = submit(&mut session, &format!("VERIFY {subject}{}", properties(&args.job, mode))).await?;
     // Several verifications may run at once, so identify this one by its job id.
     let id = reply.split(|letter: char| !letter.is_ascii_digit()).find(|digits| !digits.is_empty());
     let id = id.ok_or_else(|| Error::unavailable("the reply to VERIFY names no job; follow it with SHOW VERIFY"))?;
     let row = job::follow_with_progress(&mut session, &format!("SHOW VERIFY WHERE JobId = {id}"), "verify").await?.row;
     let is_intact = row.get("Status") == "[OK]";
-    let columns = ["Status", "Snapshots", "Packs", "BytesTotal", "Warnings", "Damage"];
-    print(&args.job, &row, if is_intact { &columns[..5] } else { &columns });
+    if matches!(args.job.output, Output::Text) {
+        damage_lines(row.get("Damage")).iter().for_each(|line| screen::line(line));
+    }
+    print(&args.job, &row, &["Status", "Snapshots", "Packs", "BytesTotal", "Warnings"]);
     Ok(if is_intact { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })
 }
 
-fn connect(args: &JobArgs) -> Session {
-    Session::new(args.login.at(&args.mysql))
+/// Formats the `Damage` cell of SHOW VERIFY as `repository verify` does. A cell in an unknown format is shown as it is.
+fn damage_lines(cell: &str) -> Vec<String> {
+    let Ok(objects) = serde_json::from_str::<Vec<Value>>(cell) else {
+        return cell.lines().map(str::to_owned).collect();
+    };
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let names = |value: &Value| value.as_array().into_iter().flatten().map(text).collect();
+    let parse = |object: &Value| Finding {
+        object: text(&object["object"]),
+        problem: text(&object["problem"]),
+        snapshots: names(&object["snapshots"]),
+        partitions: names(&object["partitions"]),
+        truncated: object["truncated"] == true,
+    };
+    objects.iter().flat_map(|object| finding(&parse(object))).collect()
+}
+
+fn connect(args: &JobArgs) -> Result<Session> {
+    args.login.at(&args.mysql).map(Session::new)
 }
 
 /// Runs the statement and prints its warnings. Returns the text of its reply.
@@ -155,5 +176,13 @@ mod tests {
             statement(&["--label", "l", "--into", "e", "--tables", "a,b=c", "--property", "k=\""]),
             r#"RESTORE SNAPSHOT `l` FROM `r` DATABASE `d``` AS `e` ON (`a`, `b` AS `c`) PROPERTIES ("k" = "\"")"#
         );
+    }
+
+    #[test]
+    fn damage_is_listed_object_by_object() {
+        let cell =
+            r#"[{"object":"o","problem":"missing","snapshots":["a","b"],"partitions":["d.t.p"],"truncated":true}]"#;
+        assert_eq!(damage_lines(cell), ["o: missing", "  snapshots: a, b", "  partitions: d.t.p", "  and more"]);
+        assert!(damage_lines("[]").is_empty() && damage_lines("").is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Parses `mysql://user:password@host:port` arguments.
+//! Parses the address of a server, `[mysql://][user[:password]@]host[:port]`, for every command.
 
 use crate::sql::Login;
 use coffer_stdx::{Error, Result};
@@ -6,17 +6,21 @@ use std::path::Path;
 
 const PORT: u16 = 9030;
 
-/// Parses the URL `address` into a `Login`, which uses TLS if the CA certificate `ca` is given.
+/// [`parse`] for a command without a user option. The login uses TLS if the CA certificate `ca` is given.
 pub(crate) fn login(address: &str, password: &str, ca: Option<&Path>) -> Result<Login> {
-    Ok(Login { ca: ca.map(Path::to_owned), ..parse(address, password)? })
+    Ok(Login { ca: ca.map(Path::to_owned), ..parse(address, "root", password)? })
 }
 
-/// Parse a URL, decoding percent escapes such as `%41`. A password in the URL overrides `password`.
-fn parse(text: &str, password: &str) -> Result<Login> {
-    let wrong = |what: &str| Error::invalid(format!("{what}; write it as mysql://user[:password]@host[:port]"));
-    let rest = text.strip_prefix("mysql://").ok_or_else(|| wrong("an address must begin with mysql://"))?;
+/// Parses an address, decoding percent escapes such as `%41`. A user or password in it overrides the argument.
+pub(crate) fn parse(text: &str, user: &str, password: &str) -> Result<Login> {
+    let wrong =
+        |what: &str| Error::invalid(format!("{what}; write it as host[:port] or mysql://user[:password]@host[:port]"));
+    let rest = text.strip_prefix("mysql://").unwrap_or(text);
+    if rest.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(':')) {
+        return Err(wrong("the only scheme of an address is mysql://"));
+    }
     let rest = rest.trim_end_matches('/');
-    let (account, host) = rest.rsplit_once('@').unwrap_or(("root", rest));
+    let (account, host) = rest.rsplit_once('@').map_or((None, rest), |(account, host)| (Some(account), host));
     if host.is_empty() || host.contains(['/', '?']) {
         return Err(wrong("an address names a host and no database or options"));
     }
@@ -26,6 +30,9 @@ fn parse(text: &str, password: &str) -> Result<Login> {
     if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
         return Err(wrong("the port is no number"));
     }
+    let Some(account) = account else {
+        return Ok(Login { address, user: user.to_owned(), password: password.to_owned(), ca: None });
+    };
     let (user, written) = account.split_once(':').map_or((account, None), |(user, word)| (user, Some(word)));
     let decode = |text: &str| decoded(text).ok_or_else(|| wrong("a % is not followed by two hexadecimal digits"));
     let password = written.map_or_else(|| Ok(password.to_owned()), decode)?;
@@ -57,19 +64,24 @@ mod tests {
         for (text, address, user, password) in [
             ("mysql://root@h:1", "h:1", "root", "env"),
             ("mysql://a:p%40s@h", "h:9030", "a", "p@s"),
-            ("mysql://h:7/", "h:7", "root", "env"),
+            ("mysql://h:7/", "h:7", "option", "env"),
+            ("h:7", "h:7", "option", "env"),
+            ("h", "h:9030", "option", "env"),
+            ("a:b@h", "h:9030", "a", "b"),
             ("mysql://a:b@c@[::1]:9", "[::1]:9", "a", "b@c"),
             ("mysql://x@[::1]", "[::1]:9030", "x", "env"),
             ("mysql://x:@h", "h:9030", "x", ""),
         ] {
-            let login = parse(text, "env").unwrap();
+            let login = parse(text, "option", "env").unwrap();
             assert_eq!(
                 (login.address.as_str(), login.user.as_str(), login.password.as_str()),
                 (address, user, password)
             );
         }
-        for wrong in ["h:9030", "mysql://", "mysql://u@h:x", "mysql://u@h/db", "mysql://u%4@h", "mysql://u%zz@h"] {
-            assert!(parse(wrong, "").is_err(), "{wrong}");
+        for wrong in
+            ["", "http://u@h:9030", "mysql://", "mysql://u@h:x", "mysql://u@h/db", "mysql://u%4@h", "mysql://u%zz@h"]
+        {
+            assert!(parse(wrong, "", "").is_err(), "{wrong}");
         }
     }
 }

@@ -22,7 +22,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT)]
 pub(crate) struct ImportArgs {
-    /// The source server: mysql://user[:password]@host:port. The default port is 9030.
+    /// The source server: host[:port] or mysql://user[:password]@host[:port]. The default port is 9030.
     #[arg(long)]
     pub(crate) from: String,
     /// A frontend of the target cluster, in the same form as --from.

@@ -23,7 +23,7 @@ fn table(text: &str) -> Result<String, &'static str> {
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct JobArgs {
-    /// MySQL address of a frontend, host:port.
+    /// A frontend: host[:port] or mysql://user[:password]@host[:port].
     #[arg(long, default_value = "127.0.0.1:9030")]
     pub(crate) mysql: String,
     #[command(flatten)]

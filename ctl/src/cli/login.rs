@@ -1,7 +1,9 @@
 //! The login options that `doctor`, `backup`, `restore` and `verify` share.
 
 use crate::sql::Login;
+use crate::url;
 use clap::Args;
+use coffer_stdx::Result;
 use std::path::PathBuf;
 
 /// Login options. Each command declares `--mysql` itself, because `doctor` has no default address.
@@ -19,8 +21,7 @@ pub(crate) struct LoginArgs {
 }
 
 impl LoginArgs {
-    pub(crate) fn at(&self, address: &str) -> Login {
-        let (user, password) = (self.user.clone(), self.password.clone());
-        Login { address: address.to_owned(), user, password, ca: self.ca.clone() }
+    pub(crate) fn at(&self, address: &str) -> Result<Login> {
+        Ok(Login { ca: self.ca.clone(), ..url::parse(address, &self.user, &self.password)? })
     }
 }

@@ -34,7 +34,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = MIGRATE)]
 pub(crate) struct MigrateArgs {
-    /// The source cluster: mysql://user[:password]@host:port.
+    /// The source cluster: host[:port] or mysql://user[:password]@host[:port].
     #[arg(long, required_unless_present = "promote")]
     pub(crate) from: Option<String>,
     /// The target cluster, in the same form as --from.

@@ -39,7 +39,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = DOCTOR)]
 pub(crate) struct DoctorArgs {
-    /// MySQL address of a frontend, host:port. Without it only this machine is checked.
+    /// A frontend: host[:port] or mysql://user[:password]@host[:port]. Without it only this machine is checked.
     #[arg(long)]
     pub(crate) mysql: Option<String>,
     /// Directory of a local cluster, instead of --mysql.

@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
         None => args.mysql.clone(),
     };
     if let Some(address) = mysql {
-        let login = args.login.at(&address);
+        let login = args.login.at(&address)?;
         let own = args.cert.clone().zip(args.key.clone()).or_else(|| local::certificate(&args.config_dir));
         findings.extend(check_cluster(login, own, &args.config_dir).await?);
     } else {

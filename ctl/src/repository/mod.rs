@@ -9,6 +9,8 @@ mod show;
 mod snapshot;
 mod verify;
 
+pub(crate) use verify::finding;
+
 use crate::cli::{LocationArgs, Output, RepositoryCommand};
 use crate::{interrupt, screen};
 use coffer_stdx::error::Reason;

@@ -63,7 +63,8 @@ fn text(report: &Report, mode: &str) -> String {
     lines.join("\n")
 }
 
-fn finding(finding: &Finding) -> Vec<String> {
+/// The lines that describe one damaged object.
+pub(crate) fn finding(finding: &Finding) -> Vec<String> {
     let list = |title: &str, names: &BTreeSet<String>| {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| format!("  {title}: {}", names.join(", ")))
