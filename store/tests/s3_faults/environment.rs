@@ -97,7 +97,8 @@ async fn a_refused_role_is_final_and_an_sts_outage_is_not() -> Result<()> {
         [("403 Forbidden", "AccessDenied", "kind: Denied"), ("503 Busy", "ServiceUnavailable", "kind: Unavailable")]
     {
         let body = format!("<ErrorResponse><Error><Code>{code}</Code><Message>no</Message></Error></ErrorResponse>");
-        let (url, _) = server(vec![answer(status, "", &body)]).await?;
+        // A refusal is repeated once with reloaded credentials.
+        let (url, _) = server(vec![answer(status, "", &body), answer(status, "", &body)]).await?;
         let outcome = stat(&url, &format!("{KEYS} {ROLE} s3.sts_endpoint={url}"), &[]).await?;
         assert!(outcome.contains(kind) && outcome.contains("s3.role_arn"), "{outcome}");
     }
