@@ -29,6 +29,18 @@ PORTS = 30
 TIMEOUT_S = 90
 PASSWORD = "console-pw-4711"
 HOSTILE = "<img src=x onerror=alert(1)>"
+# Lists the words that are laid out on more than one line. Only paths and labels over 20 characters may be.
+BROKEN_WORDS = """
+const broken = [], texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), range = new Range();
+while (texts.nextNode()) {
+  for (const word of texts.currentNode.data.matchAll(/(?<![a-z0-9])[a-z]{2,20}(?![a-z0-9])/gi)) {
+    range.setStart(texts.currentNode, word.index);
+    range.setEnd(texts.currentNode, word.index + word[0].length);
+    if (new Set([...range.getClientRects()].map((box) => box.top)).size > 1) broken.push(word[0]);
+  }
+}
+return broken;
+"""
 
 
 def free_ports():
@@ -69,7 +81,8 @@ class Console(unittest.TestCase):
 
     def cluster(self, *arguments):
         program = Path(os.environ["COFFER_BIN_DIR"]) / "cofferctl"
-        return subprocess.check_output([program, "cluster", *arguments, "--dir", self.dir], text=True)
+        environment = os.environ | {"COFFER_STALL_AFTER_MS": "2000"}
+        return subprocess.check_output([program, "cluster", *arguments, "--dir", self.dir], text=True, env=environment)
 
     def processes(self, role):
         return [one for one in json.loads(self.cluster("status", "--output", "json"))["processes"] if one["role"] == role]
@@ -100,7 +113,7 @@ class Console(unittest.TestCase):
 
     def tab_to(self, name):
         """Press Tab until the element with this accessible name has the focus."""
-        for _ in range(60):
+        for _ in range(80):
             self.keys(Keys.TAB)
             if self.browser.execute_script(
                 "const e = document.activeElement; return e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText"
@@ -124,17 +137,20 @@ class Console(unittest.TestCase):
         self.keys(user, Keys.TAB, password)
         self.submit()
 
-    def resize(self, width):
-        size = {"width": width, "height": 720, "deviceScaleFactor": 1, "mobile": False}
+    def resize(self, width, height=720):
+        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
 
     def look(self, name):
-        """The page fits both widths, shows no secret, and violates no content security policy."""
+        """The page fits both widths, breaks no word, shows no secret, and violates no content security policy."""
         for width in (390, 1280):
             self.resize(width)
             self.assertLessEqual(self.browser.execute_script("return document.documentElement.scrollWidth"), width, name)
+            self.assertEqual(self.browser.execute_script(BROKEN_WORDS), [], name)
             if folder := os.environ.get("COFFER_SCREENSHOTS"):
+                self.resize(width, self.browser.execute_script("return document.documentElement.scrollHeight"))
                 self.browser.save_screenshot(f"{folder}/{name}-{width}.png")
+                self.resize(width)
         self.assertNotIn(PASSWORD, self.browser.page_source)
         self.assertEqual(self.browser.find_elements(By.TAG_NAME, "img"), [])
         self.assertEqual([line for line in self.browser.get_log("browser") if line["source"] != "network"], [])
@@ -152,9 +168,11 @@ class Console(unittest.TestCase):
         self.back_up()
         self.restore_a_dropped_table()
         self.schedules()
-        self.cancel_a_slow_job()
+        self.pause_a_slow_job()
+        self.stall_and_cancel()
         self.leader_change()
         self.damage()
+        self.standby_and_dead_backend()
         self.account_without_admin()
         self.account_with_node_only()
 
@@ -216,7 +234,8 @@ class Console(unittest.TestCase):
         self.keys("stock_copy")
         self.look("snapshot")
         self.press("Review restore")
-        self.see("No existing data is replaced", "ON (`sales`, `stock` AS `stock_copy`)")
+        self.see("Review restore into shop", "shop, which exists", "No existing data is replaced")
+        self.see( "ON (`sales`, `stock` AS `stock_copy`)")
         self.assertEqual(self.sql("SHOW RESTORE FROM shop"), ())
         self.look("review")
         self.tab_to("Change the selection")
@@ -244,23 +263,59 @@ class Console(unittest.TestCase):
         self.press("Overview")
         self.look("overview")
 
-    def cancel_a_slow_job(self):
-        self.sql("ALTER REPOSITORY safe SET PROPERTIES ('max_bytes_per_second' = '4096')")
+    def pause_a_slow_job(self):
+        self.press("Repositories")
+        self.press("Limit rate: safe")
+        self.tab_to("Upload")
+        self.keys("fast")
+        self.submit()
+        self.see("max_upload_bytes_per_second")
+        self.look("rate")
+        self.tab_to("Upload")
+        self.keys("4K", Keys.TAB, Keys.TAB, "00:00-24:00")
+        self.submit()
+        self.see("4.0 KiB/s up", "00:00-24:00 UTC")
         self.sql("BACKUP SNAPSHOT ledger.slow TO safe")
         self.press("Jobs")
-        self.see("UPLOADING", "Backend 127.0.0.1:")
+        self.see("uploading", "Backend 127.0.0.1:")
         self.look("busy")
+        self.press("Back up ledger as slow")
+        self.press("Pause for 15 min")
+        self.see("PAUSED", "Paused until")
+        self.look("paused")
+
+    def stall_and_cancel(self):
+        repositories, unmounted = self.dir / "repos/safe", self.dir / "repos/unmounted"
+        repositories.rename(unmounted)
+        self.press("Resume: Back up ledger as slow")
+        self.see("STALLED")
+        self.look("stalled-job")
+        # Unfolded text survives a refresh.
+        self.tab_to("Errors of all tasks")
+        self.keys(Keys.ENTER)
+        self.browser.execute_script("document.activeElement.dataset.old = 1")
+        self.until(lambda: not self.browser.find_elements(By.CSS_SELECTOR, "[data-old]"), "a refresh")
+        self.browser.find_element(By.CSS_SELECTOR, "details[open] > summary:focus")
+        self.press("Overview")
+        self.see("No. At risk", "Stalled jobs: Back up ledger as slow")
+        self.look("stalled")
+        self.open("/repository?name=safe")
+        self.look("unreachable")
+        self.press("Repositories")
+        self.look("repositories")
+        self.press("Jobs")
         self.tab_to("Cancel: Back up ledger as slow")
         # The focus survives a refresh that replaces the button.
         self.browser.execute_script("document.activeElement.dataset.old = 1")
         self.until(lambda: not self.browser.find_elements(By.CSS_SELECTOR, "[data-old]"), "a refresh")
         self.submit()
         self.recent("Back up ledger as slow", "CANCELLED")
+        unmounted.rename(repositories)
         self.sql("ALTER REPOSITORY safe SET PROPERTIES ('max_bytes_per_second' = '0')")
 
     def leader_change(self):
         self.press("Nodes")
-        self.see("LEADER", "Clock ahead ms")
+        self.see("LEADER", "up to date", "fullest disk")
         leader = next(one for one in self.processes("frontend") if one["leader"])
         self.assertNotEqual(leader["name"], self.frontend["name"])
         os.kill(leader["pid"], signal.SIGKILL)
@@ -276,18 +331,58 @@ class Console(unittest.TestCase):
     def damage(self):
         self.sql("DROP SNAPSHOT `{}` ON safe".format(self.sql("SHOW BACKUP FROM ledger")[-1][1]))
         self.assertEqual(self.status("ledger"), "UNPROTECTED")
-        for pack in (self.dir / "repos").glob("**/packs/*/*/*"):
-            pack.write_bytes(pack.read_bytes()[:-1])
+        # Give the new rows of `sales` packs of their own, so that `stock` stays intact.
+        older = set((self.dir / "repos").glob("**/packs/*/*/*"))
+        self.load("shop.sales", 2_000)
+        self.sql("BACKUP SNAPSHOT shop.tuesday TO safe")
+        self.press("Jobs")
+        self.recent("Back up shop as tuesday", "FINISHED")
+        for pack in set((self.dir / "repos").glob("**/packs/*/*/*")) - older:
+            pack.unlink()
         self.press("Repositories")
         self.press("safe")
         self.press("Verify every byte")
         self.recent("Verify repository safe", "DAMAGE FOUND")
-        self.look("failed")
+        self.press("Verify repository safe")
+        self.see("shop.sales.sales")
+        self.look("damage-found")
         self.assertEqual(self.status("shop"), "DAMAGED")
         self.look("damaged")
         self.open("/repository?name=safe")
         self.see("DAMAGED", "Timeline")
+        self.assertNotIn("estimated", self.text())
+        files = [file for file in (self.dir / "repos/safe").rglob("*") if file.is_file()]
+        self.assertEqual(int(self.sql("SHOW PROC '/repositories/safe'")[0][2]), sum(file.stat().st_size for file in files))
         self.look("repository")
+        self.press("tuesday")
+        checked = self.browser.find_elements(By.CSS_SELECTOR, "[name=table]:checked")
+        self.assertEqual({box.get_attribute("value") for box in checked}, {"stock", "stock_copy"})
+        self.look("damaged-snapshot")
+        snapshot = self.browser.current_url
+        self.sql("CREATE DATABASE copy")
+        self.sql("RESTORE SNAPSHOT copy.tuesday FROM safe ON (sales) PROPERTIES ('force_download' = 'true')")
+        self.press("Jobs")
+        self.recent("Restore tuesday into copy", "FAILED")
+        self.look("failed")
+        self.tab_to("Outcome")
+        self.keys("Failed")
+        self.press("Filter")
+        self.see("Restore tuesday into copy")
+        self.assertNotIn("Back up", self.text())
+        self.browser.get(snapshot)
+        self.press("Repair: tuesday")
+        self.recent("Repair tuesday in safe", "FINISHED")
+        self.assertEqual(self.status("shop"), "OK")
+
+    def standby_and_dead_backend(self):
+        self.sql("ALTER DATABASE copy SET PROPERTIES ('standby' = 'true', 'standby_timestamp' = '2024-01-01-00-00-00')")
+        os.kill(self.processes("backend")[0]["pid"], signal.SIGKILL)
+        self.press("Nodes")
+        self.until(lambda: self.text().count("DOWN") == 2, "the dead backend")
+        self.look("dead-backend")
+        self.press("Overview")
+        self.see("Standbys that are behind: copy", "2024-01-01 00:00:00", "Backends that are down")
+        self.look("standby")
 
     def account_without_admin(self):
         self.sql(f"CREATE USER reader IDENTIFIED BY '{PASSWORD}'")

@@ -6,12 +6,29 @@
 const TIMEOUT_MS = 30000;
 
 /**
- * What identifies a link or button across refreshes.
+ * What identifies a link, a button or the summary of folded text across refreshes.
  * @param {Element} element
  * @returns {string}
  */
 function identity(element) {
+  const owner = element.localName === "summary" && (element.closest("tr, section") ?? element.closest("#live"));
+  if (owner) {
+    const index = [...owner.querySelectorAll("summary")].findIndex((summary) => summary === element);
+    return `${index} ${owner.querySelector("a, strong")?.outerHTML}`;
+  }
   return element.getAttribute("aria-label") ?? element.getAttribute("href") ?? "";
+}
+
+/**
+ * Unfolds in `fresh` what is unfolded in `live`.
+ * @param {HTMLElement} live
+ * @param {HTMLElement} fresh
+ */
+function keepUnfolded(live, fresh) {
+  const unfolded = new Set([...live.querySelectorAll("details[open] > summary")].map(identity));
+  for (const summary of fresh.querySelectorAll("summary")) {
+    summary.parentElement?.toggleAttribute("open", unfolded.has(identity(summary)));
+  }
 }
 
 /**
@@ -29,11 +46,12 @@ async function refresh(live) {
   if (!fresh || response.status >= 500) {
     return false;
   }
+  keepUnfolded(live, fresh);
   // Leave text alone that is being selected, and a button that is being clicked.
   if (fresh.innerHTML !== live.innerHTML && getSelection()?.isCollapsed && !live.matches(":active")) {
     const focused = document.activeElement && live.contains(document.activeElement) && identity(document.activeElement);
     live.replaceChildren(...fresh.childNodes);
-    const again = [...live.querySelectorAll("a, button")].find((element) => identity(element) === focused);
+    const again = [...live.querySelectorAll("a, button, summary")].find((element) => identity(element) === focused);
     if (again instanceof HTMLElement) {
       again.focus({ preventScroll: true });
     }

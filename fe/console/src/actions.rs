@@ -1,6 +1,7 @@
 //! Handlers for buttons that run one statement and redirect to the page that shows its effect.
 
 use crate::console::Visit;
+use crate::fields::url;
 use crate::sessions::Notice;
 use crate::sql;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -31,8 +32,24 @@ pub(crate) async fn verify(visit: Visit) -> Response {
     submit_or_notify(&visit, sql::verify(&visit.fields), "/jobs").await
 }
 
+pub(crate) async fn repair(visit: Visit) -> Response {
+    submit_or_notify(&visit, sql::repair(&visit.fields), "/jobs").await
+}
+
+/// The page on which a job's button was pressed.
+fn job_page(visit: &Visit) -> String {
+    match visit.fields.get("stay") {
+        "" => "/jobs".to_owned(),
+        _ => url("/job", &[("id", visit.fields.get("job"))]),
+    }
+}
+
 pub(crate) async fn cancel(visit: Visit) -> Response {
-    submit_or_notify(&visit, sql::cancel(&visit.fields), "/jobs").await
+    submit_or_notify(&visit, sql::cancel(&visit.fields), &job_page(&visit)).await
+}
+
+pub(crate) async fn pause_or_resume(visit: Visit) -> Response {
+    submit_or_notify(&visit, sql::pause_or_resume(&visit.fields), &job_page(&visit)).await
 }
 
 pub(crate) async fn schedule(visit: Visit) -> Response {

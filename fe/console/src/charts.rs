@@ -52,14 +52,14 @@ pub(crate) fn sizes(newest_first: &[&Snapshot]) -> Markup {
             figcaption {
                 "Size of the snapshots on this page"
                 span.key.logical { "logical" }
-                span.key.stored { "stored by this backup" }
+                span.key.stored { "uploaded by this backup" }
             }
             div.axis { span { (format::bytes(largest)) } }
             svg.sizes viewBox={ "0 0 " (newest_first.len().max(MIN_BARS)) " " (HEIGHT) } preserveAspectRatio="none" role="img"
-                aria-label="Stored and logical bytes of each snapshot; the table below has the figures" {
+                aria-label="Uploaded and logical bytes of each snapshot; the table below has the figures" {
                 @for (at, snapshot) in newest_first.iter().rev().enumerate() {
                     g {
-                        title { (snapshot.label) ": stored " (format::bytes(snapshot.new_bytes)) " of " (format::bytes(snapshot.logical_bytes)) }
+                        title { (snapshot.label) ": uploaded " (format::bytes(snapshot.new_bytes)) " of " (format::bytes(snapshot.logical_bytes)) }
                         (bar("logical", at, snapshot.logical_bytes))
                         (bar("stored", at, snapshot.new_bytes))
                     }

@@ -43,10 +43,6 @@ impl Table {
         Table { columns, rows }
     }
 
-    pub(crate) fn columns(&self) -> &[String] {
-        &self.columns
-    }
-
     pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = Row<'_>> + ExactSizeIterator {
         self.rows.iter().map(|cells| Row { columns: &self.columns, cells })
     }

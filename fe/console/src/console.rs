@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 /// Maximum repositories whose snapshot listing is cached for paging.
 const MAX_LISTINGS: usize = 4;
 const LISTING_LIFETIME: Duration = Duration::from_secs(300);
+/// How long a page waits for a repository's size.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the frontend's HTTP listener is set up.
 #[derive(Debug, Clone, Copy)]
@@ -23,17 +25,19 @@ pub struct Options {
     pub https: bool,
 }
 
-struct Listing {
+pub(crate) struct Listing {
     repository_id: String,
     read: Instant,
-    snapshots: Arc<Vec<Snapshot>>,
+    pub(crate) snapshots: Vec<Snapshot>,
+    /// The size of all objects in the repository; `None` if they could not be listed in time.
+    pub(crate) stored_bytes: Option<u64>,
 }
 
 pub(crate) struct Console {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) options: Options,
     sessions: Mutex<Sessions>,
-    listings: Mutex<VecDeque<Listing>>,
+    listings: Mutex<VecDeque<Arc<Listing>>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -81,21 +85,24 @@ impl Visit {
 
     /// A repository's snapshots, cached if `reuse` is set, because listing takes two requests per snapshot. The cache
     /// bypasses no privilege check: `id` comes from SHOW REPOSITORIES, which needs the same privilege as SHOW SNAPSHOT.
-    pub(crate) async fn snapshots(&self, id: &str, name: &str, reuse: bool) -> Result<Arc<Vec<Snapshot>>> {
+    pub(crate) async fn listing(&self, id: &str, name: &str, reuse: bool) -> Result<Arc<Listing>> {
         let usable =
-            |listing: &&Listing| reuse && listing.repository_id == id && listing.read.elapsed() < LISTING_LIFETIME;
+            |listing: &&Arc<Listing>| reuse && listing.repository_id == id && listing.read.elapsed() < LISTING_LIFETIME;
         if let Some(listing) = lock(&self.console.listings).iter().find(usable) {
-            return Ok(Arc::clone(&listing.snapshots));
+            return Ok(Arc::clone(listing));
         }
-        let snapshots = Arc::new(snapshots::parse(&self.read(&sql::snapshots(name)).await?));
+        let measure = async {
+            let size = tokio::time::timeout(SIZE_TIMEOUT, self.read(&sql::repository_size(name))).await;
+            Ok(size.ok().and_then(Result::ok).and_then(|table| table.rows().next()?.number("Bytes")))
+        };
+        let list = sql::snapshots(name);
+        let (table, stored_bytes) = tokio::try_join!(self.read(&list), measure)?;
+        let snapshots = snapshots::parse(&table);
+        let listing = Arc::new(Listing { repository_id: id.to_owned(), read: Instant::now(), snapshots, stored_bytes });
         let mut listings = lock(&self.console.listings);
         listings.retain(|listing| listing.repository_id != id);
         listings.truncate(MAX_LISTINGS - 1);
-        listings.push_front(Listing {
-            repository_id: id.to_owned(),
-            read: Instant::now(),
-            snapshots: Arc::clone(&snapshots),
-        });
-        Ok(snapshots)
+        listings.push_front(Arc::clone(&listing));
+        Ok(listing)
     }
 }

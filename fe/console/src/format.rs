@@ -13,6 +13,29 @@ pub(crate) fn bytes(count: u64) -> String {
     }
 }
 
+pub(crate) fn rate(bytes_per_second: u64) -> String {
+    format!("{}/s", bytes(bytes_per_second))
+}
+
+/// A rate as ALTER REPOSITORY accepts it, without rounding. Empty for no limit.
+pub(crate) fn rate_property(bytes_per_second: u64) -> String {
+    match bytes_per_second.trailing_zeros() {
+        u64::BITS => String::new(),
+        30.. => format!("{}G", bytes_per_second >> 30),
+        20.. => format!("{}M", bytes_per_second >> 20),
+        10.. => format!("{}K", bytes_per_second >> 10),
+        _ => bytes_per_second.to_string(),
+    }
+}
+
+/// Parses a size as SHOW prints it, such as `1.500 KB`.
+pub(crate) fn parse_size(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_once(' ')?;
+    let power =
+        (0..).zip(["B", "KB", "MB", "GB", "TB", "PB"]).find(|(_, name)| *name == unit).map_or(0, |(power, _)| power);
+    Some((number.parse::<f64>().ok()? * 1_024_f64.powi(power)) as u64)
+}
+
 pub(crate) fn duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
@@ -50,6 +73,8 @@ mod tests {
     fn figures_take_the_unit_that_fits() {
         assert_eq!([0, 1_023, 1_536, u64::MAX].map(bytes), ["0 B", "1023 B", "1.5 KiB", "16.0 EiB"]);
         assert_eq!([59, 60, 5_400, 200_000].map(duration), ["59 s", "1 min", "1 h 30 min", "2 days"]);
+        assert_eq!([0, 1_000, 1_536 << 10, 3 << 20, 1 << 40].map(rate_property), ["", "1000", "1536K", "3M", "1024G"]);
+        assert_eq!(["0.000 ", "1.500 KB", "NULL"].map(parse_size), [Some(0), Some(1_536), None]);
         assert_eq!(parse_timestamp("2024-02-29-01-02-03").map(time).as_deref(), Some("2024-02-29 01:02:03"));
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::console::Visit;
 use crate::fields::url;
+use crate::text;
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -43,6 +44,15 @@ impl Page<'_> {
 
     /// Like [`Page::render`], but also shows `refusal`, the error that rejected a form, above the content.
     pub(crate) fn render_form(self, visit: &Visit, content: Result<Markup>, refusal: Option<&Error>) -> Response {
+        self.frame(visit, &Markup::default(), content, refusal)
+    }
+
+    /// Like [`Page::render`], with a form above the content. Refreshes leave the form and its input alone.
+    pub(crate) fn render_below(self, visit: &Visit, form: &Markup, content: Result<Markup>) -> Response {
+        self.frame(visit, form, content, None)
+    }
+
+    fn frame(self, visit: &Visit, fixed: &Markup, content: Result<Markup>, refusal: Option<&Error>) -> Response {
         let error = refusal.or(content.as_ref().err());
         if error.is_some_and(|error| error.number() == ACCOUNT_IS_GONE) {
             visit.console.sessions().close(&visit.token);
@@ -64,10 +74,11 @@ impl Page<'_> {
                 p #stale.notice.bad role="alert" hidden { "This page is out of date: the last refresh failed. Retrying." }
                 @if let Some(notice) = &visit.notice {
                     div.notice.(if notice.failed { "bad" } else { "good" }) role="status" {
-                        p { (notice.text) }
+                        (text::message(&notice.text))
                         @for warning in &notice.warnings { p { "Warning: " (warning) } }
                     }
                 }
+                (fixed)
                 div #live data-refresh=[self.refresh] {
                     @if let Some(error) = error { (problem(error)) }
                     @if let Ok(content) = &content { (content) }
@@ -108,7 +119,7 @@ pub(crate) fn status_of(error: &Error) -> StatusCode {
 }
 
 pub(crate) fn problem(error: &Error) -> Markup {
-    html! { div.notice.bad role="alert" { p.lines { (error.message()) } } }
+    html! { div.notice.bad role="alert" { (text::message(error.message())) } }
 }
 
 pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content: Markup) -> Markup {
@@ -166,7 +177,13 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Ite
 }
 
 pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
-    html! { @if let Some(time) = cell { time { (time) } } @else { span.muted { (absent) } } }
+    html! {
+        @if let Some(cell) = cell {
+            // A narrow column may wrap between the date and the time of day, but not at a hyphen.
+            @let (day, clock) = cell.split_once(' ').unwrap_or((cell, ""));
+            time { span.figure { (day) } " " (clock) }
+        } @else { span.muted { (absent) } }
+    }
 }
 
 /// Placeholder for an empty list, with an example statement that creates an entry.
@@ -174,15 +191,18 @@ pub(crate) fn empty(text: &str, statement: &str) -> Markup {
     html! { div.empty { p { (text) } pre { (statement) } } }
 }
 
+/// A link to another page of the list at `path`, with the same filters.
+pub(crate) fn page_link(visit: &Visit, path: &str, text: &str, page: usize) -> Markup {
+    let number = page.to_string();
+    let query: Vec<_> = visit.fields.iter().filter(|(key, _)| *key != "page").chain([("page", &*number)]).collect();
+    html! { a href=(url(path, &query)) { (text) } }
+}
+
 /// The part of `items` that the `page` field selects, and links to the other pages.
 pub(crate) fn paged<'a, T>(visit: &Visit, path: &str, items: &'a [T]) -> (&'a [T], Markup) {
     let pages = items.len().div_ceil(PAGE_ROWS).max(1);
     let page = visit.fields.get("page").parse().unwrap_or(1).clamp(1, pages);
-    let link = |text: &str, to: usize| {
-        let number = to.to_string();
-        let query: Vec<_> = visit.fields.iter().filter(|(key, _)| *key != "page").chain([("page", &*number)]).collect();
-        html! { a href=(url(path, &query)) { (text) } }
-    };
+    let link = |text: &str, to: usize| page_link(visit, path, text, to);
     let links = html! {
         @if pages > 1 {
             nav.pages aria-label="Pages" {

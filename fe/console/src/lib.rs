@@ -1,16 +1,18 @@
 //! The web console. It knows the cluster only through SQL, run as the logged-in account, so it can do nothing that the account
 //! could not do with a MySQL client. Pages are rendered on the server; a small script refreshes them.
 //!
-//! Modules, bottom to top: `cluster`, `fields`, `format`, `sessions`, `sql` | `snapshots` | `console` | `layout`, `charts` |
-//! `access` | `pages`, `actions` | `routes`.
+//! Modules, bottom to top: `cluster`, `fields`, `format`, `sessions`, `sql`, `text` | `damage`, `snapshots` | `console` |
+//! `layout`, `charts` | `access`, `job` | `actions` | `pages` | `routes`.
 
 mod access;
 mod actions;
 mod charts;
 mod cluster;
 mod console;
+mod damage;
 mod fields;
 mod format;
+mod job;
 mod layout;
 mod pages;
 mod routes;
@@ -19,6 +21,7 @@ mod snapshots;
 mod sql;
 #[cfg(test)]
 mod tests;
+mod text;
 
 pub use cluster::{Cluster, Identity, Outcome, Table};
 pub use console::Options;

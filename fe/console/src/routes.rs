@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::console::{Console, Options};
-use crate::pages::{backup, jobs, nodes, overview, repositories, restore, schedules, snapshot};
+use crate::pages::{backup, job, jobs, nodes, overview, rate, repositories, restore, schedules, snapshot};
 use crate::{access, actions};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -26,6 +26,8 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
         .route("/login", get(access::login_form).post(access::log_in).layer(DefaultBodyLimit::max(MAX_LOGIN_BYTES)))
         .route("/logout", post(access::log_out))
         .route("/jobs", get(jobs::page))
+        .route("/job", get(job::page).post(actions::pause_or_resume))
+        .route("/rate", get(rate::page).post(rate::submit))
         .route("/repositories", get(repositories::list))
         .route("/repository", get(repositories::one))
         .route("/snapshot", get(snapshot::page).post(snapshot::page))
@@ -34,6 +36,7 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
         .route("/backup", get(backup::page).post(backup::submit))
         .route("/restore", post(restore::review_or_submit))
         .route("/verify", post(actions::verify))
+        .route("/repair", post(actions::repair))
         .route("/cancel", post(actions::cancel))
         .route("/console/style.css", asset("text/css; charset=utf-8", include_str!("../assets/style.css")))
         .route("/console/live.js", asset("text/javascript; charset=utf-8", include_str!("../assets/live.js")))

@@ -2,6 +2,7 @@
 
 use crate::cluster::Table;
 use crate::format::parse_timestamp;
+use std::collections::BTreeMap;
 
 /// The status that SHOW SNAPSHOT reports for a repository folder without a complete snapshot.
 const INCOMPLETE: &str = "ERROR: No info file found";
@@ -31,6 +32,18 @@ impl Snapshot {
     pub(crate) fn is_damaged(&self) -> bool {
         self.status != "OK" && !self.is_incomplete()
     }
+}
+
+/// An estimate of the bytes that these snapshots take, for when the storage cannot be measured. The sum of their
+/// uploads is not enough: they also reuse what dropped snapshots uploaded.
+pub(crate) fn estimate_stored_bytes(newest_first: &[Snapshot]) -> u64 {
+    let add = |stored: u64, one: &Snapshot| stored.saturating_add(one.new_bytes).max(one.logical_bytes);
+    let mut by_database: BTreeMap<&str, u64> = BTreeMap::new();
+    for snapshot in newest_first.iter().rev() {
+        let stored = by_database.entry(&snapshot.database).or_default();
+        *stored = add(*stored, snapshot);
+    }
+    by_database.into_values().fold(0, u64::saturating_add)
 }
 
 /// Parses the snapshots, newest first. A label with several timestamps has one line per timestamp in each cell.

@@ -17,9 +17,32 @@ pub(crate) fn snapshot(fields: &Fields) -> Result<String> {
     Ok(format!("{} WHERE SNAPSHOT = {label} AND TIMESTAMP = {timestamp}", snapshots(fields.required("repository")?)))
 }
 
-/// The statement that lists a database's jobs. `kind` is BACKUP or RESTORE.
-pub(crate) fn jobs(kind: &str, database: &str) -> String {
-    format!("SHOW {kind} FROM {}", name(database))
+pub(crate) fn repository_size(repository: &str) -> String {
+    format!("SHOW PROC {}", quote(&format!("/repositories/{repository}")))
+}
+
+pub(crate) fn verifications(repository: &str) -> String {
+    format!("SHOW VERIFY ON {}", name(repository))
+}
+
+pub(crate) fn backups(database: &str) -> String {
+    format!("SHOW BACKUP FROM {}", name(database))
+}
+
+/// The statement that lists the jobs of all databases. Filters with an empty value are left out.
+pub(crate) fn job_list(filters: &[(&str, &str)]) -> Result<String> {
+    let mut path = "/jobs/list".to_owned();
+    for (filter, value) in filters.iter().filter(|(_, value)| !value.trim().is_empty()) {
+        if value.contains('/') {
+            return Err(Error::invalid(format!("The {filter} filter cannot contain '/'")));
+        }
+        path += &format!("/{filter}={}", value.trim());
+    }
+    Ok(format!("SHOW PROC {}", quote(&path)))
+}
+
+pub(crate) fn job_id(text: &str) -> Result<u64> {
+    text.parse().map_err(|_| Error::invalid("The job id must be a number"))
 }
 
 pub(crate) fn backup(fields: &Fields) -> Result<String> {
@@ -47,19 +70,52 @@ pub(crate) fn verify(fields: &Fields) -> Result<String> {
     Ok(format!("VERIFY {subject} PROPERTIES ('mode' = {mode})"))
 }
 
-/// The CANCEL statement. It names the job by label or id, so that a stale page cannot cancel a newer job.
-pub(crate) fn cancel(fields: &Fields) -> Result<String> {
+pub(crate) fn repair(fields: &Fields) -> Result<String> {
+    Ok(format!(
+        "REPAIR SNAPSHOT {} ON {} WHERE TIMESTAMP = {}",
+        name(fields.required("label")?),
+        name(fields.required("repository")?),
+        quote(fields.required("timestamp")?),
+    ))
+}
+
+/// Names a backup or restore by its label, so that a stale page cannot act on a newer job.
+fn job(fields: &Fields) -> Result<String> {
     match fields.get("kind") {
         kind @ ("BACKUP" | "RESTORE") => {
             let (database, label) = (name(fields.required("database")?), quote(fields.required("label")?));
-            Ok(format!("CANCEL {kind} FROM {database} WHERE LABEL = {label}"))
+            Ok(format!("{kind} FROM {database} WHERE LABEL = {label}"))
         }
-        "VERIFY" => {
-            let id: u64 = fields.get("job").parse().map_err(|_| Error::invalid("The job id must be a number"))?;
-            Ok(format!("CANCEL VERIFY WHERE JobId = {id}"))
-        }
-        _ => Err(Error::invalid("The kind of job must be BACKUP, RESTORE or VERIFY")),
+        _ => Err(Error::invalid("The kind of job must be BACKUP or RESTORE")),
     }
+}
+
+pub(crate) fn cancel(fields: &Fields) -> Result<String> {
+    match fields.get("kind") {
+        "VERIFY" | "REPAIR" => Ok(format!("CANCEL VERIFY WHERE JobId = {}", job_id(fields.get("job"))?)),
+        _ => Ok(format!("CANCEL {}", job(fields)?)),
+    }
+}
+
+pub(crate) fn pause_or_resume(fields: &Fields) -> Result<String> {
+    match (fields.get("verb"), fields.get("minutes").parse::<u32>()) {
+        ("PAUSE", Ok(minutes)) => Ok(format!("PAUSE {} FOR {minutes} MINUTE", job(fields)?)),
+        ("RESUME", _) => Ok(format!("RESUME {}", job(fields)?)),
+        _ => Err(Error::invalid("The action must be RESUME, or PAUSE with a number of minutes")),
+    }
+}
+
+/// Sets all of a repository's rate properties. An empty field removes its property.
+pub(crate) fn rate(fields: &Fields) -> Result<String> {
+    let value = |field: &str| fields.get(field).trim();
+    let properties = [
+        ("max_upload_bytes_per_second", value("upload")),
+        ("max_download_bytes_per_second", value("download")),
+        ("rate_limit_hours", value("hours")),
+        ("rate_limit_time_zone", if value("hours").is_empty() { "" } else { value("zone") }),
+    ];
+    let properties = properties.map(|(key, value)| format!("'{key}' = {}", quote(value))).join(", ");
+    Ok(format!("ALTER REPOSITORY {} SET PROPERTIES ({properties})", name(fields.required("repository")?)))
 }
 
 pub(crate) fn schedule(fields: &Fields) -> Result<String> {

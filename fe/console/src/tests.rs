@@ -124,9 +124,11 @@ impl Browser {
     }
 }
 
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 10] = [
     "/",
     "/jobs",
+    "/job?id=1",
+    "/rate?repository=r",
     "/repositories",
     "/repository?name=r",
     "/snapshot?repository=r&label=l&timestamp=t",
@@ -134,7 +136,8 @@ const PAGES: [&str; 8] = [
     "/nodes",
     "/backup?database=d",
 ];
-const ACTIONS: [&str; 7] = ["/logout", "/snapshot", "/schedules", "/backup", "/restore", "/verify", "/cancel"];
+const ACTIONS: [&str; 10] =
+    ["/job", "/rate", "/repair", "/logout", "/snapshot", "/schedules", "/backup", "/restore", "/verify", "/cancel"];
 
 #[tokio::test]
 async fn nothing_runs_without_a_session() {
@@ -182,10 +185,14 @@ async fn names_stay_text_in_pages_and_statements() {
     let cluster = &browser.cluster;
     cluster.answer(
         "SHOW",
-        ["DbName", "Name", "Host", "Snapshot", "Timestamp", "Status", "ErrMsg", "State"],
-        vec![[h; 8]],
+        ["DbName", "Name", "Host", "Snapshot", "Timestamp", "Status", "ErrMsg", "State", "Label", "Cause"],
+        vec![[h; 10]],
     );
-    cluster.answer("SHOW REPOSITORIES", ["RepoName", "Location"], vec![["r", h], [h, h]]);
+    cluster.answer(
+        "SHOW REPOSITORIES",
+        ["RepoName", "Location", "RateLimitHours"],
+        vec![["r", h, &format!("{h} UTC")], [h; 3]],
+    );
     cluster.answer("SHOW SNAPSHOT ON `r` WHERE", ["Details"], vec![[&details]]);
     for path in PAGES {
         let page = browser.get(path).await;
@@ -195,6 +202,10 @@ async fn names_stay_text_in_pages_and_statements() {
     browser.post("/cancel", &[("kind", "BACKUP"), ("database", "a`b"), ("label", "c'\\")]).await;
     browser.post("/cancel", &[("kind", "VERIFY"), ("job", "1 OR 1")]).await;
     browser.post("/schedules", &[("verb", "DROP"), ("name", "s")]).await;
+    browser
+        .post("/job", &[("verb", "PAUSE"), ("minutes", "1 DAY"), ("kind", "BACKUP"), ("database", "d"), ("label", "l")])
+        .await;
+    assert_eq!(browser.get("/jobs?label=a/limit=9").await.status, StatusCode::BAD_REQUEST);
     assert_eq!(browser.executed(), [r"CANCEL BACKUP FROM `a``b` WHERE LABEL = 'c''\\'"]);
 }
 
@@ -261,4 +272,98 @@ async fn ten_thousand_snapshots_are_listed_once_and_shown_page_by_page() {
         assert!(text.matches("/snapshot?").count() == 50 && text.contains("of 200") && text.len() < 100_000);
     }
     assert_eq!(browser.cluster.read.lock().unwrap().iter().filter(|sql| sql.starts_with("SHOW SNAPSHOT")).count(), 1);
+}
+
+#[tokio::test]
+async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
+    for (statement, columns, row, verdict) in [
+        ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "CURRENT"], "Yes. Every"),
+        ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "BEHIND"], "Standbys that are behind: d"),
+        ("SHOW PROC '/protection'", ["Status", "Cause"], ["WARNING", "STALLED,INCOMPLETE"], "No. At risk: 1 of 1"),
+        ("SHOW PROC '/protection'", ["Status", "Cause"], ["WARNING", "CANCELLED"], "Check 1 of 1"),
+        ("SHOW PROC '/jobs/list", ["Kind", "Activity"], ["RESTORE", "STALLED"], "No. Something is stalled"),
+        ("SHOW BACKUP SCHEDULES", ["State", "LastError"], ["ACTIVE", "retention: denied"], "No. Something is stalled"),
+        ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "Repositories with an error: r"),
+        ("SHOW BACKENDS", ["Host", "Alive"], ["b", "false"], "Backends that are down: b"),
+    ] {
+        let browser = Browser::logged_in("root").await;
+        browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Status"], vec![["d", "OK"]]);
+        browser.cluster.answer(statement, columns, vec![row]);
+        let text = browser.get("/").await.text;
+        assert!(text.contains(verdict) && text.contains("Yes.") == verdict.starts_with("Yes."), "{verdict}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn the_job_list_is_one_bounded_statement_and_tells_failed_from_cancelled() {
+    let browser = Browser::logged_in("root").await;
+    let mut rows = vec![["FAILED", "Denied. Details: the chain"]];
+    rows.extend([["CANCELLED", "user cancelled"]; 50]);
+    browser.cluster.answer("SHOW PROC '/jobs/list", ["Activity", "Cause"], rows);
+    let text = browser.get("/jobs?database=d&kind=BACKUP&label=&page=3").await.text;
+    let statement = "SHOW PROC '/jobs/list/database=d/kind=BACKUP/offset=100/limit=51'".to_owned();
+    assert!(browser.cluster.read.lock().unwrap().contains(&statement));
+    assert!(text.contains("bad\">FAILED") && text.contains("Denied.<details>"), "{text}");
+    assert!(text.matches("neutral\">CANCELLED").count() == 49 && text.contains("kind=BACKUP&amp;label=&amp;page=4"));
+}
+
+#[tokio::test]
+async fn controls_name_their_job_repository_and_snapshot() {
+    let browser = Browser::logged_in("root").await;
+    let job =
+        [("kind", "RESTORE"), ("database", "d"), ("label", "l"), ("job", "7"), ("minutes", "15"), ("stay", "true")];
+    for verb in ["PAUSE", "RESUME"] {
+        let reply = browser.post("/job", &[&job[..], &[("verb", verb)]].concat()).await;
+        assert_eq!(reply.headers["location"], "/job?id=7");
+    }
+    browser.post("/repair", &[("repository", "r"), ("label", "l"), ("timestamp", "t")]).await;
+    browser.post("/rate", &[("repository", "r"), ("upload", " 1M"), ("zone", "UTC")]).await;
+    let expected = [
+        "PAUSE RESTORE FROM `d` WHERE LABEL = 'l' FOR 15 MINUTE",
+        "RESUME RESTORE FROM `d` WHERE LABEL = 'l'",
+        "REPAIR SNAPSHOT `l` ON `r` WHERE TIMESTAMP = 't'",
+        "ALTER REPOSITORY `r` SET PROPERTIES ('max_upload_bytes_per_second' = '1M', \
+         'max_download_bytes_per_second' = '', 'rate_limit_hours' = '', 'rate_limit_time_zone' = '')",
+    ];
+    assert_eq!(browser.executed(), expected);
+}
+
+#[tokio::test]
+async fn only_tables_that_are_known_to_be_intact_are_preselected() {
+    let browser = Browser::logged_in("root").await;
+    let tables = ["a", "b", "c"].map(|name| serde_json::json!({"name": name, "partition_names": ["p"]}));
+    let details = serde_json::json!({"olap_table_list": tables, "view_list": []}).to_string();
+    let two = "ERROR: Damaged: 2 packs are damaged; 2 partitions cannot be restored, such as d.a.p; see SHOW VERIFY";
+    let both = r#"[{"snapshots": ["l"], "partitions": ["d.a.p", "d.c.p"]}]"#;
+    let cut = r#"[{"snapshots": ["l"], "partitions": ["d.a.p", "d.c.p"], "truncated": true}]"#;
+    for (status, finished, damage, expected) in [
+        ("OK", "5", "[]", "abc"),
+        ("ERROR: Damaged: a pack is damaged, but all rows can still be restored", "5", "[]", "abc"),
+        ("ERROR: Damaged: a pack is damaged; partition d.b.p cannot be restored", "5", "[]", "ac"),
+        (two, "5", both, "b"),
+        (two, "5", cut, ""),
+        (two, "5", r#"[{"snapshots": ["l"], "partitions": ["d.a.p"]}]"#, ""),
+        // Another cluster has verified it since.
+        (two, "3", both, ""),
+    ] {
+        let columns = ["Snapshot", "Database", "Status", "Details", "LastChecked"];
+        browser.cluster.answer("SHOW SNAPSHOT", columns, vec![["l", "d", status, &details, "4"]]);
+        let columns = ["State", "FinishedTime", "DamagedObjects", "Damage"];
+        browser.cluster.answer("SHOW VERIFY", columns, vec![["FINISHED", finished, "1", damage]]);
+        let text = browser.get("/snapshot?repository=r&label=l&timestamp=t").await.text;
+        let checked: String =
+            "abc".chars().filter(|name| text.contains(&format!("value=\"{name}\" checked"))).collect();
+        assert_eq!((checked.as_str(), text.contains("Repair: l")), (expected, status != "OK"), "{status} {damage}");
+    }
+}
+
+#[tokio::test]
+async fn a_repository_s_size_includes_what_dropped_snapshots_uploaded() {
+    let browser = Browser::logged_in("root").await;
+    browser.cluster.answer("SHOW REPOSITORIES", ["RepoName"], vec![["r"]]);
+    let rows = vec![["1", "OK", "54272", "5242880"], ["2", "OK", "0", "5297152"]];
+    browser.cluster.answer("SHOW SNAPSHOT", ["Timestamp", "Status", "NewBytes", "ReusedBytes"], rows);
+    assert!(browser.get("/repository?name=r").await.text.contains("<dd>5.1 MiB<small>estimated"));
+    browser.cluster.answer("SHOW PROC '/repositories/r'", ["Bytes"], vec![["6291456"]]);
+    assert!(browser.get("/repository?name=r").await.text.contains("<dd>6.0 MiB</dd>"));
 }

@@ -90,6 +90,9 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
             backup::coverage::show(context, session).await
         }
         ClusterStatement::ShowProc(path) if cluster::recovery::is_path(&path) => cluster::recovery::show(context).await,
+        ClusterStatement::ShowProc(path) if show::storage::name_in(&path).is_some() => {
+            show::storage::show(context, session, &path).await
+        }
         ClusterStatement::ShowProc(path) => {
             from_catalog(context, session, |state, _| show::proc_path(context, session, state, &path))
         }

@@ -28,7 +28,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     let fields = &visit.fields;
     let database = fields.required("database")?;
     // Run only to check that the database exists; the result is unused.
-    visit.read(&sql::jobs("BACKUP", database)).await?;
+    visit.read(&sql::backups(database)).await?;
     let table = visit.read("SHOW REPOSITORIES").await?;
     let writable: Vec<&str> =
         table.rows().filter(|row| row.get("IsReadOnly") != "true").map(|row| row.get("RepoName")).collect();

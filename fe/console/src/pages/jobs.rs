@@ -1,220 +1,117 @@
-//! Running and recent backups, restores and verifications.
+//! The backups, restores and verifications of all databases, with filters.
 
-use crate::cluster::{Row, Table};
+use crate::cluster::Table;
 use crate::console::Visit;
-use crate::layout::{self, Page, Section, Tone};
-use crate::{format, sql};
+use crate::job::{Job, UNFINISHED};
+use crate::layout::{self, PAGE_ROWS, Page, Section};
+use crate::{sql, text};
 use axum::response::Response;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 use maud::{Markup, html};
-use serde_json::Value;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Maximum databases whose jobs are read for one page. Databases with a running job are read first.
-const MAX_DATABASES: usize = 100;
-const MAX_DAMAGED_PARTITIONS: usize = 20;
+/// The form fields, which are also the filters of `SHOW PROC '/jobs/list'`.
+const FILTERS: [&str; 5] = ["database", "kind", "activity", "repository", "label"];
+const KINDS: [(&str, &str); 4] =
+    [("BACKUP", "Backup"), ("RESTORE", "Restore"), ("VERIFY", "Verify"), ("REPAIR", "Repair")];
+const OUTCOMES: [(&str, &str); 8] = [
+    (UNFINISHED, "Not ended"),
+    ("STALLED", "Stalled"),
+    ("PAUSED", "Paused"),
+    ("FINISHED", "Finished"),
+    ("FAILED", "Failed"),
+    ("DAMAGED", "Damage found"),
+    ("CANCELLED", "Cancelled"),
+    ("YIELDED", "Yielded"),
+];
 
-#[derive(Debug, Clone, Copy)]
-struct Job<'a> {
-    /// BACKUP, RESTORE or VERIFY.
-    kind: &'static str,
-    row: Row<'a>,
+pub(crate) async fn page(visit: Visit) -> Response {
+    let page = Page { section: Section::Jobs, title: "Jobs", refresh: Some(2) };
+    // Both reads only fill the form's lists. `content` reports what keeps them from working.
+    let (databases, repositories, content) =
+        tokio::join!(visit.read("SHOW DATABASES"), visit.read("SHOW REPOSITORIES"), content(&visit));
+    let form = repositories.ok().map(|repositories| form(&visit, &databases.unwrap_or_default(), &repositories));
+    page.render_below(&visit, &form.unwrap_or_default(), content)
 }
 
-impl Job<'_> {
-    fn label(&self) -> &str {
-        self.row.get(if self.kind == "RESTORE" { "Label" } else { "SnapshotName" })
-    }
-
-    fn is_running(&self) -> bool {
-        !matches!(self.row.get("State"), "FINISHED" | "CANCELLED")
-    }
-
-    fn title(&self) -> String {
-        let (database, repository) = (self.row.get("DbName"), self.row.get("Repository"));
-        let check = if self.row.get("Mode") == "REPAIR" { "Repair" } else { "Verify" };
-        match (self.kind, self.label()) {
-            ("BACKUP", label) => format!("Back up {database} as {label}"),
-            ("RESTORE", label) => format!("Restore {label} into {database}"),
-            (_, "") => format!("{check} repository {repository}"),
-            (_, label) => format!("{check} {label} in {repository}"),
+fn form(visit: &Visit, databases: &Table, repositories: &Table) -> Markup {
+    let select = |title: &str, field: &str, options: &[(&str, &str)]| {
+        let chosen = visit.fields.get(field);
+        html! {
+            label { (title)
+                select name=(field) {
+                    option value="" { "All" }
+                    @for (value, name) in options { option value=(value) selected[*value == chosen] { (name) } }
+                    @if !chosen.is_empty() && options.iter().all(|(value, _)| *value != chosen) { option selected { (chosen) } }
+                }
+            }
+        }
+    };
+    let databases = databases.rows().map(|row| row.get("Database")).filter(|name| *name != "information_schema");
+    let databases: Vec<_> = databases.map(|name| (name, name)).collect();
+    let repositories: Vec<_> = repositories.rows().map(|row| (row.get("RepoName"), row.get("RepoName"))).collect();
+    html! {
+        form.filters method="get" action="/jobs" {
+            (select("Database", "database", &databases))
+            (select("Kind", "kind", &KINDS))
+            (select("Outcome", "activity", &OUTCOMES))
+            (select("Repository", "repository", &repositories))
+            label { "Label contains" input name="label" value=(visit.fields.get("label")); }
+            div.buttons { button { "Filter" } @if is_filtered(visit) { a href="/jobs" { "Clear" } } }
         }
     }
 }
 
-pub(crate) async fn page(visit: Visit) -> Response {
-    Page { section: Section::Jobs, title: "Jobs", refresh: Some(2) }.render(&visit, content(&visit).await)
+fn is_filtered(visit: &Visit) -> bool {
+    FILTERS.iter().any(|name| !visit.fields.get(name).trim().is_empty())
 }
 
 async fn content(visit: &Visit) -> Result<Markup> {
-    let mut tables = vec![("VERIFY", visit.read("SHOW VERIFY").await?)];
-    let counts = visit.read("SHOW PROC '/jobs'").await?;
-    let mut databases: Vec<_> =
-        counts.rows().filter(|row| row.get("Backups") != "0" || row.get("Restores") != "0").collect();
-    databases.sort_by_key(|row| row.get("Running").is_empty());
-    for database in databases.iter().take(MAX_DATABASES) {
-        for (kind, count) in [("BACKUP", "Backups"), ("RESTORE", "Restores")] {
-            if database.get(count) == "0" {
-                continue;
+    let page = visit.fields.get("page").parse::<usize>().unwrap_or(1).max(1);
+    // One more row than is shown tells whether there is a next page.
+    let (offset, limit) = ((page - 1).saturating_mul(PAGE_ROWS).to_string(), (PAGE_ROWS + 1).to_string());
+    let mut filters = FILTERS.map(|name| (name, visit.fields.get(name))).to_vec();
+    filters.extend([("offset", offset.as_str()), ("limit", limit.as_str())]);
+    let table = visit.read(&sql::job_list(&filters)?).await?;
+    if table.is_empty() && page == 1 {
+        return Ok(html! {
+            div.empty {
+                @if is_filtered(visit) { p { "No job matches these filters." } }
+                @else { p { "No job has run yet. Start a backup from the " a href="/" { "overview" } "." } }
             }
-            match visit.read(&sql::jobs(kind, database.get("DbName"))).await {
-                // The database was dropped after `SHOW PROC '/jobs'` listed it.
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                read => tables.push((kind, read?)),
-            }
-        }
+        });
     }
-    let mut jobs: Vec<Job<'_>> =
-        tables.iter().flat_map(|(kind, table)| table.rows().map(|row| Job { kind, row })).collect();
-    if jobs.is_empty() {
-        return Ok(
-            html! { div.empty { p { "No job has run yet. Start a backup from the " a href="/" { "overview" } "." } } },
-        );
-    }
-    jobs.sort_by_key(|job| Reverse(job.row.number("JobId")));
-    let (running, ended): (Vec<Job<'_>>, Vec<Job<'_>>) = jobs.into_iter().partition(Job::is_running);
-    let backends = if running.is_empty() { Table::default() } else { visit.read("SHOW BACKENDS").await? };
-    let (shown, pages) = layout::paged(visit, "/jobs", &ended);
+    let (unfinished, ended): (Vec<Job<'_>>, Vec<Job<'_>>) =
+        table.rows().take(PAGE_ROWS).map(Job).partition(|job| job.is_unfinished());
+    let backends = if unfinished.is_empty() { Table::default() } else { visit.read("SHOW BACKENDS").await? };
+    let has_more = table.rows().len() > PAGE_ROWS;
     Ok(html! {
-        h2 { "Running" }
-        @if running.is_empty() { p.muted { "No job is running." } }
-        @for job in &running { (card(visit, job, &backends)) }
+        @if !unfinished.is_empty() { h2 { "Not ended" } }
+        @for job in &unfinished { (job.card(visit, &backends, false)) }
         @if !ended.is_empty() {
-            h2 { "Recent" }
-            (layout::table(["Job", "Result", "Started", "Ended", "Data"], shown.iter().map(cells)))
-            (pages)
+            h2 { "Ended" }
+            (layout::table(["Job", "Outcome", "Started", "Ended", "Data"], ended.iter().copied().map(cells)))
         }
-        @if databases.len() > MAX_DATABASES {
-            p.muted { "Jobs of " (MAX_DATABASES) " of " (databases.len()) " databases are shown. Use SHOW BACKUP and SHOW RESTORE for the others." }
+        @if page > 1 || has_more {
+            nav.pages aria-label="Pages" {
+                @if page > 1 { (layout::page_link(visit, "/jobs", "Newer", page - 1)) }
+                span { "Page " (page) }
+                @if has_more { (layout::page_link(visit, "/jobs", "Older", page.saturating_add(1))) }
+            }
         }
     })
 }
 
-fn card(visit: &Visit, job: &Job<'_>, backends: &Table) -> Markup {
-    let row = job.row;
-    let (done, total) = (row.number("BytesDone").unwrap_or(0), row.number("BytesTotal").unwrap_or(0));
-    let seconds_left = row.get("TimeLeft").trim_end_matches(" s").parse().ok();
-    let hidden =
-        [("kind", job.kind), ("database", row.get("DbName")), ("label", job.label()), ("job", row.get("JobId"))];
-    let address = |id: &str| {
-        let backend = backends.rows().find(|backend| backend.get("BackendId") == id);
-        backend.map_or_else(
-            || id.to_owned(),
-            |backend| format!("{}:{}", backend.get("Host"), backend.get("HeartbeatPort")),
-        )
-    };
-    html! {
-        section.card.job {
-            div.heading {
-                h3 { (job.title()) }
-                (layout::badge(Tone::Busy, row.get("State")))
-                (layout::button(visit, "/cancel", &hidden, "Cancel", &job.title()))
-            }
-            progress max=(total.max(1)) value=[(total > 0).then_some(done)] aria-label="Progress" {}
-            p {
-                (format::bytes(done)) " of " (format::bytes(total))
-                @if let Some(rate) = row.optional("Rate") { " · " (rate) }
-                @if let Some(seconds) = seconds_left { " · " (format::duration(seconds)) " left" }
-                span.muted { " · started " (row.get("CreateTime")) }
-            }
-            @for (backend, work) in by_backend(row) {
-                div.backend {
-                    span { "Backend " (address(backend)) }
-                    progress max=(work.files.max(1)) value=(work.files_done) aria-label={ "Backend " (address(backend)) } {}
-                    span.muted {
-                        (format::count(work.tasks, "open task"))
-                        @if work.files > 0 { ", " (work.files_done) " of " (work.files) " files" }
-                    }
-                }
-            }
-            @if let Some(errors) = row.optional("TaskErrMsg") { p.notice.warning { "Retrying: " (errors) } }
-            @if let Some(warnings) = row.optional("Warnings") { p.muted { (warnings) } }
-        }
-    }
-}
-
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Work {
-    tasks: usize,
-    files_done: u64,
-    files: u64,
-}
-
-/// Summarizes a job's tasks per backend, by joining `UnfinishedTasks` (`[1=5], [2=6]`) with `Progress` (`[1: 3/8]`).
-fn by_backend(row: Row<'_>) -> BTreeMap<&str, Work> {
-    let pairs = |column: &str, separator: &'static str| {
-        row.get(column).split(", ").filter_map(move |item| item.trim_matches(['[', ']']).split_once(separator))
-    };
-    let progress: HashMap<&str, &str> = pairs("Progress", ": ").collect();
-    let mut backends: BTreeMap<&str, Work> = BTreeMap::new();
-    for (task, backend) in pairs("UnfinishedTasks", "=").filter(|(_, backend)| !backend.is_empty()) {
-        let work = backends.entry(backend).or_default();
-        work.tasks += 1;
-        if let Some((done, all)) = progress.get(task).and_then(|files| files.split_once('/')) {
-            work.files_done += done.parse().unwrap_or(0);
-            work.files += all.parse().unwrap_or(0);
-        }
-    }
-    backends
-}
-
-/// The partitions that a verification found unrestorable.
-fn damage(row: Row<'_>) -> Markup {
-    let objects: Vec<Value> = serde_json::from_str(row.get("Damage")).unwrap_or_default();
-    let lists = objects.iter().filter_map(|object| object["partitions"].as_array());
-    let partitions: BTreeSet<&str> = lists.flatten().filter_map(Value::as_str).collect();
-    let named: Vec<&str> = partitions.iter().copied().take(MAX_DAMAGED_PARTITIONS).collect();
-    html! {
-        @if !named.is_empty() {
-            small { "Affected: " (named.join(", ")) @if partitions.len() > named.len() { " and more; see SHOW VERIFY" } }
-        }
-    }
-}
-
-fn cells(job: &Job<'_>) -> [Markup; 5] {
-    let (row, status) = (job.row, job.row.get("Status"));
-    let message = status.split_once(", msg: ").map(|(_, rest)| rest.strip_suffix(']').unwrap_or(rest));
-    let result = match (row.get("State"), status) {
-        ("FINISHED", "[OK]") => layout::badge(Tone::Good, "FINISHED"),
-        ("FINISHED", _) => layout::badge(Tone::Bad, "DAMAGE FOUND"),
-        (state, _) => layout::badge(Tone::Bad, state),
-    };
-    let parts = [
-        ("NewBytes", "uploaded"),
-        ("DownloadedBytes", "downloaded"),
-        ("PeerCopiedBytes", "from peers"),
-        ("ReusedBytes", "reused"),
-    ];
+fn cells(job: Job<'_>) -> [Markup; 5] {
+    let row = job.0;
     [
-        html! { (job.title()) },
+        html! { (job.link()) @if row.optional("DbName").is_some() { small { "Repository " (text::wrap(row.get("Repository"))) } } },
         html! {
-            (result)
-            @if let Some(message) = message { small { (message) } }
-            (damage(row))
-            @if let Some(warnings) = row.optional("Warnings") { small { (warnings) } }
+            (job.badge())
+            @if let Some(cause) = job.cause() { div.note { (text::message(cause)) } }
+            (text::notes(row.get("Warnings")))
         },
         layout::time(row.optional("CreateTime"), ""),
         layout::time(row.optional("FinishedTime"), ""),
-        html! {
-            span.figure { (format::bytes(row.number("BytesTotal").unwrap_or(0))) }
-            @for (column, word) in parts {
-                @if let Some(bytes) = row.number(column).filter(|bytes| *bytes > 0) { small.figure { (format::bytes(bytes)) " " (word) } }
-            }
-        },
+        job.data(),
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tasks_are_summed_per_backend() {
-        let cells = ["[1=5], [2=5], [3=6], [meta=]", "[1: 3/8], [2: 1/2]"].map(|cell| Some(cell.to_owned()));
-        let table = Table::new(vec!["UnfinishedTasks".to_owned(), "Progress".to_owned()], vec![cells.to_vec()]);
-        let expected =
-            [("5", Work { tasks: 2, files_done: 4, files: 10 }), ("6", Work { tasks: 1, ..Work::default() })];
-        assert_eq!(by_backend(table.rows().next().unwrap()), expected.into());
-    }
 }

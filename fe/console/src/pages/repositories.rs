@@ -1,14 +1,14 @@
 //! The list of repositories, and one repository with its snapshots.
 
-use super::{CREATE_REPOSITORY, snapshot_url};
+use super::{CREATE_REPOSITORY, find_repository, rate, repair_button, snapshot_url};
 use crate::cluster::{Row, Table};
-use crate::console::Visit;
+use crate::console::{Listing, Visit};
 use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
-use crate::snapshots::Snapshot;
-use crate::{charts, format};
+use crate::snapshots::{self, Snapshot};
+use crate::{charts, damage, format, text};
 use axum::response::Response;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::Result;
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 
@@ -24,19 +24,26 @@ fn all(table: &Table) -> Markup {
     let cells = |row: Row<'_>| {
         let name = row.get("RepoName");
         [
-            html! { a href=(url("/repository", &[("name", name)])) { strong { (name) } } },
-            html! { (row.get("Location")) },
+            html! { a href=(url("/repository", &[("name", name)])) { strong { (text::wrap(name)) } } },
+            text::wrap(row.get("Location")),
             html! {
-                @if row.get("Type") == "BROKER" { "broker " (row.get("Broker")) } @else { "direct" }
+                @if row.get("Type") == "BROKER" { "broker " (text::wrap(row.get("Broker"))) } @else { "direct" }
                 @if row.get("IsReadOnly") == "true" { ", read-only" }
+                @if let Some(progress) = row.optional("PruneProgress") { small { "Pruning: " (text::wrap(progress)) } }
             },
             html! {
-                @if let Some(error) = row.optional("ErrMsg") { (layout::badge(Tone::Bad, "ERROR")) small { (error) } }
+                @if let Some(error) = row.optional("ErrMsg") { (layout::badge(Tone::Bad, "ERROR")) div.note { (text::message(error)) } }
                 @else { span.muted { "none" } }
             },
+            rate::limits(row),
+            rate_link(name),
         ]
     };
-    layout::table(["Repository", "Location", "Access", "Last error"], table.rows().map(cells))
+    layout::table(["Repository", "Location", "Access", "Last error", "Rate limit", "Actions"], table.rows().map(cells))
+}
+
+fn rate_link(name: &str) -> Markup {
+    html! { a.button href=(url("/rate", &[("repository", name)])) aria-label={ "Limit rate: " (name) } { "Limit rate" } }
 }
 
 pub(crate) async fn one(visit: Visit) -> Response {
@@ -45,26 +52,32 @@ pub(crate) async fn one(visit: Visit) -> Response {
 }
 
 async fn content(visit: &Visit) -> Result<Markup> {
-    let (name, database) = (visit.fields.required("name")?, visit.fields.get("database"));
+    let name = visit.fields.required("name")?;
     let repositories = visit.read("SHOW REPOSITORIES").await?;
-    let found = repositories.rows().find(|row| row.get("RepoName") == name);
-    let found = found.ok_or_else(|| Error::not_found(format!("Repository '{name}' does not exist")))?;
-    let all = visit.snapshots(found.get("RepoId"), name, !visit.fields.get("page").is_empty()).await?;
-    if all.is_empty() {
-        return Ok(
-            html! { div.empty { p { "It has no snapshots yet. Start a backup from the " a href="/" { "overview" } "." } } },
-        );
-    }
+    let found = find_repository(&repositories, name)?;
+    let listing = visit.listing(found.get("RepoId"), name, !visit.fields.get("page").is_empty()).await?;
+    Ok(html! {
+        p.muted { (text::wrap(found.get("Location"))) }
+        @if let Some(error) = found.optional("ErrMsg") { div.notice.bad { (text::message(error)) } }
+        @if listing.snapshots.is_empty() {
+            div.empty { p { "It has no snapshots yet. Start a backup from the " a href="/" { "overview" } "." } }
+        } @else { (contents(visit, name, &listing)) }
+    })
+}
+
+fn contents(visit: &Visit, name: &str, listing: &Listing) -> Markup {
+    let (all, database) = (&listing.snapshots, visit.fields.get("database"));
+    let only_damaged = visit.fields.get("status") == "damaged";
     let databases: BTreeSet<&str> =
         all.iter().map(|one| one.database.as_str()).filter(|name| !name.is_empty()).collect();
-    let chosen: Vec<&Snapshot> = all.iter().filter(|one| database.is_empty() || one.database == database).collect();
+    let is_chosen =
+        |one: &&Snapshot| (database.is_empty() || one.database == database) && (!only_damaged || one.is_damaged());
+    let chosen: Vec<&Snapshot> = all.iter().filter(is_chosen).collect();
     let complete: Vec<&Snapshot> = chosen.iter().copied().filter(|one| !one.is_incomplete()).collect();
-    let sum =
-        |bytes: fn(&Snapshot) -> u64| format::bytes(complete.iter().map(|one| bytes(one)).fold(0, u64::saturating_add));
+    let logical = complete.iter().map(|one| one.logical_bytes).fold(0, u64::saturating_add);
     let (shown, pages) = layout::paged(visit, "/repository", &chosen);
-    let headings = ["Snapshot", "Taken", "Database", "Status", "Logical", "Stored", "Last verified"];
-    Ok(html! {
-        p.muted { (found.get("Location")) }
+    let headings = ["Snapshot", "Taken", "Database", "Status", "Logical", "Uploaded", "Last verified"];
+    html! {
         div.toolbar {
             form method="get" action="/repository" {
                 input type="hidden" name="name" value=(name);
@@ -73,37 +86,54 @@ async fn content(visit: &Visit) -> Result<Markup> {
                     option value="" { "All databases" }
                     @for one in databases { option value=(one) selected[one == database] { (one) } }
                 }
+                select name="status" aria-label="Status" {
+                    option value="" { "Any status" }
+                    option value="damaged" selected[only_damaged] { "Damaged" }
+                }
                 button { "Filter" }
             }
             (layout::button(visit, "/verify", &[("repository", name), ("mode", "quick")], "Quick check", name))
             (layout::button(visit, "/verify", &[("repository", name), ("mode", "full")], "Verify every byte", name))
+            (rate_link(name))
         }
         dl.tiles {
             div { dt { "Snapshots" } dd { (complete.len()) } }
             div { dt { "Damaged" } dd { (complete.iter().filter(|one| one.is_damaged()).count()) } }
-            div { dt { "Logical size" } dd { (sum(|one| one.logical_bytes)) } }
-            div { dt { "Stored by these backups" } dd { (sum(|one| one.new_bytes)) } }
+            div { dt { "Logical size" } dd { (format::bytes(logical)) } }
+            div {
+                dt { "Whole repository in storage" }
+                dd {
+                    @if let Some(bytes) = listing.stored_bytes { (format::bytes(bytes)) }
+                    @else { (format::bytes(snapshots::estimate_stored_bytes(all))) small { "estimated from the snapshots" } }
+                }
+            }
         }
         div.card {
             (charts::timeline(&complete, (coffer_stdx::time::now_ms() / 1_000).cast_signed()))
             (charts::sizes(shown))
         }
-        (layout::table(headings, shown.iter().map(|snapshot| cells(name, snapshot))))
+        (layout::table(headings, shown.iter().map(|snapshot| cells(visit, name, snapshot))))
         (pages)
-    })
+    }
 }
 
-fn cells(repository: &str, snapshot: &Snapshot) -> [Markup; 7] {
+fn cells(visit: &Visit, repository: &str, snapshot: &Snapshot) -> [Markup; 7] {
     [
         html! {
-            a href=(snapshot_url(repository, &snapshot.label, &snapshot.timestamp)) { (snapshot.label) }
+            a href=(snapshot_url(repository, &snapshot.label, &snapshot.timestamp)) { (text::wrap(&snapshot.label)) }
             small { (snapshot.kind) @if snapshot.held { ", on hold" } }
         },
-        html! { time { (format::time(snapshot.time)) } },
-        html! { (snapshot.database) },
+        layout::time(Some(&format::time(snapshot.time)), ""),
+        text::wrap(&snapshot.database),
         html! {
             @if snapshot.is_incomplete() { (layout::badge(Tone::Neutral, "INCOMPLETE")) small { "running, interrupted or being deleted" } }
-            @else if snapshot.is_damaged() { (layout::badge(Tone::Bad, "DAMAGED")) small.lines { (snapshot.status) } }
+            @else if snapshot.is_damaged() {
+                div.buttons {
+                    (layout::badge(Tone::Bad, "DAMAGED"))
+                    @if damage::is_repairable(&snapshot.status) { (repair_button(visit, repository, &snapshot.label, &snapshot.timestamp)) }
+                }
+                (text::notes(&damage::describe(&snapshot.status)))
+            }
             @else { (layout::badge(Tone::Good, "OK")) }
         },
         html! { span.figure { (format::bytes(snapshot.logical_bytes)) } },

@@ -4,7 +4,7 @@ use super::snapshot;
 use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use crate::layout::{self, Page, Section, Tone};
-use crate::{actions, format, sql};
+use crate::{actions, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
 use maud::{Markup, html};
@@ -28,7 +28,8 @@ async fn decide(visit: &Visit) -> Result<Response> {
     if visit.fields.get(CONFIRMED) == fingerprint {
         return actions::submit(visit, Ok(statement), "/jobs").await;
     }
-    let page = Page { section: Section::Repositories, title: "Review restore", refresh: None };
+    let title = format!("Review restore into {}", visit.fields.get("database").trim());
+    let page = Page { section: Section::Repositories, title: &title, refresh: None };
     Ok(page.render(visit, Ok(review(visit, &statement, &plan, &fingerprint))))
 }
 
@@ -48,6 +49,9 @@ fn is_destructive(row: &Row<'_>) -> bool {
 
 fn review(visit: &Visit, statement: &str, plan: &Table, fingerprint: &str) -> Markup {
     let choices: Vec<_> = visit.fields.iter().filter(|(key, _)| !["csrf", CONFIRMED].contains(key)).collect();
+    let (fields, database) = (&visit.fields, visit.fields.get("database").trim());
+    let is_new = plan.rows().any(|row| row.get("Action") == "CREATE" && row.get("Type") == "DATABASE");
+    let taken = format::parse_timestamp(fields.get("timestamp")).map(format::time);
     let mut rows: Vec<Row<'_>> = plan.rows().filter(|row| row.get("Action") != "WARNING").collect();
     let replaced =
         rows.iter().filter(|row| is_destructive(row)).map(|row| row.get("Table")).collect::<HashSet<_>>().len();
@@ -58,10 +62,10 @@ fn review(visit: &Visit, statement: &str, plan: &Table, fingerprint: &str) -> Ma
         let tone = if is_destructive(row) { Tone::Warning } else { Tone::Neutral };
         [
             html! { (layout::badge(tone, row.get("Action"))) " " (row.get("Type").to_ascii_lowercase()) },
-            html! { (row.get("Table")) },
-            html! { (row.get("Partition")) },
+            html! { @if let Some(table) = row.optional("Table") { (text::wrap(&format!("{database}.{table}"))) } },
+            text::wrap(row.get("Partition")),
             html! { @if let Some(bytes) = row.number("Bytes").filter(|bytes| *bytes > 0) { span.figure { (format::bytes(bytes)) } } },
-            html! { (row.get("Detail")) },
+            text::wrap(row.get("Detail")),
         ]
     };
     let buttons = html! {
@@ -76,12 +80,18 @@ fn review(visit: &Visit, statement: &str, plan: &Table, fingerprint: &str) -> Ma
         @if !visit.fields.get(CONFIRMED).is_empty() {
             p.notice.bad role="alert" { "Nothing was restored, because the database changed since the last review. Check the plan again." }
         }
+        dl.card.facts {
+            div { dt { "Target database" } dd { strong { (text::wrap(database)) } @if is_new { ", to be created" } @else { ", which exists" } } }
+            div { dt { "Snapshot" } dd { (text::wrap(fields.get("label"))) } }
+            div { dt { "Taken" } dd { (layout::time(taken.as_deref(), "unknown")) } }
+            div { dt { "Repository" } dd { (text::wrap(fields.get("repository"))) } }
+        }
         @if replaced > 0 {
-            p.verdict.warning { "This overwrites existing tables or views: " (replaced) ". Overwritten rows go to the recycle bin." }
+            p.verdict.warning { "This overwrites existing tables or views in " (database) ": " (replaced) ". Overwritten rows go to the recycle bin." }
         } @else {
             p.verdict.good { "No existing data is replaced." }
         }
-        @for row in plan.rows().filter(|row| row.get("Action") == "WARNING") { p.notice.warning { (row.get("Detail")) } }
+        @for row in plan.rows().filter(|row| row.get("Action") == "WARNING") { div.notice.warning { (text::message(row.get("Detail"))) } }
         (layout::table(["Action", "Table", "Partition", "Size", "Detail"], rows.iter().take(MAX_PLAN_ROWS).map(cells)))
         @if rows.len() > MAX_PLAN_ROWS { p { (rows.len() - MAX_PLAN_ROWS) " more rows; run EXPLAIN with the statement below to see them all." } }
         h2 { "Statement" }

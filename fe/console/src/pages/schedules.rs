@@ -4,6 +4,7 @@ use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
+use crate::text;
 use axum::response::Response;
 use maud::{Markup, html};
 
@@ -38,14 +39,14 @@ fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 6] {
     };
     [
         html! {
-            strong { (name) }
+            strong { (text::wrap(name)) }
             small {
-                @if row.get("Database") == "*" { "all databases" } @else { (row.get("Database")) }
-                " to " a href=(url("/repository", &[("name", repository)])) { (repository) }
+                @if row.get("Database") == "*" { "all databases" } @else { (text::wrap(row.get("Database"))) }
+                " to " a href=(url("/repository", &[("name", repository)])) { (text::wrap(repository)) }
             }
         },
-        html! { (row.get("Schedule")) " (" (row.get("TimeZone")) ")" small { (row.get("Properties")) } },
-        html! { (state) @if let Some(error) = error { small.lines { (error) } } },
+        html! { (row.get("Schedule")) " (" (row.get("TimeZone")) ")" small { (text::wrap(row.get("Properties"))) } },
+        html! { (state) (text::notes(error.unwrap_or_default())) },
         layout::time(row.optional("NextRun"), "none"),
         layout::time(row.optional("LastSuccess"), "never"),
         html! {

@@ -1,15 +1,16 @@
 //! One snapshot with its tables and partitions, and the form that starts a restore.
 
+use super::repair_button;
 use crate::cluster::Row;
 use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
-use crate::{format, sql};
+use crate::{damage, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
 use maud::{Markup, html};
 use serde::Deserialize;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The `Details` column of SHOW SNAPSHOT.
 #[derive(Debug, Default, Deserialize)]
@@ -50,17 +51,28 @@ async fn content(visit: &Visit) -> Result<Markup> {
     let details: Option<Details> = serde_json::from_str(row.get("Details")).ok();
     let (new, reused) = (row.number("NewBytes").unwrap_or(0), row.number("ReusedBytes").unwrap_or(0));
     let taken = format::parse_timestamp(row.get("Timestamp")).map(format::time);
+    let status = row.get("Status");
+    let lost = match status {
+        "OK" => Some(BTreeSet::new()),
+        _ => damage::lost_partitions(row, &visit.read(&sql::verifications(repository)).await?),
+    };
     Ok(html! {
-        @if row.get("Status") != "OK" { p.notice.bad.lines { (row.get("Status")) } }
+        @if status != "OK" {
+            div.notice.bad {
+                (text::message(&damage::describe(status)))
+                @if damage::is_repairable(status) { p { "Repair rewrites damaged packs from the backends, as long as they have the same files." } }
+            }
+        }
         dl.card.facts {
-            div { dt { "Repository" } dd { a href=(url("/repository", &[("name", repository)])) { (repository) } } }
-            div { dt { "Database" } dd { (row.get("Database")) } }
+            div { dt { "Repository" } dd { a href=(url("/repository", &[("name", repository)])) { (text::wrap(repository)) } } }
+            div { dt { "Database" } dd { (text::wrap(row.get("Database"))) } }
             div { dt { "Taken" } dd { (layout::time(taken.as_deref(), "unknown")) } }
             div { dt { "Type" } dd { (row.get("Type").to_ascii_lowercase()) @if row.get("Hold") == "true" { " " (layout::badge(Tone::Neutral, "ON HOLD")) } } }
             div { dt { "Size" } dd { (format::bytes(new.saturating_add(reused))) ", " (format::bytes(reused)) " reused" } }
             div { dt { "Last verified" } dd { (layout::time(row.optional("LastVerified"), "never")) } }
         }
         div.toolbar {
+            @if damage::is_repairable(status) { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
             (layout::button(visit, "/verify", &[id[0], id[1], id[2], ("mode", "full")], "Verify every byte", row.get("Snapshot")))
         }
         @if row.get("Type") == "GLOBAL" {
@@ -70,23 +82,40 @@ async fn content(visit: &Visit) -> Result<Markup> {
             @if details.content == "METADATA_ONLY" {
                 p.notice.warning { "This snapshot has table definitions but no rows. Restoring it over a table empties that table." }
             }
-            (layout::form(visit, "/restore", &id, choices(visit, row, &details)))
+            @if lost.is_none() {
+                p.notice.warning { "No table is preselected, because this cluster has no complete list of the damaged ones. Verify the snapshot to get one." }
+            }
+            (layout::form(visit, "/restore", &id, choices(visit, row, &details, lost.as_ref())))
         }
     })
 }
 
-fn choices(visit: &Visit, row: Row<'_>, details: &Details) -> Markup {
+/// The restore form. `lost` names the partitions that cannot be restored, if they are known.
+fn choices(visit: &Visit, row: Row<'_>, details: &Details, lost: Option<&BTreeSet<String>>) -> Markup {
     let fields = &visit.fields;
     let is_new = fields.get("csrf").is_empty();
     let selected: HashSet<&str> = fields.iter().filter(|(key, _)| *key == "table").map(|(_, table)| table).collect();
     let given: HashMap<&str, &str> = fields.iter().collect();
     let cells = |object: &Object| {
         let (name, field) = (object.name.as_str(), format!("{}{}", sql::TARGET_PREFIX, object.name));
+        let is_lost = |partition: &&str| {
+            lost.is_some_and(|lost| {
+                !lost.is_empty() && lost.contains(&format!("{}.{name}.{partition}", row.get("Database")))
+            })
+        };
+        let damaged: Vec<&str> = object.partition_names.iter().flatten().map(String::as_str).filter(is_lost).collect();
+        let is_checked = if is_new { lost.is_some() && damaged.is_empty() } else { selected.contains(name) };
         [
-            html! { label.check { input type="checkbox" name="table" value=(name) checked[is_new || selected.contains(name)]; (name) } },
+            html! {
+                label.check {
+                    input type="checkbox" name="table" value=(name) checked[is_checked];
+                    span { (text::wrap(name)) @if !damaged.is_empty() { " " (layout::badge(Tone::Bad, "DAMAGED")) } }
+                }
+                @if !damaged.is_empty() { (text::notes(&format!("Partitions that cannot be restored: {}", damaged.join(", ")))) }
+            },
             html! {
                 @if let Some(partitions) = &object.partition_names {
-                    details { summary { (format::count(partitions.len(), "partition")) } small { (partitions.join(", ")) } }
+                    details { summary { (format::count(partitions.len(), "partition")) } small { (text::wrap(&partitions.join(", "))) } }
                 } @else { "view" }
             },
             html! { input name=(field) value=[given.get(field.as_str())] placeholder=(name) aria-label={ "Restore " (name) " as" }; },
@@ -98,7 +127,7 @@ fn choices(visit: &Visit, row: Row<'_>, details: &Details) -> Markup {
             label { "Target database, created if it is missing"
                 input name="database" required value=(if is_new { row.get("Database") } else { fields.get("database") });
             }
-            label.check hidden { input #all-tables type="checkbox" checked[is_new]; "Select all" }
+            label.check hidden { input #all-tables type="checkbox" checked[is_new && lost.is_some_and(BTreeSet::is_empty)]; "Select all" }
             (layout::table(["Table", "Content", "Restore as"], objects.map(cells)))
             label.check {
                 input type="checkbox" name="replace" checked[!fields.get("replace").is_empty()];

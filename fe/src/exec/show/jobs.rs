@@ -1,5 +1,7 @@
 //! SHOW PROC `/jobs`: job counts and job lists for all databases.
 
+mod list;
+
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
@@ -15,6 +17,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
     let database = |id: &str| state.databases.get(&DbId(id.parse().ok()?));
     Some(match parts {
         [] => Ok(databases(state)),
+        ["list", filters @ ..] => list::show(context, session, state, filters),
         [db] => Ok(counts(state, database(db)?.id)),
         [db, name] => match JobKind::IN_DATABASE.into_iter().find(|kind| kind.name() == *name)? {
             JobKind::Backup => backup::show::rows(context, session, Some(&database(db)?.name), &RowFilter::default()),

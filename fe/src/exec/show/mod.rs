@@ -10,6 +10,7 @@ pub(super) mod nodes;
 mod proc;
 pub(super) mod server;
 pub(super) mod sizes;
+pub(super) mod storage;
 pub(super) mod tables;
 pub(super) mod tablets;
 pub(super) mod transactions;

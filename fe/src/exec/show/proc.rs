@@ -1,5 +1,7 @@
 //! SHOW PROC: the virtual directory tree known from Doris and StarRocks.
 
+mod standbys;
+
 use super::health;
 use crate::exec::answer::RowSet;
 use coffer_fe_cluster::backends::Backends;
@@ -14,7 +16,7 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const ROOT_ENTRIES: [&str; 11] = [
+const ROOT_ENTRIES: [&str; 13] = [
     "backends",
     "brokers",
     "cluster_balance",
@@ -25,6 +27,8 @@ const ROOT_ENTRIES: [&str; 11] = [
     "jobs",
     "protection",
     "recovery",
+    "repositories",
+    "standbys",
     "statistic",
 ];
 
@@ -57,6 +61,7 @@ pub(super) fn show(state: &State, backends: &Backends, path: &str) -> Result<Row
             state.backends.get(&id).ok_or_else(wrong)?;
             Ok(super::nodes::disks(&backends.status(id).unwrap_or_default()))
         }
+        ["standbys"] => Ok(standbys::show(state, coffer_stdx::time::now_ms())),
         ["statistic"] => Ok(statistic(state, backends)),
         ["cluster_health"] => Ok(names("name", &["tablet_health"])),
         ["cluster_health", "tablet_health"] => Ok(health::tablets(state, backends)),
