@@ -154,11 +154,12 @@ pub fn remove(path: &Path) -> Result<()> {
     }
 }
 
-/// Total and available bytes of the file system that holds `path`.
+/// Total and available bytes of the file system that holds `path`. Reserved blocks count for neither, as in `df`'s `Use%`.
 pub fn space(path: &Path) -> Result<(u64, u64)> {
     let stat =
         rustix::fs::statvfs(path).map_err(std::io::Error::from).context(|| format!("statvfs {}", path.display()))?;
-    Ok((stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize))
+    let usable_blocks = stat.f_blocks.saturating_sub(stat.f_bfree) + stat.f_bavail;
+    Ok((usable_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize))
 }
 
 /// Whether the file system that holds `path` is mounted read-only for this process.
