@@ -90,7 +90,11 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
     let Pages { context, metrics } = &*pages;
     // Work on a clone of the state, so that scanning a large catalog does not block metadata changes.
     let state = context.meta.view(Catalog::clone);
-    let health = context.jobs.monitor().current_within(&context.backup(), &state, HEALTH_TIMEOUT).await;
+    // Only the leader opens repositories.
+    let health = match context.meta.leader() {
+        Leader::Here => context.jobs.monitor().current_within(&context.backup(), &state, HEALTH_TIMEOUT).await,
+        _ => Default::default(),
+    };
     metrics.set_backup_health(state.databases.values().filter_map(|db| Some((db.name.as_str(), health.get(&db.id)?))));
     metrics.observe_upkeep(&context.loads.balancer().status(), &state.notifications);
     match metrics.render(&scrape_sample(context, &state)) {

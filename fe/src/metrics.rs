@@ -131,7 +131,10 @@ impl Metrics {
                 &["schedule"],
             )?,
             backup_health: IntGaugeVec::new(
-                opts("backup_health", "1 while a database has this Cause in SHOW PROC '/protection'."),
+                opts(
+                    "backup_health",
+                    "1 while a database has this cause of unhealthy backups. Only the leader reports it.",
+                ),
                 &["database", "cause"],
             )?,
             verification_age: IntGaugeVec::new(

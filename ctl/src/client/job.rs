@@ -54,6 +54,9 @@ fn progress_line(row: &Row) -> String {
             text.push_str(&format!(", {value}{behind}"));
         }
     }
+    if let (Some(activity @ ("PAUSED" | "STALLED")), Some(cause)) = (shown("Activity"), shown("Cause")) {
+        text.push_str(&format!(", {activity}. {cause}"));
+    }
     text
 }
 

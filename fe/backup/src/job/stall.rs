@@ -54,14 +54,21 @@ pub(crate) struct StallDetector {
     streak_ms: Option<u64>,
     /// Whether the period has lasted or completed something. A first attempt can report bytes that are never stored.
     is_steady: bool,
-    /// The last task error since the last progress.
-    error: Option<Error>,
+    trouble: Option<Trouble>,
+}
+
+/// The task errors and faults since the last progress.
+#[derive(Debug)]
+struct Trouble {
+    first_ms: u64,
+    last_ms: u64,
+    error: Error,
 }
 
 impl StallDetector {
     pub(crate) fn new(stall_ms: u64, now_ms: u64) -> StallDetector {
         let transfers = BTreeMap::new();
-        StallDetector { stall_ms, transfers, progress_ms: now_ms, streak_ms: None, is_steady: false, error: None }
+        StallDetector { stall_ms, transfers, progress_ms: now_ms, streak_ms: None, is_steady: false, trouble: None }
     }
 
     pub(crate) fn report(&mut self, key: Key, progress: &Progress, now_ms: u64) {
@@ -84,8 +91,9 @@ impl StallDetector {
         self.is_steady |= !matches!(key, Key::Snapshot(_) | Key::Unlink(_));
     }
 
-    pub(crate) fn failed(&mut self, error: &Error) {
-        self.error = Some(error.clone());
+    pub(crate) fn failed(&mut self, error: &Error, now_ms: u64) {
+        let first_ms = self.trouble.as_ref().map_or(now_ms, |trouble| trouble.first_ms);
+        self.trouble = Some(Trouble { first_ms, last_ms: now_ms, error: error.clone() });
     }
 
     fn progressed(&mut self, now_ms: u64) {
@@ -93,10 +101,13 @@ impl StallDetector {
             (self.streak_ms, self.is_steady) = (None, false);
         }
         self.is_steady |= now_ms >= *self.streak_ms.get_or_insert(now_ms) + self.stall_ms / 3;
-        (self.progress_ms, self.error) = (now_ms, None);
+        (self.progress_ms, self.trouble) = (now_ms, None);
     }
 
-    pub(crate) fn verdict(&self, surroundings: &Surroundings, now_ms: u64) -> Verdict {
+    pub(crate) fn verdict(&mut self, surroundings: &Surroundings, now_ms: u64) -> Verdict {
+        if let Some(fault) = &surroundings.fault {
+            self.failed(fault, now_ms);
+        }
         let quiet_ms = now_ms.saturating_sub(self.progress_ms);
         if quiet_ms < self.stall_ms {
             return if self.is_steady { Verdict::Progressing } else { Verdict::Undecided };
@@ -105,15 +116,20 @@ impl StallDetector {
             true => UNMETERED_MS,
             false => (self.stall_ms * 3 / 2).saturating_add(surroundings.report_lag_ms),
         };
-        let silence = || {
-            Error::timeout(
-                "The storage or a backend does not answer; check SHOW REPOSITORIES, SHOW BROKER and SHOW BACKENDS",
-            )
+        let Some(trouble) = &self.trouble else {
+            let text =
+                "The storage or a backend does not answer; check SHOW REPOSITORIES, SHOW BROKER and SHOW BACKENDS";
+            let stalled = Verdict::Stalled { since_ms: self.progress_ms, error: Error::timeout(text) };
+            return if quiet_ms < patience_ms { Verdict::Undecided } else { stalled };
         };
-        let error = self.error.as_ref().or(surroundings.fault.as_ref()).cloned();
-        match error.or_else(|| (quiet_ms >= patience_ms).then(silence)) {
-            Some(error) => Verdict::Stalled { since_ms: self.progress_ms, error },
-            None => Verdict::Undecided,
+        // A throttled job reports nothing for long, so only the absence of errors shows that it works again.
+        if (2 * self.stall_ms..patience_ms).contains(&now_ms.saturating_sub(trouble.last_ms)) {
+            return Verdict::Progressing;
+        }
+        let has_lasted = trouble.last_ms.saturating_sub(trouble.first_ms) >= self.stall_ms;
+        match has_lasted || quiet_ms >= patience_ms {
+            true => Verdict::Stalled { since_ms: self.progress_ms, error: trouble.error.clone() },
+            false => Verdict::Undecided,
         }
     }
 }
@@ -133,7 +149,7 @@ mod tests {
         detector.report(KEY, &Progress { bytes_done, ..Progress::default() }, second * 1_000);
     }
 
-    fn is_stalled(detector: &StallDetector, surroundings: &Surroundings, second: u64) -> bool {
+    fn is_stalled(detector: &mut StallDetector, surroundings: &Surroundings, second: u64) -> bool {
         matches!(detector.verdict(surroundings, second * 1_000), Verdict::Stalled { .. })
     }
 
@@ -143,10 +159,10 @@ mod tests {
         for second in (0..600).step_by(3) {
             report(&mut detector, 0, second);
             report(&mut detector, 100, second + 1);
-            detector.failed(&error);
+            detector.failed(&error, (second + 2) * 1_000);
             let verdict = detector.verdict(&Surroundings::default(), (second + 2) * 1_000);
             let expected = Verdict::Stalled { since_ms: 4_000, error: error.clone() };
-            assert_eq!(verdict, if second < 32 { Verdict::Undecided } else { expected }, "{second}");
+            assert_eq!(verdict, if second < 33 { Verdict::Undecided } else { expected }, "{second}");
         }
     }
 
@@ -154,16 +170,19 @@ mod tests {
     fn a_slow_retry_of_a_large_transfer_is_progress() {
         let mut detector = detector();
         report(&mut detector, 1_000, 1);
-        detector.failed(&Error::unavailable("reset"));
+        detector.failed(&Error::unavailable("reset"), 1_000);
         for second in 2..500 {
             report(&mut detector, second, second);
-            assert!(!is_stalled(&detector, &Surroundings::default(), second + 1));
+            assert!(!is_stalled(&mut detector, &Surroundings::default(), second + 1));
         }
     }
 
     #[test]
     fn silence_is_a_stall_unless_a_rate_limit_or_the_kind_of_task_explains_it() {
-        let first_stall = |surroundings| (0..).find(|second| is_stalled(&detector(), &surroundings, *second)).unwrap();
+        let first_stall = |surroundings| {
+            let mut detector = detector();
+            (0..).find(|second| is_stalled(&mut detector, &surroundings, *second)).unwrap()
+        };
         assert_eq!(first_stall(Surroundings::default()), 45);
         assert_eq!(first_stall(Surroundings { report_lag_ms: 100_000, ..Surroundings::default() }), 145);
         assert_eq!(first_stall(Surroundings { is_unmetered: true, ..Surroundings::default() }), 600);
@@ -172,18 +191,34 @@ mod tests {
     }
 
     #[test]
+    fn a_throttled_job_is_stalled_only_by_a_lasting_fault_and_recovers_without_a_report() {
+        let throttled = |fault: bool| Surroundings {
+            fault: fault.then(|| Error::unavailable("no broker")),
+            report_lag_ms: 900_000,
+            is_unmetered: false,
+        };
+        let (mut brief, mut lasting) = (detector(), detector());
+        for second in 0..600 {
+            assert!(!is_stalled(&mut brief, &throttled((100..110).contains(&second)), second), "{second}");
+            let is_stalled = is_stalled(&mut lasting, &throttled((100..=200).contains(&second)), second);
+            assert_eq!(is_stalled, (130..260).contains(&second), "{second}");
+        }
+        assert_eq!(lasting.verdict(&throttled(false), 600_000), Verdict::Progressing);
+    }
+
+    #[test]
     fn only_steady_progress_ends_a_stall() {
         let verdict =
-            |detector: &StallDetector, second: u64| detector.verdict(&Surroundings::default(), second * 1_000);
+            |detector: &mut StallDetector, second: u64| detector.verdict(&Surroundings::default(), second * 1_000);
         let mut detector = detector();
         detector.succeeded(Key::Snapshot(BackendId(1)), 0);
         report(&mut detector, 100, 1);
-        assert_eq!(verdict(&detector, 20), Verdict::Undecided);
+        assert_eq!(verdict(&mut detector, 20), Verdict::Undecided);
         report(&mut detector, 200, 100);
-        assert_eq!(verdict(&detector, 101), Verdict::Undecided);
+        assert_eq!(verdict(&mut detector, 101), Verdict::Undecided);
         report(&mut detector, 300, 110);
-        assert_eq!(verdict(&detector, 111), Verdict::Progressing);
+        assert_eq!(verdict(&mut detector, 111), Verdict::Progressing);
         detector.succeeded(KEY, 300_000);
-        assert_eq!(verdict(&detector, 300), Verdict::Progressing);
+        assert_eq!(verdict(&mut detector, 300), Verdict::Progressing);
     }
 }

@@ -181,10 +181,11 @@ impl Slots {
     }
 }
 
-/// Whether `job` is a stalled scheduled backup that a run of `schedule` should replace. A run to the same repository
-/// would stall too, and the uploaded data would be lost for nothing.
+/// Whether `job` is a stalled scheduled backup that a run of `schedule` should replace. A run that needs the same
+/// repository or dead backend would stall too, and the uploaded data would be lost for nothing.
 pub(crate) fn gives_way(state: &State, job: JobRef<'_>, schedule: &Schedule) -> bool {
     schedule.spec.repository != job.repository()
+        && state.stall(job.id()).is_some_and(|stall| !stall.awaits_backend)
         && matches!(job, JobRef::Backup(backup) if state.yields(backup, Claim::Routine))
 }
 

@@ -124,7 +124,7 @@ fn stalled_jobs_free_their_slots_and_give_way_to_another_repository() {
         started.push(lead(&mut state, HOUR));
         for job in state.active_jobs().map(|job| job.id()).collect::<Vec<_>>() {
             let error = JobError { kind: "UNAVAILABLE".to_owned(), message: "safe mode".to_owned() };
-            let change = ConditionChange::Stall(Stall { since_ms: 1, error });
+            let change = ConditionChange::Stall(Stall { since_ms: 1, error, awaits_backend: false });
             apply(&mut state, &Command::JobCondition { job, change }).into_result().unwrap();
         }
     }
@@ -142,6 +142,10 @@ fn stalled_jobs_free_their_slots_and_give_way_to_another_repository() {
     state.schedules.insert(other.id.clone(), other);
     let start = Task { schedule: "other".to_owned(), step: Step::Start { database, ticket: 1 } };
     assert_eq!(Planner::default().plan(&state, HOUR, 0), [start]);
+    let job = *state.backups.keys().next().unwrap();
+    let change = ConditionChange::Stall(Stall { awaits_backend: true, ..state.stall(job).unwrap().clone() });
+    apply(&mut state, &Command::JobCondition { job, change }).into_result().unwrap();
+    assert_eq!(Planner::default().plan(&state, HOUR, 0), [], "another repository does not help against a dead backend");
 }
 
 #[test]
@@ -156,7 +160,10 @@ fn a_stalled_run_that_gave_way_repeats_only_after_its_cleanup() {
         "label": "manual", "objects": [], "timestamp": "", "timeout_s": 600, "pack_prefix": "cd", "now_ms": HOUR,
     });
     for command in [
-        Command::JobCondition { job, change: ConditionChange::Stall(Stall { since_ms: 1, error }) },
+        Command::JobCondition {
+            job,
+            change: ConditionChange::Stall(Stall { since_ms: 1, error, awaits_backend: false }),
+        },
         Command::CreateBackup(serde_json::from_value(manual).unwrap()),
     ] {
         apply(&mut state, &command).into_result().unwrap();

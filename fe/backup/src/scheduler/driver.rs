@@ -412,7 +412,7 @@ impl Driver {
         let now_ms = event.now_ms;
         self.memory.observe(event);
         match self.memory.tasks.get(&key).and_then(|task| task.error.as_ref()) {
-            Some(error) => self.runner.stall_detector().failed(error),
+            Some(error) => self.runner.stall_detector().failed(error, now_ms),
             None => self.runner.stall_detector().succeeded(key, now_ms),
         }
     }

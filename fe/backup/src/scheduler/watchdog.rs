@@ -43,23 +43,38 @@ fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionCha
     if state.rules < feature_version::UNATTENDED || (state.pause(id).is_some() && job.is_transferring()) {
         return None;
     }
-    let surroundings = surroundings(&runner.context.backends, state, job, &runner.board.job(id)?)?;
+    let (backends, progress) = (&runner.context.backends, runner.board.job(id)?);
+    let dead = awaited_dead_backend(backends, state, &progress);
+    let awaits_backend = dead.is_some();
+    let mut surroundings = surroundings(backends, state, job, &progress)?;
+    surroundings.fault = dead.or(surroundings.fault);
     let clock_ms = runner.clock.now_ms();
     let verdict = runner.stall_detector().verdict(&surroundings, clock_ms);
+    // Messages name changing objects, so only another kind of stall is worth a log entry.
+    let is_known = |error: &Error| {
+        state
+            .stall(id)
+            .is_some_and(|known| known.error.kind == error.kind().name() && known.awaits_backend == awaits_backend)
+    };
     match verdict {
         Verdict::Undecided => None,
         Verdict::Progressing => state.stall(id).map(|_| ConditionChange::Progress),
-        // Messages name changing objects, so only another kind of error is worth a log entry.
-        Verdict::Stalled { error, .. }
-            if state.stall(id).is_some_and(|known| known.error.kind == error.kind().name()) =>
-        {
-            None
-        }
+        Verdict::Stalled { error, .. } if is_known(&error) => None,
         Verdict::Stalled { since_ms, error } => Some(ConditionChange::Stall(Stall {
-            since_ms: now_ms().saturating_sub(clock_ms - since_ms),
+            since_ms: now_ms().saturating_sub(clock_ms.saturating_sub(since_ms)),
             error: JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() },
+            awaits_backend,
         })),
     }
+}
+
+/// An error that names a dead backend with a task of the job, or any dead backend if the job has no task at all.
+fn awaited_dead_backend(backends: &Backends, state: &State, progress: &JobProgress) -> Option<Error> {
+    let is_awaited =
+        |backend| progress.tasks.is_empty() || progress.tasks.values().any(|task| task.backend == Some(backend));
+    let mut dead = state.backends.keys().filter(|backend| !backends.alive(**backend) && is_awaited(**backend));
+    let status = dead.find_map(|backend| backends.status(*backend))?;
+    Some(Error::unavailable(format!("Backend {} is not alive; start it. {}", status.address, status.error)))
 }
 
 fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &JobProgress) -> Option<Surroundings> {
@@ -70,12 +85,6 @@ fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &
     let is_unmetered = |key: &Key| {
         matches!(key, Key::Snapshot(_) | Key::Prepare(_) | Key::Activate(_)) || (locks && *key == Key::Info)
     };
-    // A job without a running task waits for a retry or for a backend.
-    let is_awaited = |backend| running().next().is_none() || running().any(|(_, task)| task.backend == Some(backend));
-    let mut dead = state.backends.keys().filter(|backend| !backends.alive(**backend) && is_awaited(**backend));
-    let dead = dead.find_map(|backend| backends.status(*backend)).map(|status| {
-        Error::unavailable(format!("Backend {} is not alive; start it. {}", status.address, status.error))
-    });
     let unreachable = backends.repository_fault(repository.id).filter(|_| needs_repository(job));
     let (bytes, direction): (u64, fn(RateLimits) -> u64) = match job {
         JobRef::Backup(job) => (job.bytes, |limits| limits.upload),
@@ -83,10 +92,14 @@ fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &
         JobRef::Verify(_) => return None,
     };
     let unreported = bytes.min(UNREPORTED_BYTES * running().count() as u64);
-    let sharing = state.active_jobs().filter(|other| other.repository() == repository.id).count() as u64;
+    let shares_limit = |other: &Repository| {
+        other.id == repository.id || (matches!(other.access, Access::Broker(_)) && other.access == repository.access)
+    };
+    let repositories = state.active_jobs().filter_map(|other| state.repositories.get(&other.repository()));
+    let sharing = repositories.filter(|other| shares_limit(other)).count() as u64;
     let lag = |rate| unreported.saturating_mul(sharing * 1_000) / rate;
     Some(Surroundings {
-        fault: dead.or(unreachable.map(|fault| Error::unavailable(fault.message))),
+        fault: unreachable.map(|fault| Error::unavailable(fault.message)),
         report_lag_ms: lowest_rate(state, repository, direction).map_or(0, lag),
         is_unmetered: running().any(|(key, _)| is_unmetered(key)),
     })

@@ -218,13 +218,16 @@ fn failures(state: &State, database: &Database) -> Vec<Finding> {
             let resume = format!("check the data, then run RESUME BACKUP SCHEDULE `{name}`");
             let text = format!("Schedule {name} is paused since the metadata was recovered; {resume}");
             found.push(Finding::new(Status::Warning, Cause::Paused, text));
-        } else if let Some(problem) = runs::failure(state, schedule, &database.name) {
+            continue;
+        }
+        if let Some(problem) = runs::failure(state, schedule, &database.name) {
             found.push(Finding::new(
                 Status::Warning,
                 problem.cause,
                 format!("Schedule {name} failed: {}", problem.message),
             ));
-        } else if schedule.paused {
+        }
+        if schedule.paused {
             found.push(Finding::new(Status::Ok, Cause::Paused, format!("Schedule {name} is paused")));
         }
     }

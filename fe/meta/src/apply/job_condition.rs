@@ -21,7 +21,7 @@ pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> 
             let message = stall.error.message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect();
             let error = JobError { kind: stall.error.kind.clone(), message };
             let since_ms = condition.stall.map_or(stall.since_ms, |known| known.since_ms);
-            condition.stall = Some(Stall { since_ms, error });
+            condition.stall = Some(Stall { since_ms, error, awaits_backend: stall.awaits_backend });
         }
         ConditionChange::Progress => condition.stall = None,
         ConditionChange::Pause(pause) => {

@@ -21,6 +21,8 @@ pub struct Stall {
     /// The time of the last progress, in Unix milliseconds.
     pub since_ms: u64,
     pub error: JobError,
+    /// Whether the job waits for a backend that is down, rather than for its repository.
+    pub awaits_backend: bool,
 }
 
 /// A job transfers nothing until it is resumed or the pause expires. Times are Unix milliseconds.

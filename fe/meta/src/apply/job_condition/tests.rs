@@ -59,7 +59,7 @@ fn set(job: JobId, change: ConditionChange) -> Command {
 
 fn stall(job: JobId) -> Command {
     let error = JobError { kind: "UNAVAILABLE".to_owned(), message: "safe mode".to_owned() };
-    set(job, ConditionChange::Stall(Stall { since_ms: 7, error }))
+    set(job, ConditionChange::Stall(Stall { since_ms: 7, error, awaits_backend: false }))
 }
 
 fn activity(sample: &Sample, job: JobId) -> Activity {

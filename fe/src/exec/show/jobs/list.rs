@@ -74,7 +74,9 @@ impl<'a> Filter<'a> {
                 ("offset", value) => filter.offset = value.parse().map_err(not_a_number)?,
                 ("limit", value) => filter.limit = value.parse().map_err(not_a_number)?,
                 _ => {
-                    return Err(invalid("use id=, database=, repository=, label=, kind=, activity=, offset= or limit="));
+                    return Err(invalid(
+                        "use id=, database=, repository=, label=, kind=, activity=, offset= or limit=",
+                    ));
                 }
             }
             if filter.limit > MAX_ROWS {
