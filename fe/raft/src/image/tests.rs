@@ -398,6 +398,63 @@ fn images_of_rules_10_are_read() {
     assert_eq!(state, sample_of_rules_10());
 }
 
+/// The sample plus the additions of feature version 11: hours for a rate limit, a stalled backup that gave way, a paused
+/// one, and a notification with queued events and a delivery error.
+fn sample_of_rules_11() -> State {
+    use coffer_fe_meta::catalog::job::JobError;
+    use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause, Stall};
+    use coffer_fe_meta::catalog::notification::EventKind;
+    use coffer_fe_meta::command::NotificationChange;
+    let mut state = sample_of_rules_6();
+    let run = |state: &mut State, command| drop(apply(state, &command).into_result().unwrap());
+    run(&mut state, Command::UseRules { rules: feature_version::UNATTENDED });
+    let scheduled = state.backups.values().next_back().unwrap().clone();
+    let hours = (coffer_fe_meta::catalog::rate::HOURS.to_owned(), "08:00-18:00".to_owned());
+    state.repositories.get_mut(&scheduled.repository).unwrap().properties.extend([hours]);
+    let (id, text) = ("n1".to_owned(), str::to_owned);
+    let (secrets, events) = (BTreeMap::from([(text("url"), text("sealed"))]), EventKind::ALL.into());
+    let databases = vec![(scheduled.db, BTreeMap::from([(EventKind::Stalled, text("safe mode"))]))];
+    for change in [
+        NotificationChange::Create {
+            id: id.clone(),
+            name: text("ops"),
+            origin: text("https://h"),
+            secrets,
+            events,
+            now_ms: 400,
+        },
+        NotificationChange::Health { databases, now_ms: 401 },
+        NotificationChange::Undelivered { id, error: text("HTTP 503"), now_ms: 402 },
+    ] {
+        run(&mut state, Command::Notification(change));
+    }
+    let stall = Stall {
+        awaits_backend: true,
+        since_ms: 350,
+        error: JobError { kind: text("UNAVAILABLE"), message: text("safe mode") },
+    };
+    run(&mut state, Command::JobCondition { job: scheduled.id, change: ConditionChange::Stall(stall) });
+    run(
+        &mut state,
+        Command::CreateBackup(NewBackup { label: text("manual"), ..backup(scheduled.db, scheduled.repository) }),
+    );
+    let job = state.running_job(scheduled.db).unwrap().id;
+    let pause = Pause { since_ms: 500, until_ms: 900, bytes: 7, files: 1 };
+    run(&mut state, Command::JobCondition { job, change: ConditionChange::Pause(pause) });
+    let ticket = state.find_schedule("hourly").unwrap().targets[&scheduled.db_name].ticket.unwrap();
+    let change =
+        ScheduleChange::NotStarted { database: scheduled.db_name, ticket, error: Some(text("full")), retry: true };
+    run(&mut state, Command::Schedule { id: text("a1"), change, now_ms: 600 });
+    state
+}
+
+#[test]
+fn images_of_rules_11_are_read() {
+    let (_, state) = read_back(include_bytes!("../golden/image-rules-11.bin")).unwrap();
+    assert_eq!((state.job_conditions.len(), state.notifications.find("ops").unwrap().outbox.len()), (2, 2));
+    assert_eq!(state, sample_of_rules_11());
+}
+
 #[test]
 fn releases_without_feature_versions_refuse_a_versioned_state() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
@@ -445,6 +502,6 @@ fn a_removed_or_reordered_section_is_detected() {
 #[ignore = "writes the golden file; run it only for a new format version"]
 fn write_golden() {
     let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_10()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-10.bin"), bytes).unwrap();
+    write(&mut bytes, &meta(), &sample_of_rules_11()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-11.bin"), bytes).unwrap();
 }
