@@ -25,19 +25,23 @@ class Cluster:
         self.brokers = [f"broker-{n + 1}" for n in range(brokers)]
         self.nodes = ["fe", *self.backends, *self.brokers]
         self.sql = Client(next(ports))
-        self.addresses = {node: f"127.0.0.1:{next(ports)}" for node in self.nodes}
+        self.addresses, self._ports = {}, ports
         self.processes = {}
         for folder in (self.data, self.repos, self.holds):
             folder.mkdir()
         secret = root / "cluster.secret"
         secret.touch(mode=0o600)
         secret.write_text(f"test-secret-{secrets.token_hex(16)}")
+        self._shared = {"cluster_secret_file": secret, "local_roots": [self.repos]}
         for node in self.nodes:
-            (self.data / node).mkdir()
-            shared = {"http_listen": f"127.0.0.1:{next(ports)}", "cluster_secret_file": secret, "local_roots": [self.repos]}
-            options = shared | self._options(node)
-            lines = [f"{key} = {json.dumps(value, default=str)}\n" for key, value in options.items()]
-            self._config(node).write_text("".join(lines))
+            self._configure(node)
+
+    def _configure(self, node):
+        (self.data / node).mkdir()
+        self.addresses[node] = f"127.0.0.1:{next(self._ports)}"
+        options = self._shared | {"http_listen": f"127.0.0.1:{next(self._ports)}"} | self._options(node)
+        lines = [f"{key} = {json.dumps(value, default=str)}\n" for key, value in options.items()]
+        self._config(node).write_text("".join(lines))
 
     def _config(self, node):
         return self.root / f"{node}.toml"
@@ -55,6 +59,8 @@ class Cluster:
             "job_hold_dir": self.holds,
             "heartbeat_ms": 200,
             "repository_lease_s": 10,
+            "storage_high_watermark_usage_percent": 100,
+            "notification_hosts": ["127.0.0.1"],
         }
 
     def create(self):
@@ -67,6 +73,16 @@ class Cluster:
         for node in self.brokers:
             self.sql.query(f'ALTER SYSTEM ADD BROKER local_broker "{self.addresses[node]}"')
         self.wait_until_alive()
+
+    def add_backend(self):
+        node = f"be-{len(self.backends) + 1}"
+        self.backends.append(node)
+        self.nodes.append(node)
+        self._configure(node)
+        self.spawn(node)
+        self.sql.query(f'ALTER SYSTEM ADD BACKEND "{self.addresses[node]}"')
+        self.wait_until_alive()
+        return node
 
     def spawn(self, node):
         with open(self.root / f"{node}.log", "a") as log:

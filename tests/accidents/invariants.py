@@ -30,6 +30,8 @@ def check_listing(world):
 
 def check_protection(world):
     row = next(row for row in world.sql.read('SHOW PROC "/protection"') if row["DbName"] == "shop")
+    jobs = [job for job in world.sql.read("SHOW BACKUP FROM shop") if job["Activity"] != "YIELDED"]
+    require(not jobs or jobs[-1]["Activity"] != "FAILED" or row["Cause"], f"false OK: a failed backup has no cause: {row}")
     if row["Status"] == "OK":
         snapshot = world.model.snapshots.get(row["Snapshot"])
         require(snapshot and not snapshot.damaged, f"false OK: the protection status relies on a lost snapshot: {row}")

@@ -17,13 +17,14 @@ class Step:
     run: object
     weight: int
     accident: bool
+    operator: bool
 
 
-def step(weight=1, accident=False):
+def step(weight=1, accident=False, operator=False):
     """Register a function of a `World` as a step. It must work in any state, and take all its choices from `world.random`."""
 
     def register(function):
-        STEPS[function.__name__] = Step(function, weight, accident)
+        STEPS[function.__name__] = Step(function, weight, accident, operator)
         return function
 
     return register
@@ -40,11 +41,12 @@ class Plan:
 def plan_of(seed):
     choices = random.Random(seed)
 
-    def draw(count, accident):
-        names = sorted(name for name in STEPS if STEPS[name].accident == accident)
+    def draw(count, accident=False, operator=False):
+        names = sorted(name for name, one in STEPS.items() if (one.accident, one.operator) == (accident, operator))
         return choices.choices(names, [STEPS[name].weight for name in names], k=count)
 
     backends, brokers, keep_last = choices.choice([1, 1, 1, 2]), choices.choice([0, 0, 1]), choices.choice([1, 2])
-    steps = draw(ORDINARY_STEPS, accident=False) + draw(ACCIDENTS, accident=True)
+    steps = draw(ORDINARY_STEPS) + draw(ACCIDENTS, accident=True)
     choices.shuffle(steps)
+    steps.insert(choices.randrange(len(steps) + 1), *draw(1, operator=True))
     return Plan(backends, brokers, keep_last, steps)

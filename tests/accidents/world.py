@@ -139,7 +139,10 @@ class World:
         return self.sql.read("SHOW BACKUP SCHEDULES")[0]
 
     def run_schedule(self):
-        """Take a scheduled backup, and forget the snapshots that retention was allowed to remove and did."""
+        self.begin_scheduled_backup()()
+
+    def begin_scheduled_backup(self):
+        """Queue a run. Returns a function that waits for its end."""
         state = self.model.state
         if state.paused:
             self.sql.query("RESUME BACKUP SCHEDULE nightly")
@@ -147,6 +150,11 @@ class World:
         self.listing()
         previous = self.schedule()["LastSnapshot"]
         self.sql.query("RUN BACKUP SCHEDULE nightly")
+        return lambda: self._finish_scheduled_backup(previous)
+
+    def _finish_scheduled_backup(self, previous):
+        """Record the new snapshot, and forget those that retention was allowed to remove and did."""
+        state = self.model.state
         row = wait_for("the schedule to be idle", lambda: (now := self.schedule())["Activity"] == "IDLE" and now)
         label = row["LastSnapshot"]
         if label == previous:

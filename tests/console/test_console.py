@@ -334,7 +334,7 @@ class Console(unittest.TestCase):
         # Give the new rows of `sales` packs of their own, so that `stock` stays intact.
         older = set((self.dir / "repos").glob("**/packs/*/*/*"))
         self.load("shop.sales", 2_000)
-        self.sql("BACKUP SNAPSHOT shop.tuesday TO safe")
+        self.sql("BACKUP SNAPSHOT shop.tuesday TO safe PROPERTIES ('type' = 'incremental')")
         self.press("Jobs")
         self.recent("Back up shop as tuesday", "FINISHED")
         for pack in set((self.dir / "repos").glob("**/packs/*/*/*")) - older:
