@@ -149,6 +149,37 @@ async fn a_restore_interrupts_a_scheduled_backup_which_repeats() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lowered_keep_count_does_not_rely_on_a_broken_snapshot() -> Outcome {
+    let cluster = Cluster::builder().brokers(0).start().await?;
+    let mut sql = backed_up(&cluster).await?;
+    sql.run(
+        "CREATE BACKUP SCHEDULE s FOR DATABASE d TO far EVERY 1 DAY PROPERTIES ('type' = 'full', 'keep_last' = '5')",
+    )
+    .await?;
+    let (schedules, packs) = ("SHOW BACKUP SCHEDULES", cluster.repos().join("far/__coffer_repository_far/packs"));
+    let folders =
+        || -> Vec<_> { std::fs::read_dir(&packs).into_iter().flatten().flatten().map(|entry| entry.path()).collect() };
+    let mut older = Vec::new();
+    for _ in 0..2 {
+        older = folders();
+        sql.run("RUN BACKUP SCHEDULE s").await?;
+        until(&cluster, schedules, "Activity", "IDLE").await?;
+    }
+    let (newest, aside) =
+        (folders().into_iter().find(|folder| !older.contains(folder)).unwrap(), cluster.dir().join("aside"));
+    std::fs::rename(&newest, &aside)?;
+    sql.run("ALTER BACKUP SCHEDULE s SET ('keep_last' = '1')").await?;
+    until(&cluster, schedules, "LastError", "older snapshots were kept").await?;
+    assert_eq!(sql.query("SHOW SNAPSHOT ON far").await?.len(), 2);
+
+    std::fs::rename(&aside, &newest)?;
+    sql.run("ALTER BACKUP SCHEDULE s SET ('keep_daily' = '1')").await?;
+    assert_eq!(until(&cluster, schedules, "Activity", "IDLE").await?.get("LastError"), "NULL");
+    assert_eq!(sql.query("SHOW SNAPSHOT ON far").await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn snapshots_are_found_by_database_and_pattern() -> Outcome {
     let cluster = Cluster::builder().brokers(0).start().await?;
     let mut sql = backed_up(&cluster).await?;

@@ -7,10 +7,12 @@ use crate::context::Context;
 use crate::repository::removal;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::cluster;
+use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::{Command, ScheduleChange};
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
+use coffer_repo::verify::{Depth, Request, Scope, Selection};
 use coffer_repo::{Listed, Repository, SnapshotId};
 use coffer_stdx::time::now_ms;
 use std::time::Duration;
@@ -76,7 +78,7 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     let open = within(REPOSITORY, context.open(record)).await?;
     let listed = list(&open, schedule).await?;
     let news = ownership::after_listing(state, schedule, &listed);
-    let ids = choose(state, schedule, listed, report)?;
+    let ids = choose(state, schedule, &open, listed, report).await?;
     // Update the list of owned snapshots only if `choose` found no problem, since the listing may be incomplete.
     if let Some(news) = news.filter(|_| report.error.is_none()) {
         let (id, change) = (schedule.id.clone(), ScheduleChange::Ledger(news));
@@ -120,18 +122,49 @@ pub(super) async fn list(open: &Repository, schedule: &Schedule) -> Result<Vec<L
 }
 
 /// The expired snapshots of all databases that await retention. One database's problem does not affect the others.
-fn choose(state: &State, schedule: &Schedule, listed: Vec<Listed>, report: &mut Report) -> Result<Vec<SnapshotId>> {
+async fn choose(
+    state: &State,
+    schedule: &Schedule,
+    open: &Repository,
+    listed: Vec<Listed>,
+    report: &mut Report,
+) -> Result<Vec<SnapshotId>> {
     let policy = Options::parse(&schedule.spec.properties)?.policy;
     let mut by_database = series(state, schedule, listed);
+    let is_late = state.ledger(schedule).is_some_and(Ledger::is_retention_late);
     let mut ids = Vec::new();
     for (database, success) in schedule.pending_retention() {
         let candidates = by_database.remove(database).unwrap_or_default();
-        match expired(&candidates, success, &policy, timing::zone_of(schedule)) {
+        let mut found = expired(&candidates, success, &policy, timing::zone_of(schedule));
+        if is_late && found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
+            found = check_intact(state, schedule, open, &success.label).await.and(found);
+        }
+        match found {
             Ok(more) => ids.extend(more),
             Err(error) => report.add(&error),
         }
     }
     Ok(ids)
+}
+
+/// Checks the snapshot that a late pass relies on. Its commit checked the packs, but that may be long ago, and full storage
+/// cannot record what a verification has found since.
+async fn check_intact(state: &State, schedule: &Schedule, open: &Repository, label: &str) -> Result<()> {
+    let verifications = state.verifications.values().filter(|job| job.spec.repository == schedule.spec.repository);
+    let was_reported = verifications.filter_map(|job| job.result.as_ref()).any(|result| {
+        result.damaged_objects > result.damage.len() as u64
+            || result.damage.iter().any(|object| object.snapshots.iter().any(|name| name == label))
+    });
+    let scope = Scope::Label { label: label.to_owned(), timestamp: None };
+    let request = Request { scope, depth: Depth::Quick, selection: Selection::All };
+    if !was_reported && within_more(REPOSITORY, EXPIRE_TIMEOUT, open.verify(&request, &())).await?.damaged_objects == 0
+    {
+        return Ok(());
+    }
+    Err(Error::corrupt(format!(
+        "older snapshots were kept, because the newest one, '{label}', has or had damage; free space with DROP SNAPSHOT, \
+         or use RUN BACKUP SCHEDULE"
+    )))
 }
 
 /// Fails if the schedule was dropped or its properties changed, even under a newer leader, so that deletion stops.

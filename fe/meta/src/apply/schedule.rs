@@ -26,7 +26,8 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
                 .iter()
                 .any(|(key, value)| key.starts_with("keep_") && old.get(key).map_or("", String::as_str) != value);
             alter(schedule, timing.as_ref(), properties, now_ms);
-            if changes_policy {
+            if changes_policy && state.rules >= feature_version::UNATTENDED {
+                with_ledger(state, id, |ledger| ledger.late_retention = true);
                 request_retention(state, id)?;
             }
         }
@@ -39,7 +40,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             }
             let was_recovered = is_paused_by_recovery(state, id);
             with_ledger(state, id, |ledger| ledger.paused_by_recovery = false);
-            if was_recovered {
+            if was_recovered && state.ledgers.get(&id.to_owned()).is_some_and(Ledger::is_retention_late) {
                 request_retention(state, id)?;
             }
         }
@@ -87,6 +88,12 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
                 if target.success.as_ref().is_some_and(|success| sequences.binary_search(&success.sequence).is_ok()) {
                     target.retention_pending = *retry && (target.retention_pending || may_request);
                 }
+            }
+            let is_pending = schedule.pending_retention().next().is_some();
+            if may_request {
+                with_ledger(state, id, |ledger| {
+                    ledger.late_retention = is_pending && (ledger.late_retention || *retry)
+                });
             }
         }
     }
@@ -194,6 +201,7 @@ pub(super) fn pause_for_recovery(state: &mut State) {
     for schedule in state.schedules.values_mut() {
         if let Some(ledger) = state.ledgers.get_mut(&schedule.id) {
             ledger.paused_by_recovery |= !schedule.paused;
+            ledger.late_retention = false;
         }
         pause(schedule);
         schedule.revision += 1;

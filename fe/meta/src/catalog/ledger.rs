@@ -14,6 +14,9 @@ pub struct Ledger {
     pub(crate) snapshots: Map<String, Entry>,
     pub(crate) unowned: u64,
     pub(crate) paused_by_recovery: bool,
+    /// Whether a `keep_` property has changed, or a pass had to be repeated, since retention last completed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) late_retention: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +41,11 @@ impl Ledger {
     /// Whether the snapshot is known to restore no rows, although it has files.
     pub fn is_all_deleted(&self, label: &str) -> bool {
         self.entry(label).is_some_and(|entry| entry.all_deleted)
+    }
+
+    /// Whether retention may be running long after the newest backup.
+    pub fn is_retention_late(&self) -> bool {
+        self.late_retention
     }
 
     pub fn labels(&self) -> impl Iterator<Item = &str> {

@@ -157,6 +157,8 @@ fn a_changed_keep_count_makes_retention_due_without_a_backup() {
     assert!(!is_due_after(&mut sample, retained(false)));
     assert!(is_due_after(&mut sample, retained(true)));
     pause_for_recovery(&mut sample.state);
+    assert!(!is_due_after(&mut sample, ScheduleChange::Resume), "a rolled-back policy waits for the next backup");
+    pause_for_recovery(&mut sample.state);
     assert!(!is_due_after(&mut sample, keep("2")));
     assert!(is_due_after(&mut sample, ScheduleChange::Resume));
 }
