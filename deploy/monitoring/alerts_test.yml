@@ -74,7 +74,7 @@ tests:
       - { eval_time: 4m, alertname: CofferBackupBlocked, exp_alerts: [] }
       - eval_time: 5m
         alertname: CofferBackupBlocked
-        exp_alerts:
+        exp_alerts: &BackupBlocked
           - exp_labels: { job: coffer, severity: critical, database: shop, cause: stalled }
             exp_annotations:
               summary: Backups of database shop are blocked (stalled)

@@ -43,6 +43,10 @@ pub struct Metrics {
     upkeep: Upkeep,
 }
 
+fn opts(name: &str, help: &str) -> Opts {
+    Opts::new(format!("coffer_fe_{name}"), help)
+}
+
 /// The metrics of balancing and notifications.
 #[derive(Debug, Clone)]
 struct Upkeep {
@@ -53,12 +57,27 @@ struct Upkeep {
 
 impl Upkeep {
     fn register(registry: &Registry) -> prometheus::Result<Upkeep> {
-        let help = "On the leader, the largest distance of a backend from its fair share of replicas or bytes.";
-        let deviation = GaugeVec::new(Opts::new("coffer_fe_balance_deviation_ratio", help), &["measure"])?;
-        let help = "Replicas and bytes that this frontend has moved to balance backends since it started.";
-        let moved = IntGaugeVec::new(Opts::new("coffer_fe_balance_moved", help), &["measure"])?;
-        let help = "Events of all notifications that are pending, delivered, or dropped from a full outbox.";
-        let events = IntGaugeVec::new(Opts::new("coffer_fe_notification_events", help), &["state"])?;
+        let deviation = GaugeVec::new(
+            opts(
+                "balance_deviation_ratio",
+                "On the leader, the largest distance of a backend from its fair share of replicas or bytes.",
+            ),
+            &["measure"],
+        )?;
+        let moved = IntGaugeVec::new(
+            opts(
+                "balance_moved",
+                "Replicas and bytes that this frontend has moved to balance backends since it started.",
+            ),
+            &["measure"],
+        )?;
+        let events = IntGaugeVec::new(
+            opts(
+                "notification_events",
+                "Events of all notifications that are pending, delivered, or dropped from a full outbox.",
+            ),
+            &["state"],
+        )?;
         registry.register(Box::new(deviation.clone()))?;
         registry.register(Box::new(moved.clone()))?;
         registry.register(Box::new(events.clone()))?;
@@ -93,7 +112,6 @@ impl Metrics {
     }
 
     fn build() -> prometheus::Result<Metrics> {
-        let opts = |name: &str, help: &str| Opts::new(format!("coffer_fe_{name}"), help);
         let registry = Registry::new();
         let metrics = Metrics {
             upkeep: Upkeep::register(&registry)?,
