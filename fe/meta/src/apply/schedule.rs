@@ -80,24 +80,28 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             }
         }
         ScheduleChange::Retained { sequences, error, retry } => {
-            // A pass that finds its policy changed asks for a retry, which undoes its own earlier report.
-            let may_request = may_request_retention(state, id);
-            let schedule = known(state, id)?;
-            schedule.retention_error = error.as_deref().map(|message| Failure::new(message, now_ms));
-            for target in schedule.targets.values_mut() {
-                if target.success.as_ref().is_some_and(|success| sequences.binary_search(&success.sequence).is_ok()) {
-                    target.retention_pending = *retry && (target.retention_pending || may_request);
-                }
-            }
-            let is_pending = schedule.pending_retention().next().is_some();
-            if may_request {
-                with_ledger(state, id, |ledger| {
-                    ledger.late_retention = is_pending && (ledger.late_retention || *retry)
-                });
-            }
+            let error = error.as_deref().map(|message| Failure::new(message, now_ms));
+            record_retention(state, id, sequences, error, *retry)?;
         }
     }
     Ok(Outcome::Done)
+}
+
+/// Records a retention pass. One that finds its policy changed asks for a retry, which undoes its own earlier report.
+fn record_retention(state: &mut State, id: &str, sequences: &[u64], error: Option<Failure>, retry: bool) -> Result<()> {
+    let may_request = may_request_retention(state, id);
+    let schedule = known(state, id)?;
+    schedule.retention_error = error;
+    for target in schedule.targets.values_mut() {
+        if target.success.as_ref().is_some_and(|success| sequences.binary_search(&success.sequence).is_ok()) {
+            target.retention_pending = retry && (target.retention_pending || may_request);
+        }
+    }
+    let is_pending = schedule.pending_retention().next().is_some();
+    if may_request {
+        with_ledger(state, id, |ledger| ledger.late_retention = is_pending && (ledger.late_retention || retry));
+    }
+    Ok(())
 }
 
 /// Adds a schedule, whose database need not exist.
