@@ -58,8 +58,10 @@ def faults(query, text=""):
             elif label not in TARGET_LABELS:
                 process = name.split("_")[1]
                 setters = ["metrics.rs"] if process == "broker" else ["metrics.rs", "http.rs"]
-                if not any(f'"{value}"' in source(process, file) for file in setters):
-                    found.append(f"value {value}")
+                code = "".join(source(process, file) for file in setters)
+                if label == "cause":
+                    code = source("fe/backup", "status/cause.rs").lower()
+                found += [f"value {one}" for one in value.split("|") if f'"{one}"' not in code]
     kept = available
     for word, names in GROUPING.findall(query):
         labels = set(re.findall(r"\w+", names))
