@@ -21,6 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const RETRY: Policy = Policy { attempts: u32::MAX, first_ms: 500, max_ms: 30_000 };
 const MAX_NAMED_REPLICAS: usize = 20;
 const MAX_REASON_CHARS: usize = 400;
+const BAD_SNAPSHOT: &str =
+    "A file of the snapshot is missing or damaged; run REPAIR SNAPSHOT, or restore another snapshot";
+
 /// The state of one task, from its first start until the job discards it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskMemory {
@@ -260,7 +263,9 @@ impl Memory {
             }
             (Verdict::Skip, _) => drop(self.done.insert(key)),
             (Verdict::FailJob | Verdict::OtherReplica | Verdict::LinkAgain | Verdict::DownloadAgain, _) => {
-                self.fatal.get_or_insert(error);
+                let is_bad_data =
+                    matches!(key, Key::Download(_)) && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt);
+                self.fatal.get_or_insert(if is_bad_data { error.with_lead(BAD_SNAPSHOT) } else { error });
             }
         }
     }
@@ -400,6 +405,7 @@ mod tests {
             end(&mut memory, Key::Download(1), Err(Error::corrupt("bad")));
             assert_eq!(memory.fatal.is_some(), tries == BAD_BYTES_TRIES);
         }
+        assert_eq!(memory.fatal.unwrap().lead(), Some(BAD_SNAPSHOT));
     }
 
     #[test]
