@@ -74,6 +74,7 @@ class Console(unittest.TestCase):
         self.cluster("up", "--frontends", "3", "--backends", "2", "--port-base", str(free_ports()))
         self.browser = self.enterContext(chromium())
         self.resize(1280)
+        self.backend = self.processes("backend")[0]
         # A follower, so that every statement is forwarded.
         self.frontend = next(one for one in self.processes("frontend") if not one["leader"])
         host, port = self.frontend["mysql"].split(":")
@@ -284,18 +285,20 @@ class Console(unittest.TestCase):
         self.see("PAUSED", "Paused until")
         self.look("paused")
 
+    def stays_unfolded(self):
+        summary = self.browser.find_element(By.XPATH, "//summary[.='Errors of all tasks']")
+        self.browser.execute_script("const e = arguments[0]; e.parentElement.open = true; e.focus(); e.dataset.old = 1", summary)
+        self.until(lambda: not self.browser.find_elements(By.CSS_SELECTOR, "[data-old]"), "a refresh")
+        return self.browser.find_elements(By.CSS_SELECTOR, "details[open] > summary:focus")
+
     def stall_and_cancel(self):
         repositories, unmounted = self.dir / "repos/safe", self.dir / "repos/unmounted"
         repositories.rename(unmounted)
         self.press("Resume: Back up ledger as slow")
         self.see("STALLED")
         self.look("stalled-job")
-        # Unfolded text survives a refresh.
-        self.tab_to("Errors of all tasks")
-        self.keys(Keys.ENTER)
-        self.browser.execute_script("document.activeElement.dataset.old = 1")
-        self.until(lambda: not self.browser.find_elements(By.CSS_SELECTOR, "[data-old]"), "a refresh")
-        self.browser.find_element(By.CSS_SELECTOR, "details[open] > summary:focus")
+        # The task errors disappear during each retry, so this needs a refresh between two retries.
+        self.until(self.stays_unfolded, "unfolded text to survive a refresh")
         self.press("Overview")
         self.see("No. At risk", "Stalled jobs: Back up ledger as slow")
         self.look("stalled")
@@ -376,7 +379,7 @@ class Console(unittest.TestCase):
 
     def standby_and_dead_backend(self):
         self.sql("ALTER DATABASE copy SET PROPERTIES ('standby' = 'true', 'standby_timestamp' = '2024-01-01-00-00-00')")
-        os.kill(self.processes("backend")[0]["pid"], signal.SIGKILL)
+        os.kill(self.backend["pid"], signal.SIGKILL)
         self.press("Nodes")
         self.until(lambda: self.text().count("DOWN") == 2, "the dead backend")
         self.look("dead-backend")

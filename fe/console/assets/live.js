@@ -13,8 +13,8 @@ const TIMEOUT_MS = 30000;
 function identity(element) {
   const owner = element.localName === "summary" && (element.closest("tr, section") ?? element.closest("#live"));
   if (owner) {
-    const index = [...owner.querySelectorAll("summary")].findIndex((summary) => summary === element);
-    return `${index} ${owner.querySelector("a, strong")?.outerHTML}`;
+    const namesakes = [...owner.querySelectorAll("summary")].filter((one) => one.textContent === element.textContent);
+    return `${element.textContent} ${namesakes.findIndex((one) => one === element)} ${owner.querySelector("a, strong")?.outerHTML}`;
   }
   return element.getAttribute("aria-label") ?? element.getAttribute("href") ?? "";
 }
