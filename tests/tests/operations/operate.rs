@@ -134,7 +134,7 @@ async fn cofferctl_follows_shell_conventions() -> Outcome {
     let empty = none.path().to_str().context("a path")?;
     for (args, code) in [
         (vec!["nonsense"], 2),
-        (vec!["doctor", "--mysql", "nowhere", "--config-dir", empty], 2),
+        (vec!["doctor", "--mysql", "127.0.0.1:x", "--config-dir", empty], 2),
         (vec!["doctor", "--mysql", "127.0.0.1:1", "--config-dir", empty], 1),
         (vec!["cluster", "status", "--dir", empty], 2),
         (vec!["migrate", "--from", "x", "--to", "y", "--repository", "r", "--database", "d"], 2),
