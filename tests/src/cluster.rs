@@ -137,6 +137,8 @@ impl Builder {
                 let key = if self.power { node.data.join("key") } else { repos.to_owned() };
                 let key = key.with_file_name("metadata.key").display().to_string();
                 table.insert("metadata_key_file".into(), text(&key));
+                // Tests check where replicas are, so they move only where a test turns balancing on.
+                table.insert("disable_balance".into(), true.into());
                 table.insert("mysql_listen".into(), text(&node.mysql));
                 table.insert("grpc_listen".into(), text(&node.grpc));
             }

@@ -53,7 +53,7 @@ async fn create_tables(cluster: &Cluster, sql: &mut Sql) -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_new_backends_get_their_share_under_a_writer() -> Outcome {
-    let options = "disable_balance = true\nstorage_high_watermark_usage_percent = 100";
+    let options = "storage_high_watermark_usage_percent = 100";
     let cluster = Cluster::builder().backends(5).config("fe", options).start().await?;
     let mut sql = cluster.sql();
     let late = format!("'{}', '{}'", cluster.node("be-4").grpc, cluster.node("be-5").grpc);
