@@ -137,7 +137,7 @@ async fn cofferctl_follows_shell_conventions() -> Outcome {
         (vec!["doctor", "--mysql", "127.0.0.1:x", "--config-dir", empty], 2),
         (vec!["doctor", "--mysql", "127.0.0.1:1", "--config-dir", empty], 1),
         (vec!["cluster", "status", "--dir", empty], 2),
-        (vec!["migrate", "--from", "x", "--to", "y", "--repository", "r", "--database", "d"], 2),
+        (vec!["migrate", "--from", "x:y", "--to", "y:z", "--repository", "r", "--database", "d"], 2),
     ] {
         let output = cofferctl(&args).await?;
         assert_eq!(output.status.code(), Some(code), "{args:?} {output:?}");
