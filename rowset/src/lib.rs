@@ -4,6 +4,7 @@
 mod columns;
 mod compat;
 pub mod condition;
+mod encoding;
 pub mod limits;
 pub mod meta;
 pub mod origin;

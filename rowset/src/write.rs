@@ -4,21 +4,23 @@
 //! A file is written once under a random name and never modified. It is live only when a meta or staging manifest lists
 //! it; the writer of that list must make the data file durable first.
 
-use crate::limits::{PAGE_BYTES, ROW_GROUP_BYTES, ROW_GROUP_ROWS};
+use crate::encoding;
+use crate::limits::{ROW_GROUP_BYTES, ROW_GROUP_ROWS, SAMPLE_BYTES, SAMPLE_ROWS};
 use crate::meta::DataFile;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use arrow::datatypes::SchemaRef;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Schema, merge};
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
-use parquet::basic::{Compression, ZstdLevel};
 use parquet::errors::ParquetError;
-use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::file::properties::WriterProperties;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub const ROWS_SUFFIX: &str = "parquet";
 
@@ -35,31 +37,41 @@ pub fn write_rows(dir: &Path, schema: &Schema, batches: Vec<RecordBatch>) -> Res
     drop(batches);
     let rows = merge::combine(schema, merge::sort(schema, rows)?)?;
     let mut writer = FileWriter::create(dir, schema)?;
-    rows.iter().try_for_each(|batch| writer.write(batch))?;
+    writer.rows = rows.iter().map(RecordBatch::num_rows).sum();
+    writer.buffered = rows;
     writer.finish()
 }
+
+type Encoder = ArrowWriter<Hashing<BufWriter<Arc<File>>>>;
 
 /// Writes one file, batch by batch. Dropping it before [`FileWriter::finish`] leaves an unreferenced file.
 pub struct FileWriter {
     name: String,
     path: PathBuf,
-    writer: ArrowWriter<Hashing<BufWriter<File>>>,
-    rows: u64,
+    file: Arc<File>,
+    schema: SchemaRef,
+    /// The first rows, until there are enough to choose the encodings and create `encoder`.
+    buffered: Vec<RecordBatch>,
+    buffered_bytes: usize,
+    encoder: Option<Encoder>,
+    rows: usize,
 }
 
 impl FileWriter {
-    /// Create a file with a random name in `dir`.
+    /// Create a file with a random name in `dir`. Its encodings are chosen from its first rows.
     pub fn create(dir: &Path, schema: &Schema) -> Result<FileWriter> {
         let name = format!("{}.{ROWS_SUFFIX}", uuid::Uuid::new_v4().simple());
-        let path = dir.join(&name);
-        let create = || {
-            let file = BufWriter::with_capacity(WRITE_BUFFER_BYTES, File::create(&path)?);
-            let options = ArrowWriterOptions::new().with_properties(properties()).with_skip_arrow_metadata(true);
-            let output = Hashing { inner: file, hasher: blake3::Hasher::new(), bytes: 0 };
-            ArrowWriter::try_new_with_options(output, schema.stored(), options).map_err(from_parquet)
-        };
-        let writer = create().context(|| format!("write rows to {}", path.display()))?;
-        Ok(FileWriter { name, path, writer, rows: 0 })
+        let (path, schema) = (dir.join(&name), schema.stored());
+        let file = Arc::new(File::create(&path).context(|| format!("write rows to {}", path.display()))?);
+        Ok(FileWriter { name, path, file, schema, buffered: Vec::new(), buffered_bytes: 0, encoder: None, rows: 0 })
+    }
+
+    /// Like [`FileWriter::create`], with only the encodings that every Parquet reader supports.
+    pub fn create_portable(dir: &Path, schema: &Schema) -> Result<FileWriter> {
+        let mut writer = FileWriter::create(dir, schema)?;
+        let encoder = writer.start(encoding::portable().build());
+        writer.encoder = Some(encoder.context(|| format!("write rows to {}", writer.path.display()))?);
+        Ok(writer)
     }
 
     pub fn path(&self) -> &Path {
@@ -68,44 +80,60 @@ impl FileWriter {
 
     /// Bytes written to the file so far, which excludes the current row group.
     pub fn bytes(&self) -> u64 {
-        self.writer.bytes_written() as u64
+        self.encoder.as_ref().map_or(0, |encoder| encoder.bytes_written() as u64)
     }
 
     /// Append rows. For a tablet's file they must be in key order.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<()> {
-        let mut write = || -> Result<()> {
-            self.writer.write(batch).map_err(from_parquet)?;
-            if self.writer.memory_size() > ROW_GROUP_BYTES {
-                self.writer.flush().map_err(from_parquet)?;
-            }
-            Ok(())
+        self.rows += batch.num_rows();
+        let written = match &mut self.encoder {
+            Some(encoder) => encode(encoder, batch),
+            None => self.buffer(batch),
         };
-        self.rows += batch.num_rows() as u64;
-        write().context(|| format!("write rows to {}", self.path.display()))
+        written.context(|| format!("write rows to {}", self.path.display()))
     }
 
-    pub fn finish(self) -> Result<DataFile> {
-        let FileWriter { name, path, writer, rows } = self;
-        let finish = || -> Result<DataFile> {
-            let mut output = writer.into_inner().map_err(from_parquet)?;
+    pub fn finish(mut self) -> Result<DataFile> {
+        let mut finish = || -> Result<DataFile> {
+            let encoder = match self.encoder.take() {
+                Some(encoder) => encoder,
+                None => self.start(encoding::choose(&self.schema, &self.buffered, self.rows))?,
+            };
+            let mut output = encoder.into_inner().map_err(from_parquet)?;
             output.flush()?;
             let blake3 = output.hasher.finalize().to_hex().to_string();
-            Ok(DataFile { name, bytes: output.bytes, rows, blake3 })
+            Ok(DataFile { name: self.name.clone(), bytes: output.bytes, rows: self.rows as u64, blake3 })
         };
-        finish().context(|| format!("write rows to {}", path.display()))
+        finish().context(|| format!("write rows to {}", self.path.display()))
+    }
+
+    fn buffer(&mut self, batch: &RecordBatch) -> Result<()> {
+        self.buffered.push(batch.clone());
+        self.buffered_bytes += batch.get_array_memory_size();
+        if self.rows >= SAMPLE_ROWS || self.buffered_bytes >= SAMPLE_BYTES {
+            self.encoder = Some(self.start(encoding::choose(&self.schema, &self.buffered, ROW_GROUP_ROWS))?);
+        }
+        Ok(())
+    }
+
+    /// Create the encoder and pass it the buffered rows.
+    fn start(&mut self, properties: WriterProperties) -> Result<Encoder> {
+        let file = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Arc::clone(&self.file));
+        let output = Hashing { inner: file, hasher: blake3::Hasher::new(), bytes: 0 };
+        let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
+        let mut encoder =
+            ArrowWriter::try_new_with_options(output, self.schema.clone(), options).map_err(from_parquet)?;
+        self.buffered.drain(..).try_for_each(|batch| encode(&mut encoder, &batch))?;
+        Ok(encoder)
     }
 }
 
-fn properties() -> WriterProperties {
-    // Level 1 is valid, so the default is never used.
-    let level = ZstdLevel::try_new(1).unwrap_or_default();
-    WriterProperties::builder()
-        .set_compression(Compression::ZSTD(level))
-        .set_max_row_group_row_count(Some(ROW_GROUP_ROWS))
-        .set_data_page_size_limit(PAGE_BYTES)
-        .set_statistics_enabled(EnabledStatistics::Chunk)
-        .set_created_by("coffer".to_owned())
-        .build()
+fn encode(encoder: &mut Encoder, batch: &RecordBatch) -> Result<()> {
+    encoder.write(batch).map_err(from_parquet)?;
+    if encoder.memory_size() > ROW_GROUP_BYTES {
+        encoder.flush().map_err(from_parquet)?;
+    }
+    Ok(())
 }
 
 #[derive(Debug)]

@@ -36,7 +36,7 @@ pub(super) fn write(
     // Drop the schema's history, so that columns are stored under their current names.
     let present = Schema { past: Past::default(), ..schema.clone() };
     let columns: Vec<usize> = (0..schema.columns.len()).collect();
-    let (mut writer, mut rows, mut written) = (FileWriter::create(dir, &present)?, 0, Written::default());
+    let (mut writer, mut rows, mut written) = (FileWriter::create_portable(dir, &present)?, 0, Written::default());
     for tablet in tablets {
         let tablet = tablet?;
         let origin = Arc::new(Directory(tablet.dir.path().to_owned()));
@@ -46,7 +46,7 @@ pub(super) fn write(
             let batch = batch.context(name)?;
             if batch.num_rows() > 0 && (rows >= limit.rows || writer.bytes() >= limit.bytes) {
                 finish(writer, dir, &mut written)?;
-                (writer, rows) = (FileWriter::create(dir, &present)?, 0);
+                (writer, rows) = (FileWriter::create_portable(dir, &present)?, 0);
             }
             writer.write(&batch)?;
             rows += batch.num_rows() as u64;
