@@ -138,7 +138,7 @@ async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
     let during = |commit: &Commit| windows.iter().any(|(from, to)| commit.sent <= *to && commit.answered >= *from);
     let (inside, outside): (Vec<Commit>, Vec<Commit>) = done.commits.iter().partition(|commit| during(commit));
     screen::line(&format!(
-        "{} commits in {:.1} s, {} refused; snapshot of {:.1} MB in {}; the state was held for {}",
+        "Raft snapshots: {} commits in {:.1} s, {} refused; snapshot of {:.1} MB in {}; the state was held for {}",
         done.commits.len(),
         begun.elapsed().as_secs_f64(),
         done.refused,

@@ -3,6 +3,7 @@
 //! Sizes come from listing the storage, and request counts from the broker. A missed performance target is only
 //! printed; a failed job or a restore with wrong rows fails the command.
 
+mod console;
 mod data;
 mod growth;
 mod many;
@@ -10,7 +11,10 @@ mod observe;
 mod one_percent;
 mod overwrite;
 mod restore;
+mod round_trips;
+mod small_backups;
 mod stage;
+mod trace;
 mod unchanged;
 
 use crate::cli::{IncrementalArgs, Scenario};
@@ -20,7 +24,8 @@ use crate::store::peers;
 use coffer_ctl::{UpArgs, cluster, interrupt, screen};
 use coffer_stdx::Result;
 use stage::Stage;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use trace::Trace;
 
 pub(crate) async fn run(args: &IncrementalArgs) -> Result<()> {
     let place = peers::PeerOptions {
@@ -52,10 +57,16 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
     let without_compaction = matches!(scenario, Scenario::OnePercent | Scenario::Unchanged);
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-incremental-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
+    let mut properties = args.storage.properties.clone();
+    let trace = match scenario {
+        Scenario::RoundTrips => Trace::insert(round_trips::DELAY, &mut properties).await?,
+        Scenario::Console => Trace::insert(Duration::ZERO, &mut properties).await?,
+        _ => None,
+    };
     let (home, state) = cluster::create(&up, without_compaction).await?;
     let measured = interrupt::run_until_signal(async {
-        let mut stage = Stage::prepare(args, &home, &state, &*store, &folder).await?;
-        measure(&mut stage, scenario, peer).await
+        let mut stage = Stage::prepare(args, &home, &state, &*store, &folder, &properties).await?;
+        measure(&mut stage, scenario, peer, trace.as_ref()).await
     })
     .await;
     // Stop the cluster first: an interrupted job may still be writing.
@@ -64,9 +75,16 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
     measured.and(destroyed).and(removed)
 }
 
-async fn measure(stage: &mut Stage<'_>, scenario: Scenario, peer: Option<&peers::Peer>) -> Result<()> {
+async fn measure(
+    stage: &mut Stage<'_>,
+    scenario: Scenario,
+    peer: Option<&peers::Peer>,
+    trace: Option<&Trace>,
+) -> Result<()> {
+    let has_peer =
+        !matches!(scenario, Scenario::Many | Scenario::SmallBackups | Scenario::RoundTrips | Scenario::Console);
     let restic = match peer {
-        Some(peer) if scenario != Scenario::Many => {
+        Some(peer) if has_peer => {
             let source = common::data_dir(stage.home, stage.state)?;
             Some(Restic::init(peer, stage.folder, source, stage.home, stage.limit()).await?)
         }
@@ -79,6 +97,9 @@ async fn measure(stage: &mut Stage<'_>, scenario: Scenario, peer: Option<&peers:
         Scenario::Overwrite => overwrite::measure(stage, restic.as_ref()).await?,
         Scenario::Many => many::measure(stage).await?,
         Scenario::Restore => restore::measure(stage, restic.as_ref()).await?,
+        Scenario::SmallBackups => small_backups::measure(stage).await?,
+        Scenario::RoundTrips => round_trips::measure(stage, trace).await?,
+        Scenario::Console => console::measure(stage, trace).await?,
     }
     stage.peaks.print();
     Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Print a measurement that has no target.
 pub(crate) fn figure(what: &str, value: &str) {
-    screen::line(&format!("{what:<58} {value}"));
+    screen::line(&format!("{what:<57}  {value}"));
 }
 
 pub(crate) fn size(what: &str, bytes: u64) {

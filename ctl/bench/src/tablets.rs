@@ -65,7 +65,7 @@ async fn measure(args: &TabletsArgs, home: &Home, state: &mut State) -> Result<(
         (0..tables).map(|table| format!("INSERT INTO bench.t{table} VALUES {rows}")).collect(),
     )
     .await?;
-    screen::line(&format!("made and loaded in {:.1} s", begun.elapsed().as_secs_f64()));
+    screen::line(&format!("created and loaded: {:.1} s", begun.elapsed().as_secs_f64()));
     for (signal, how) in [(Signal::TERM, "stop and start"), (Signal::KILL, "kill -9 and start")] {
         restart(home, state, signal, how, &mut session, tables).await?;
     }
@@ -144,7 +144,10 @@ async fn small_loads(session: &mut Session, loads: u64) -> Result<()> {
             most = rowsets(session).await?.max(most);
         }
     }
-    screen::line(&format!("{:.0} loads/s; at most {most} rowsets", loads as f64 / begun.elapsed().as_secs_f64()));
+    screen::line(&format!(
+        "small loads: {:.0} loads/s; at most {most} rowsets",
+        loads as f64 / begun.elapsed().as_secs_f64()
+    ));
     let at_once = scan(session, "small").await?;
     let settled = Instant::now();
     let (mut now, mut same_since) = (rowsets(session).await?, Instant::now());

@@ -10,7 +10,7 @@ pub(crate) enum Scenario {
     Growth,
     /// Bytes and time of a backup with 1% new rows.
     OnePercent,
-    /// Files read and packs written by a backup when nothing changed.
+    /// Bytes added, files read and packs written by a backup when nothing changed.
     Unchanged,
     /// Repository size under retention when each run overwrites 5% of a UNIQUE KEY table.
     Overwrite,
@@ -18,6 +18,12 @@ pub(crate) enum Scenario {
     Many,
     /// Repository bytes read by a restore with three replicas, and by a restore that undoes a 1% load.
     Restore,
+    /// Repository size, backup time and restore time after many backups of 40 new rows each.
+    SmallBackups,
+    /// Sequential storage requests of a small incremental backup; needs an S3 endpoint without TLS.
+    RoundTrips,
+    /// Requests and time of the console's first page of many snapshots.
+    Console,
 }
 
 #[derive(Debug, Args)]
@@ -28,7 +34,7 @@ pub(crate) struct IncrementalArgs {
     #[command(flatten)]
     pub(crate) storage: StorageArgs,
     /// Scenarios to run, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["growth", "one-percent", "unchanged", "overwrite", "many", "restore"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["growth", "one-percent", "unchanged", "overwrite", "many", "restore", "small-backups", "round-trips", "console"])]
     pub(crate) scenarios: Vec<Scenario>,
     /// Also back up one backend's data directory with this tool; for local and S3 locations.
     #[arg(long, value_delimiter = ',', value_parser = ["restic"])]
@@ -51,18 +57,27 @@ pub(crate) struct IncrementalArgs {
     /// unchanged: number of tablets; above 100, rounded up to a multiple of 100.
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=100_000))]
     pub(crate) tablets: u32,
+    /// unchanged: files per tablet.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=100))]
+    pub(crate) tablet_files: u32,
     /// overwrite: approximate size of the table.
     #[arg(long, default_value = "64MiB", value_parser = table_size)]
     pub(crate) overwrite_size: Size,
     /// overwrite: number of runs of the backup schedule.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(2..=10_000))]
     pub(crate) overwrite_runs: u64,
-    /// many: number of snapshots at the second measurement; the first is taken at a tenth of this number.
+    /// many, small-backups: number of snapshots at the second measurement; the first is taken at a tenth of it.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(20..=100_000))]
     pub(crate) snapshots: u32,
     /// restore: approximate size of one replica of the table.
     #[arg(long, default_value = "256MiB", value_parser = table_size)]
     pub(crate) restore_size: Size,
+    /// round-trips: print the requests of the median backup, and number those of its longest chain.
+    #[arg(long)]
+    pub(crate) print_chain: bool,
+    /// console: number of snapshots.
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=40_000))]
+    pub(crate) console_snapshots: u32,
     /// Tablets of the table in growth, one-percent, overwrite and restore.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1_000))]
     pub(crate) buckets: u32,

@@ -40,7 +40,7 @@ pub(super) async fn append(stage: &mut Stage<'_>, partitions: u32, per_partition
 
 async fn load(stage: &mut Stage<'_>, partitions: u32, per_partition: u64, ids: Vec<u64>) -> Result<()> {
     stage.loads += 1;
-    let rows = Rows { partitions, per_partition, payload: rows::WIDE_PAYLOAD_CHARS, seed: stage.loads };
+    let rows = Rows { partitions, per_partition, payload: stage.payload_chars, seed: stage.loads };
     let (label, bar) = (format!("load_{}", stage.loads), ProgressBar::hidden());
     stage.loader.load_rows(TABLE, &label, &bar, move |give| Ok(rows.write_with_ids(ids.into_iter(), give))).await?;
     Ok(())

@@ -9,7 +9,7 @@ use crate::restic::{RESTIC, Restic};
 use coffer_ctl::client::progress;
 use coffer_stdx::Result;
 
-const FULL_LABEL: &str = "full_final";
+pub(super) const FULL_LABEL: &str = "full_final";
 
 pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) -> Result<()> {
     let args = stage.args;
@@ -45,7 +45,8 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     Ok(())
 }
 
-async fn restores(stage: &mut Stage<'_>, label: &str) -> Result<()> {
+/// Compares restores of the incremental snapshot `label` and of the full snapshot [`FULL_LABEL`].
+pub(super) async fn restores(stage: &mut Stage<'_>, label: &str) -> Result<()> {
     let fingerprint = stage.fingerprint(TABLE).await?;
     let rounds = stage.args.rounds;
     let (mut incremental, mut full) = (Vec::new(), Vec::new());

@@ -16,6 +16,7 @@ pub(super) struct Usage {
     /// Total size of data and metadata.
     pub(super) bytes: u64,
     pub(super) packs: u64,
+    pub(super) pack_bytes: u64,
 }
 
 pub(super) async fn usage(stage: &Stage<'_>, repository: &str) -> Result<Usage> {
@@ -23,7 +24,10 @@ pub(super) async fn usage(stage: &Stage<'_>, repository: &str) -> Result<Usage> 
     let mut usage = Usage::default();
     while let Some(object) = objects.try_next().await? {
         usage.bytes += object.bytes;
-        usage.packs += u64::from(object.path.contains("/packs/"));
+        if object.path.contains("/packs/") {
+            usage.packs += 1;
+            usage.pack_bytes += object.bytes;
+        }
     }
     Ok(usage)
 }

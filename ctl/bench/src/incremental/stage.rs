@@ -3,6 +3,7 @@
 use crate::cli::IncrementalArgs;
 use crate::common::{self, reset_peak_memory};
 use crate::report::Peaks;
+use crate::rows::WIDE_PAYLOAD_CHARS;
 use coffer_ctl::client;
 use coffer_ctl::cluster::state::{Home, Role, State};
 use coffer_ctl::sql::{Login, Row, Session, properties_clause};
@@ -33,6 +34,8 @@ pub(super) struct Stage<'a> {
     pub(super) loader: Loader,
     /// Number of loads so far; used for labels and seeds.
     pub(super) loads: u64,
+    /// Payload length of the rows that are loaded.
+    pub(super) payload_chars: usize,
     pub(super) peaks: Peaks,
 }
 
@@ -44,6 +47,7 @@ impl<'a> Stage<'a> {
         state: &'a State,
         store: &'a dyn Store,
         folder: &'a str,
+        properties: &[(String, String)],
     ) -> Result<Stage<'a>> {
         let login = Login::root(state.mysql()?);
         let loader =
@@ -54,11 +58,22 @@ impl<'a> Stage<'a> {
         session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         for name in [CHAIN, BASELINE] {
             let location = quoted(&format!("{}/{folder}/{name}", args.storage.location.trim_end_matches('/')));
-            let (broker, tail) = (&state.broker_name, properties_clause(&args.storage.properties));
+            let (broker, tail) = (&state.broker_name, properties_clause(properties));
             let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION {location}{tail}");
             session.query(&create).await?;
         }
-        Ok(Stage { args, home, state, store, folder, session, loader, loads: 0, peaks: Peaks::default() })
+        Ok(Stage {
+            args,
+            home,
+            state,
+            store,
+            folder,
+            session,
+            loader,
+            loads: 0,
+            payload_chars: WIDE_PAYLOAD_CHARS,
+            peaks: Peaks::default(),
+        })
     }
 
     pub(super) fn limit(&self) -> Duration {

@@ -1,10 +1,10 @@
-//! A backup of many unchanged tablets must read no data file and write no pack.
+//! A backup of many unchanged tablets must read no data file, write no pack and add little metadata.
 //!
 //! Reads are detected by access times, which are reset before each backup so that `relatime` updates them. The first backup
 //! reads every file and so shows whether the file system records reads.
 
 use super::data;
-use super::observe::usage;
+use super::observe::{requests, usage};
 use super::stage::{CHAIN, Stage};
 use crate::common::{self, Target};
 use crate::files::Files;
@@ -25,21 +25,27 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     let partitions = stage.args.tablets.div_ceil(buckets);
     progress::chapter(&format!("unchanged: {} tablets, 1 replica", partitions * buckets));
     data::create(stage, "DUPLICATE", partitions, buckets).await?;
-    data::append(stage, partitions, ROWS_PER_TABLET * u64::from(buckets)).await?;
+    for _ in 0..stage.args.tablet_files {
+        data::append(stage, partitions, ROWS_PER_TABLET * u64::from(buckets)).await?;
+    }
     common::wait_for_stable_memory(stage.state).await;
     let mut files = Files::find(&[common::data_dir(stage.home, stage.state)?])?.paths;
     files.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
 
     reset_access_times(&files).await?;
     report::times("first BACKUP", &[stage.incremental("run_1").await?]);
+    // Wait until the job has removed its lease.
+    requests(stage).await?;
     let (read, before) = (count_read(&files)?, usage(stage, CHAIN).await?);
     report::figure("first BACKUP, data files read", &format!("{read} of {}", files.len()));
     report::figure("first BACKUP, packs written", &before.packs.to_string());
 
     reset_access_times(&files).await?;
     report::times("second BACKUP", &[stage.incremental("run_2").await?]);
+    requests(stage).await?;
     let after = usage(stage, CHAIN).await?;
-    report::size("second BACKUP, added to the repository", after.bytes.saturating_sub(before.bytes));
+    let added = after.bytes.saturating_sub(before.bytes);
+    report::target("second BACKUP, bytes added to the repository", added as f64, Target::AtMost(65_536.0));
     report::target("second BACKUP, packs written", after.packs.abs_diff(before.packs) as f64, Target::AtMost(0.0));
     if read > 0 && read == files.len() {
         report::target("second BACKUP, data files read", count_read(&files)? as f64, Target::AtMost(0.0));
