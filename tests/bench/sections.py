@@ -1,0 +1,51 @@
+"""The benchmarks of docs/benchmarks.md, in the order in which they run."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Section:
+    name: str
+    # Without the options for directories, ports and the storage, which the runner adds.
+    command: str
+    # "local", "s3", "hdfs", or empty if the command takes no --location.
+    storage: str = ""
+    # Whether the output outside tables is only progress.
+    only_tables: bool = False
+
+
+BENCH = "cofferctl bench"
+SCENARIOS = f"{BENCH} incremental --scenarios"
+BIG = f"{BENCH} backup --tablets 0 --links 0 --rounds 3 --big"
+
+CORE = [
+    Section("unchanged", f"{SCENARIOS} unchanged --tablet-files 4", "local"),
+    Section("small-backups", f"{SCENARIOS} small-backups --rounds 9", "local"),
+    Section("round-trips", f"{SCENARIOS} round-trips", "s3"),
+    Section("console", f"{SCENARIOS} console", "local"),
+    Section("tpch", "tests/bench/tpch"),
+    Section("s3", f"{BIG} 768MiB --peers s5cmd,rclone", "s3", True),
+    Section("s3-latency", f"{BIG} 768MiB --peers s5cmd,rclone --latency 30 --connection-rate 20MiB", "s3", True),
+    Section("hdfs", f"{BIG} 2861MiB --peers rclone", "hdfs", True),
+    Section("million-tablets", "cargo test --release -p coffer-fe-backup --lib -- --ignored --nocapture a_million_tablets"),
+]
+ALL = [
+    *CORE,
+    Section("one-percent", f"{SCENARIOS} one-percent --peers restic", "s3"),
+    Section("protection", f"{BENCH} protection --peers restic", "s3"),
+    Section("growth", f"{SCENARIOS} growth --peers restic", "s3"),
+    Section("restore", f"{SCENARIOS} restore --peers restic", "s3"),
+    Section("local", f"{BENCH} --scale 1", only_tables=True),
+    Section("ddl", f"{BENCH} ddl --frontends 3"),
+    Section("failover", f"{BENCH} failover", only_tables=True),
+    Section("catalog", f"{BENCH} catalog --tablets 1000000"),
+    Section("cutover", f"{BENCH} cutover", "s3"),
+    Section("broker-load", f"{BENCH} broker-load"),
+    Section("import", f"{BENCH} import"),
+    Section("tablets", f"{BENCH} tablets"),
+    Section("many", f"{SCENARIOS} many", "local"),
+    Section("overwrite", f"{SCENARIOS} overwrite --peers restic", "local"),
+    Section("small-files", f"{BENCH} backup --big 0 --peers rclone", "s3", True),
+    Section("store-s3", f"{BENCH} store --files 16 --small 2000 --peers s5cmd,rclone", "s3", True),
+    Section("store-hdfs", f"{BENCH} store --files 16 --small 0 --many-streams 0 --peers rclone", "hdfs", True),
+]

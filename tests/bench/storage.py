@@ -1,0 +1,50 @@
+"""Starts an empty storage for one benchmark, through the scripts of tests/servers."""
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+SERVERS = Path(__file__).resolve().parents[1] / "servers"
+
+
+def script(name: str, *arguments: str | Path) -> None:
+    subprocess.run([SERVERS / name, *arguments], stdin=subprocess.DEVNULL, stdout=sys.stderr, check=True)
+
+
+def settings(path: Path) -> dict[str, str]:
+    return dict(line.split("=", 1) for line in path.read_text().splitlines() if "=" in line)
+
+
+def options(kind: str, directory: Path) -> list[str]:
+    if kind == "hdfs":
+        return [f"--location=hdfs://{settings(directory / 'facts')['nn1']}/bench", "--property=username=root"]
+    server = settings(directory / "env")
+    return [
+        f"--location=s3://{server['COFFER_TEST_S3_BUCKET']}",
+        f"--property=s3.endpoint={server['COFFER_TEST_S3']}",
+        f"--property=s3.access_key={server['COFFER_TEST_S3_KEY']}",
+        f"--property=s3.secret_key={server['COFFER_TEST_S3_SECRET']}",
+        "--property=s3.region=us-east-1",
+        "--property=use_path_style=true",
+    ]
+
+
+@contextlib.contextmanager
+def start(kind: str, directory: Path) -> Iterator[list[str]]:
+    """Yields the benchmark's options for the storage."""
+    if not kind:
+        yield []
+    elif kind == "local":
+        directory.mkdir()
+        yield [f"--location=file://{directory}"]
+    else:
+        script(kind, "install")
+        variant = ["simple", "--heap", "1g"] if kind == "hdfs" else []
+        script(kind, "up", *variant, "--dir", directory, "--for", str(os.getpid()))
+        try:
+            yield options(kind, directory)
+        finally:
+            script(kind, "down", "--dir", directory)
