@@ -66,7 +66,8 @@ async fn an_hdfs_folder_that_fills_up_ends_the_job_with_the_cause() -> Outcome {
     let test = "full_storage::an_hdfs_folder_that_fills_up_ends_the_job_with_the_cause";
     let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
     hdfs.folder("/few")?;
-    hdfs.tell("admin -setSpaceQuota 2m /few")?;
+    // Leave room for two open files of one block each: a backup writes its lease and its first pack at the same time.
+    hdfs.tell("admin -setSpaceQuota 2560k /few")?;
     let (_cluster, mut sql) = loaded().await?;
     let location = format!("hdfs://{}/few/r", hdfs.fact("nn1"));
     // Use small blocks, because HDFS charges a whole block against the quota while the block is being written.
