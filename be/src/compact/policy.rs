@@ -10,8 +10,12 @@
 //! Merges do not cross a compaction boundary, a version after which an incremental backup starts. In tables that merge
 //! rows by key, newer rowsets are also merged into the oldest one once they reach a quarter of its size, because only
 //! that frees the rows they overwrite. At half its size this merge may cross an older boundary.
+//!
+//! In a tablet that is backed up, the small rowsets of the last complete [`VERSION_BLOCK`] are merged only with each
+//! other. Otherwise they would join one ever-growing file, which a backup could take only by uploading old rows again.
 
 use crate::tablet::{Rowset, TabletMeta};
+use coffer_repo::reuse::VERSION_BLOCK;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -63,8 +67,14 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
     let class = |rowset: &Rowset| if busy(rowset) { TOO_LARGE } else { class_of(rowset) };
     let classes: Vec<u32> = meta.rowsets.iter().map(class).collect();
     let many = classes.iter().filter(|class| **class < TOO_LARGE).count() >= MANY_ROWSETS;
-    let segments = between_boundaries(meta);
-    let base = if size == Size::Large { base_merge(meta, &segments) } else { None };
+    let block = last_block(meta).filter(|_| size == Size::Small);
+    let segments = between_boundaries(meta, block.iter().flat_map(|block| [block.start, block.end]));
+    let base = match size {
+        Size::Large => base_merge(meta, &segments),
+        Size::Small => block
+            .filter(|block| segments.contains(block) && classes[block.clone()].iter().all(|class| *class == 0))
+            .and_then(|block| fitting_prefix(&meta.rowsets, block, 2)),
+    };
     base.filter(|window| !meta.rowsets[window.clone()].iter().any(busy)).or_else(|| {
         size.classes().find_map(|class| {
             segments.iter().find_map(|segment| {
@@ -83,9 +93,17 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
     })
 }
 
-/// The index ranges of the runs of rowsets that no compaction boundary separates.
-fn between_boundaries(meta: &TabletMeta) -> Vec<Range<usize>> {
-    let mut cuts = BTreeSet::from([0, meta.rowsets.len()]);
+/// The positions of the rowsets that make up the last complete [`VERSION_BLOCK`], if the tablet is backed up.
+fn last_block(meta: &TabletMeta) -> Option<Range<usize>> {
+    let end = meta.version - meta.version % VERSION_BLOCK;
+    let start = end.checked_sub(VERSION_BLOCK).filter(|_| !meta.boundaries.is_empty())?;
+    let after = |version: u64| meta.rowsets.partition_point(|rowset| rowset.from <= version);
+    Some(after(start)..after(end))
+}
+
+/// The index ranges of the runs of rowsets that neither a compaction boundary nor one of `more_cuts` separates.
+fn between_boundaries(meta: &TabletMeta, more_cuts: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
+    let mut cuts: BTreeSet<usize> = more_cuts.chain([0, meta.rowsets.len()]).collect();
     let is_crossed = |boundary: &u64| {
         meta.rowsets.iter().any(|rowset| !rowset.files.is_empty() && (rowset.from..rowset.to).contains(boundary))
     };
@@ -190,7 +208,7 @@ mod tests {
     fn settle(mut meta: TabletMeta) -> (TabletMeta, u64) {
         let mut written = 0;
         while let Some(window) = choose(&meta) {
-            assert!(window.len() >= SAME_CLASS);
+            assert!(window.len() >= SAME_CLASS || Some(&window) == last_block(&meta).as_ref());
             let inputs: Vec<Rowset> = meta.rowsets[window.clone()].to_vec();
             let bytes = inputs.iter().map(size).sum();
             assert!(bytes <= MAX_BYTES);
@@ -201,6 +219,21 @@ mod tests {
             meta.check().unwrap();
         }
         (meta, written)
+    }
+
+    #[test]
+    fn a_backed_up_tablet_keeps_its_last_block_of_versions_in_one_rowset() {
+        let (mut meta, load) = (tablet(&[]), tablet(&[1_000]).rowsets.remove(0).files);
+        for _ in 0..400 {
+            meta = meta.next(load.clone());
+            meta.boundaries = [meta.version - 1].into();
+            meta = settle(meta).0;
+            let end = meta.version - meta.version % VERSION_BLOCK;
+            if (2 * VERSION_BLOCK..meta.version).contains(&end) {
+                assert!(meta.rowsets.iter().any(|rowset| (rowset.from, rowset.to) == (end + 1 - VERSION_BLOCK, end)));
+            }
+            assert!(meta.rowsets.len() < 3 * MIN_ROWSETS);
+        }
     }
 
     #[test]

@@ -15,6 +15,11 @@ const FIRST_LOAD: u64 = 2;
 /// [`REDUCED_EXTRA_FILES`].
 const MAX_EXTRA_FILES: usize = 256;
 const REDUCED_EXTRA_FILES: usize = 192;
+/// Replicas of a backed-up tablet merge the small rowsets of each run of this many versions into one. A backup takes
+/// that file if it replaces at least half as many that average less than 16 KiB. All tablets of a partition do so
+/// together, so a snapshot needs few packs.
+pub const VERSION_BLOCK: u64 = 32;
+const TINY_FILE_BYTES: u64 = 16 << 10;
 /// Overwritten or deleted rows that take less space than this are never worth an upload.
 pub const MIN_WASTE_BYTES: u64 = 64 << 10;
 /// Each tablet may be re-uploaded to remove overwritten rows once per this many backups (its turn). Turns are staggered
@@ -86,7 +91,10 @@ impl Span {
         let waste = u128::from(stored) * stored_rows.saturating_sub(live_rows) / stored_rows.max(1);
         let limit = if round % TURNS == turn_of(tablet_id) { BLOAT_ON_TURN } else { BLOAT_ANY_TIME };
         let is_bloated = waste >= u128::from(MIN_WASTE_BYTES) && stored_rows * 100 >= live_rows * limit;
-        is_bloated || bytes(&self.base, |file| rules.is_sparse(file)) > stored / 2
+        let extra = self.extra_files() as u64;
+        let is_fragmented =
+            self.end.is_multiple_of(VERSION_BLOCK) && extra >= VERSION_BLOCK / 2 && stored < extra * TINY_FILE_BYTES;
+        is_bloated || is_fragmented || bytes(&self.base, |file| rules.is_sparse(file)) > stored / 2
     }
 }
 

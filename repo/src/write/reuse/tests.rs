@@ -151,3 +151,15 @@ fn consecutive_tablets_spread_evenly_over_the_turns() {
         assert!((8..=12).contains(&tablets), "turn {turn} has {tablets} tablets");
     }
 }
+
+#[test]
+fn tiny_files_are_replaced_once_their_block_of_versions_is_complete() {
+    let is_uploaded = |version: u64, rows: u64| {
+        let base = tablet((2..=version).map(|at| stored(at, at, rows, 1)));
+        let replica = tablet([local(2, version, (version - 1) * rows)]);
+        plan(replica, base, true, &in_round(Some(1))).files().any(is_new)
+    };
+    assert!(is_uploaded(VERSION_BLOCK, 1));
+    assert!(!is_uploaded(VERSION_BLOCK - 1, 1), "the replica will merge more into this file");
+    assert!(!is_uploaded(VERSION_BLOCK, 2 * TINY_FILE_BYTES / ROW_BYTES));
+}
