@@ -4,6 +4,7 @@
 //! - *blob*: the bytes of one file of a tablet, identified by its BLAKE3;
 //! - *pack*: an immutable object with one or more blobs ([`pack`]), written under a random name;
 //! - *manifest part*: tablet -> rowsets -> files -> blob location, written by one backend ([`manifest`]);
+//! - *layer*: a blob with manifest content that snapshots share ([`Sharing`]);
 //! - *meta*: the catalog objects of a snapshot ([`meta`]);
 //! - *info*: the summary of a snapshot that names all its parts ([`info`]). **It is written last: a snapshot exists
 //!   exactly when its info does.** Objects without an info are leftovers.
@@ -55,9 +56,11 @@ pub use read::places::repositories_at;
 pub use read::snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
 pub use repository::{ObjectLock, Opened, Repository};
 pub use summary::{Listed, SnapshotSummary};
-pub use write::base::{BaseIndex, BasePart};
+pub use write::base::{BaseContents, BaseIndex, BasePart};
 pub use write::body::{PackBody, PackFile};
+pub use write::commit::{Draft, Published};
 pub use write::global::NewGlobalSnapshot;
+pub use write::sharing::Sharing;
 
 /// The base format version, used for everything that needs no newer one such as [`SNAPSHOT_VERSION`]. Readers reject a
 /// version that is newer than they support, and name it.
@@ -71,8 +74,10 @@ const WIDENED_SUM_VERSION: u32 = 3;
 const GLOBAL_SNAPSHOT_VERSION: u32 = 4;
 /// The version of a snapshot with a PRIMARY KEY table, or a JSON, binary, nested, sequence or AUTO_INCREMENT column.
 const EXTENDED_SCHEMA_VERSION: u32 = 5;
+/// The version of a snapshot with layered manifest parts.
+const LAYERED_VERSION: u32 = 6;
 /// The newest snapshot format version that can be read.
-pub const NEWEST_SNAPSHOT_VERSION: u32 = EXTENDED_SCHEMA_VERSION;
+pub const NEWEST_SNAPSHOT_VERSION: u32 = LAYERED_VERSION;
 /// The version of `__repo_info` and the key objects of an encrypted repository.
 pub const ENCRYPTED_VERSION: u32 = 2;
 

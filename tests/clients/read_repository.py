@@ -14,9 +14,10 @@ DIR/<table>.parquet.incomplete. The memory it takes is that of one tablet.
 
 An encrypted repository needs its passphrase: in a file named by --key-file, or in the variable COFFER_PASSPHRASE.
 
-Needs: pip install blake3 pyarrow; for an encrypted repository also argon2-cffi and cryptography
+Needs: pip install blake3 pyarrow; for snapshots of version 6 also zstandard; for an encrypted repository also argon2-cffi and cryptography
 """
 import argparse
+import base64
 import hmac
 import io
 import json
@@ -225,7 +226,9 @@ def open_repository(root, passphrases, problems):
 def read_info(path):
     with reading(path.name):
         info = json.loads(read_object(path))
-        check_version(info["format"], 5)
+        check_version(info["format"], 6)
+        if "tables_zstd" in info:
+            info["tables"] = json.loads(apply_delta(b"", base64.b64decode(info["tables_zstd"])))
         time = datetime.fromtimestamp(info["backup_time_ms"] // 1000, timezone.utc)
         expect(f"__ss_{info['label']}" == path.parent.name, "is that of another label")
         expect(INFO.fullmatch(path.name)[1] == info["timestamp"] == f"{time:%Y-%m-%d-%H-%M-%S}", "is of another time")
@@ -235,7 +238,7 @@ def read_info(path):
 def read_meta(folder, name, size):
     with reading(name):
         meta = json.loads(read_object(folder / name, size))
-        check_version(meta["format"], 5)
+        check_version(meta["format"], 6)
     return meta
 
 
@@ -250,7 +253,10 @@ MESSAGES = {
     "Rowset": "start_version:int end_version:int rows:int files:File*",
     "File": "name:string blake3:bytes pack:bytes offset:int length:int rows:int",
     "End": "tablets:int files:int bytes:int rows:int",
+    "Layered": "head:Head pack_prefix:string layers:Layer* inline:bytes blake3:bytes",
+    "Layer": "blake3:bytes pack:bytes offset:int length:int",
 }
+LAYERED, CATALOG_PART = b"CFRMANI\n\3\0\0\0\0\0\0\0", 4294967294
 
 
 def read_varint(data, at):
@@ -300,22 +306,61 @@ def sums(tablets):
             "rows": sum(file.rows for file in files)}
 
 
-def read_manifest(folder, info, entry):
-    """The tablets of one part."""
-    name = entry["name"]
+def apply_delta(earlier: bytes, frame: bytes) -> bytes:
+    import zstandard
+
+    dictionary = zstandard.ZstdCompressionDict(earlier, zstandard.DICT_TYPE_RAWCONTENT) if earlier else None
+    try:
+        return zstandard.ZstdDecompressor(dictionary, max_window_size=1 << 30).decompress(frame)
+    except zstandard.ZstdError as error:
+        raise Problem(f"invalid compressed data: {error}") from error
+
+
+def read_layer(root: Path, layer: SimpleNamespace, packs: dict, problems: list) -> bytes:
+    """Checks both copies, adds them to `packs`, and returns an intact one."""
+    intact = []
+    for folder in b"\xfe", b"\xff":
+        copy = SimpleNamespace(**{**vars(layer), "pack": layer.pack[:8] + folder + layer.pack[9:]})
+        packs.setdefault(copy.pack.hex(), []).append(copy)
+        with going_on(problems):
+            intact.append(read_blob(root, copy))
+    expect(intact, "a layer and its mirror are lost")
+    return intact[0]
+
+
+def read_records(message: str, data: bytes) -> list:
+    records, at = [], 0
+    while at < len(data):
+        start, at = at + 4, at + 4 + int.from_bytes(data[at:at + 4], "little")
+        records.append(decode(message, data[start:at]))
+    return records
+
+
+def read_manifest(folder, info, entry, packs, problems):
+    """The tablets of one part, and the tables if it is the catalog part."""
+    name, tablets, tables = entry["name"], [], []
     with reading(name):
         data = read_object(folder / name, entry["bytes"])
-        check_head(data, b"CFRMANI\n")
-        records, at = [], 16
-        while at < len(data):
-            start, at = at + 4, at + 4 + int.from_bytes(data[at:at + 4], "little")
-            records.append(decode("Record", data[start:at]))
-        head, tablets, end = records[0].head, [record.tablet for record in records[1:-1]], records[-1].end
+        if data.startswith(LAYERED):
+            first = decode("Layered", data[16:])
+            frames = [read_layer(folder.parent, layer, packs, problems) for layer in first.layers]
+            content = reduce(apply_delta, filter(None, [*frames, first.inline]), b"")
+            expect(blake3(content).digest() == first.blake3, "the content of its layers does not match its BLAKE3")
+            if first.head.part == CATALOG_PART:
+                tables = json.loads(content)["tables"]
+            else:
+                tablets = read_records("Tablet", content)
+        else:
+            check_head(data, b"CFRMANI\n")
+            first, *records, last = read_records("Record", data[16:])
+            tablets = [record.tablet for record in records]
+            expect(vars(last.end) == sums(tablets), "its sums are wrong")
+        head = first.head
         expect((head.label, head.timestamp) == (info["label"], info["timestamp"]), "its head is of another snapshot")
         expect(str(head.part) == name.split(".")[1], "its head is of another part")
-        expect(records[0].pack_prefix in ("", info["pack_prefix"]), "was written by another job")
-        expect(vars(end) == sums(tablets) and len(tablets) == entry["tablets"], "its sums are wrong")
-    return tablets
+        expect(first.pack_prefix in ("", info["pack_prefix"]), "was written by another job")
+        expect(len(tablets) == entry["tablets"], "its sums are wrong")
+    return tablets, tables
 
 
 # --- Packs (section 6) ------------------------------------------------------------------------------------------------
@@ -623,7 +668,7 @@ def check_reuse(info, packs):
     """Compares what the info says about other jobs' packs with the manifests. Both fields are optional."""
     shared = [pack for pack in packs if pack[:16] != info["pack_prefix"]]
     prefixes = sorted({pack[:16] for pack in shared})
-    reused = sum(file.length for pack in shared for file in packs[pack])
+    reused = sum(file.length for pack in shared for file in packs[pack] if hasattr(file, "name"))  # Layers have none.
     expect(sorted(info.get("shared_prefixes", prefixes)) == prefixes,
            f"`shared_prefixes` differs from the manifests, which name {prefixes}")
     expect(info.get("reused_bytes", reused) == reused,
@@ -636,7 +681,9 @@ def read_snapshot(root, path, target, problems):
     tablets, packs = {}, {}
     for entry in info["manifests"]:
         with going_on(problems):
-            tablets.update((tablet.tablet_id, tablet) for tablet in read_manifest(path.parent, info, entry))
+            listed, defined = read_manifest(path.parent, info, entry, packs, problems)
+            tablets.update((tablet.tablet_id, tablet) for tablet in listed)
+            tables += defined
     for file in files_of(tablets.values()):
         packs.setdefault(file.pack.hex(), []).append(file)
     if not problems:  # The comparison needs every manifest part.

@@ -92,7 +92,16 @@ impl Bases {
     async fn read_part(&mut self, repository: &Repository, part: &v1::BasePart) -> Result<()> {
         let mut wanted: HashMap<u64, Vec<u64>> = HashMap::new();
         for tablet in &part.tablets {
-            wanted.entry(tablet.base_tablet_id).or_default().push(tablet.tablet_id);
+            if tablet.record.is_empty() {
+                wanted.entry(tablet.base_tablet_id).or_default().push(tablet.tablet_id);
+                continue;
+            }
+            let invalid = |error| Error::bug(format!("the base record of tablet {}: {error}", tablet.tablet_id));
+            let entry = self.keep(&TabletRecord::decode(tablet.record.clone()).map_err(invalid)?, part).await?;
+            self.by_tablet.insert(tablet.tablet_id, entry);
+        }
+        if wanted.is_empty() {
+            return Ok(());
         }
         let mut reader =
             match repository.manifest(&SnapshotId::new(&part.label, &part.timestamp)?, &part.manifest).await {
@@ -107,13 +116,17 @@ impl Bases {
                 Err(error) => return skip_if_damaged(error),
             };
             for tablet in wanted.remove(&record.tablet_id).unwrap_or_default() {
-                let (encoded, files) = (record.encode_to_vec(), record.files().count() as u64);
-                let offset = self.spool.append(&encoded).await?;
-                found.push((tablet, Entry { offset, length: encoded.len(), files, same_lineage: part.same_lineage }));
+                found.push((tablet, self.keep(&record, part).await?));
             }
         }
         self.by_tablet.extend(found);
         Ok(())
+    }
+
+    async fn keep(&mut self, record: &TabletRecord, part: &v1::BasePart) -> Result<Entry> {
+        let (encoded, files) = (record.encode_to_vec(), record.files().count() as u64);
+        let offset = self.spool.append(&encoded).await?;
+        Ok(Entry { offset, length: encoded.len(), files, same_lineage: part.same_lineage })
     }
 
     pub(super) fn files(&self, tablet: u64) -> u64 {

@@ -32,15 +32,21 @@ use coffer_proto::v1;
 use coffer_repo::{Credential, Repository};
 use coffer_stdx::fsx::TMP_SUFFIX;
 use coffer_stdx::{Error, Result};
-use coffer_store::LocalAccess;
+use coffer_store::{LocalAccess, Store};
 use std::path::Path;
+use std::sync::Arc;
 
 async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
+    let (store, credential) = connect(ctx, storage).await?;
+    Repository::reopen_with(store, name, &credential).await
+}
+
+async fn connect(ctx: &TaskContext, storage: Option<&v1::StorageSpec>) -> Result<(Arc<dyn Store>, Credential)> {
     let storage = storage.ok_or_else(|| Error::bug(format!("task {} has no storage", ctx.id)))?;
     let access = LocalAccess { roots: ctx.config.local_roots.clone(), conf_dir: ctx.config.conf_dir.clone() };
     let (storage, key) = coffer_store::keyed::split(storage);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
-    Repository::reopen_with(coffer_store::open_nonblocking(&storage, &access).await?, name, &credential).await
+    Ok((coffer_store::open_nonblocking(&storage, &access).await?, credential))
 }
 
 /// Run file work on a blocking thread. A panic becomes a `Bug` error that starts with `what`.

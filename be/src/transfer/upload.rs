@@ -15,7 +15,7 @@ use crate::transfer::base::Bases;
 use crate::transfer::checkpoint::{self, UploadCheckpoint};
 use crate::transfer::limits::{FILES_PER_BATCH, IN_FLIGHT_BYTES, PACK_SLOTS, PACKS_PER_TASK};
 use crate::transfer::source::{self, FileAt, Source};
-use crate::transfer::{RunId, blocking, open, or_cancelled};
+use crate::transfer::{RunId, blocking, connect, or_cancelled};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_repo::body::{entries, packed_bytes};
@@ -35,8 +35,14 @@ use tokio_util::io::ReaderStream;
 
 pub async fn run(ctx: &TaskContext, work: v1::UploadSnapshot) -> Result<Output> {
     let upload = async {
-        let repository = open(ctx, work.storage.as_ref(), &work.repository).await?;
-        upload(ctx, repository, work).await
+        let ((store, credential), name) = (connect(ctx, work.storage.as_ref()).await?, work.repository.clone());
+        // The leader of an incremental backup has read the repository, so the upload need not wait for another check.
+        let unchecked = Repository::unchecked(Arc::clone(&store), &name, &credential)?.filter(|_| work.reuse.is_some());
+        let opening = Repository::reopen_with(store, &name, &credential);
+        match unchecked {
+            Some(repository) => futures::try_join!(opening, async { Ok(upload(ctx, repository, work).await) })?.1,
+            None => upload(ctx, opening.await?, work).await,
+        }
     };
     or_cancelled(ctx, upload).await.map(Output::Uploaded)
 }
@@ -68,7 +74,10 @@ pub(super) async fn upload(
     };
     let UploadedPacks { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
     uploader.manifest(&written, &local.spool).await?;
-    uploader.check(&written, &packs).await?;
+    // The commit checks all objects too, but cannot send them again. For one pack, only an unmount is worth the wait.
+    if packs.len() > 1 || uploader.repository.may_be_mount_point() {
+        uploader.check(&written, &packs).await?;
+    }
     let packs = packs.len() as u64;
     let counts = written.counts;
     let uploaded = SavedResult {

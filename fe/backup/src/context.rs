@@ -1,5 +1,6 @@
 //! The frontend handles that backup operations need.
 
+use crate::handover::Handover;
 use crate::job::lease::LeaseAttempts;
 use crate::prunes::Prunes;
 use coffer_fe_cluster::backends::Backends;
@@ -18,6 +19,7 @@ pub struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) lease_attempts: LeaseAttempts,
     pub(crate) prunes: Prunes,
+    pub(crate) handover: Handover,
 }
 
 impl Context {

@@ -12,6 +12,7 @@ pub mod backup;
 mod compat;
 mod context;
 pub mod global;
+mod handover;
 pub mod job;
 pub mod notification;
 mod prunes;
@@ -38,6 +39,7 @@ use coffer_fe_cluster::config::Config;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
+use handover::Handover;
 use job::lease::LeaseAttempts;
 use prunes::Prunes;
 use status::health::Monitor;
@@ -51,6 +53,7 @@ pub struct Jobs {
     lease_attempts: LeaseAttempts,
     monitor: Monitor,
     prunes: Prunes,
+    handover: Handover,
 }
 
 /// Drives all jobs whenever this frontend is the leader, until `shutdown`.
@@ -65,7 +68,8 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
 impl Jobs {
     /// The context for backup operations on the frontend that runs these jobs.
     pub fn context(&self, meta: Meta, backends: Backends, config: Arc<Config>) -> Context {
-        Context { meta, backends, config, lease_attempts: self.lease_attempts.clone(), prunes: self.prunes.clone() }
+        let Jobs { lease_attempts, prunes, handover, .. } = self.clone();
+        Context { meta, backends, config, lease_attempts, prunes, handover }
     }
 
     /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.

@@ -1,7 +1,9 @@
 //! Measures a frontend's log bytes, memory and processing time for a job with very many tablets. Simulated backends
 //! answer at once, and events arrive one at a time, which is the driver's worst case.
 //!
-//! `cargo test --workspace --lib -- --ignored --nocapture 300_000` measures the largest allowed job.
+//! `cargo test --release -p coffer-fe-backup --lib -- --ignored --nocapture scale_tests` takes the measurements.
+
+mod stored;
 
 use crate::backup::snapshot;
 use crate::job::action::{Action, Event, Fact, Key, Task};
@@ -27,8 +29,9 @@ const BACKENDS: u64 = 100;
 const REPLICAS: u32 = 3;
 const LOG_BYTES_PER_TABLET: f64 = 64.0;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Cost {
+    linked: usize,
     log_bytes: usize,
     largest_entry: usize,
     entries: usize,
@@ -43,6 +46,7 @@ struct Scale {
     db: DbId,
     repository: RepositoryId,
     cost: Cost,
+    storage: Option<stored::Storage>,
 }
 
 fn made(outcome: Outcome) -> u64 {
@@ -60,9 +64,9 @@ fn memory_mib(field: &str) -> f64 {
 
 impl Scale {
     /// Creates tables of 10 partitions each, with rows in every tablet.
-    fn new(tablets: usize) -> Scale {
+    fn new(tablets: usize, backends: u64) -> Scale {
         let mut state = State { rules: feature_version::KNOWN, ..State::default() };
-        let addresses = (0..BACKENDS).map(|n| (format!("be{n}"), 9050)).collect();
+        let addresses = (0..backends).map(|n| (format!("be{n}"), 9050)).collect();
         apply(&mut state, &Command::Bootstrap { cluster_id: "c".to_owned() }).into_result().unwrap();
         apply(&mut state, &Command::AddBackends { addresses, now_ms: 1 }).into_result().unwrap();
         let db = DbId(made(apply(&mut state, &Command::CreateDatabase { name: "d".to_owned() })));
@@ -105,7 +109,7 @@ impl Scale {
         }
         for table in state.databases.get_mut(&db).unwrap().tables.values_mut() {
             for partition in table.partitions.values_mut() {
-                (partition.visible_version, partition.committed_version) = (9, 9);
+                (partition.visible_version, partition.committed_version) = (5, 5);
             }
         }
         let repository = NewRepository {
@@ -119,16 +123,7 @@ impl Scale {
             limits: None,
         };
         let repository = RepositoryId(made(apply(&mut state, &Command::CreateRepository(repository))));
-        let cost = Cost {
-            log_bytes: 0,
-            largest_entry: 0,
-            entries: 0,
-            tasks: 0,
-            plans: 0,
-            took: Duration::ZERO,
-            grown_mib: 0.0,
-        };
-        Scale { state, db, repository, cost }
+        Scale { state, db, repository, cost: Cost::default(), storage: None }
     }
 
     /// Serializes, deserializes and applies a command, as the Raft log does.
@@ -145,16 +140,16 @@ impl Scale {
     fn backup(&mut self) -> JobId {
         let new = NewBackup {
             db: self.db,
-            label: "s".to_owned(),
+            label: format!("s{}", self.state.backups.len()),
             repository: self.repository,
             objects: Vec::new(),
             timestamp: "2022-04-08-15-52-29".to_owned(),
             timeout_s: 86_400,
-            pack_prefix: "0123456789abcdef".to_owned(),
+            pack_prefix: coffer_repo::PackPrefix::random().to_string(),
             now_ms: 1,
             metadata_only: false,
             warnings: Vec::new(),
-            incremental: false,
+            incremental: !self.state.backups.is_empty(),
         };
         JobId(made(self.propose(&Command::CreateBackup(new))))
     }
@@ -200,6 +195,10 @@ impl Scale {
 
     /// Does the frontend's share of a task and simulates the backend's reply.
     fn perform(&self, job: JobId, task: &Task) -> Fact {
+        let stored = |storage: &stored::Storage| storage.perform(&self.state, &self.state.backups[&job], task);
+        if let Some(fact) = self.storage.as_ref().and_then(stored) {
+            return fact;
+        }
         match task.key {
             Key::Snapshot(_) => {
                 let size = Counts { bytes: 1, files: 1, rows: 1, deleted_rows: 0 };
@@ -237,10 +236,10 @@ impl Scale {
     }
 
     /// Runs a job from submission through cleanup.
-    fn run(mut self, submit: impl FnOnce(&mut Scale) -> JobId) -> Scale {
+    fn run(&mut self, submit: impl FnOnce(&mut Scale) -> JobId) -> Cost {
         let before = memory_mib("VmRSS:");
         let began = Instant::now();
-        let job = submit(&mut self);
+        let job = submit(self);
         let board = ProgressBoard::default();
         let facts = Facts {
             now_ms: 2,
@@ -253,6 +252,9 @@ impl Scale {
             ..Facts::default()
         };
         let (mut memory, mut running) = (Memory::default(), VecDeque::new());
+        if let Some(storage) = &mut self.storage {
+            memory.carried = storage.read_bases(&self.state, &self.state.backups[&job]);
+        }
         while !self.over(job) {
             self.cost.plans += 1;
             let actions = self.plan(job, &memory, &facts);
@@ -266,6 +268,7 @@ impl Scale {
                     }
                     Action::Start(task) => {
                         self.cost.tasks += 1;
+                        self.cost.linked += if matches!(task.key, Key::Snapshot(_)) { task.tablets.len() } else { 0 };
                         memory.started(&task);
                         running.push_back(task);
                     }
@@ -282,7 +285,7 @@ impl Scale {
         }
         self.cost.took = began.elapsed();
         self.cost.grown_mib = (memory_mib("VmHWM:") - before).max(0.0);
-        self
+        std::mem::take(&mut self.cost)
     }
 }
 
@@ -290,7 +293,7 @@ impl Scale {
 fn a_tablet_costs_few_bytes_in_the_log_and_no_task_of_its_own() {
     const TABLETS: usize = 6_000;
     for submit in [Scale::backup, Scale::restore] {
-        let cost = Scale::new(TABLETS).run(submit).cost;
+        let cost = Scale::new(TABLETS, BACKENDS).run(submit);
         assert!(cost.log_bytes as f64 / (TABLETS as f64) < LOG_BYTES_PER_TABLET, "{cost:?}");
         // Each backend gets only a few tasks, because no tablet is created ahead of its download.
         assert!(cost.tasks < TABLETS / 5, "{cost:?}");
@@ -305,7 +308,7 @@ fn a_job_of_300_000_tablets() {
     for (name, submit) in [("BACKUP", Scale::backup as fn(&mut Scale) -> JobId), ("RESTORE", Scale::restore)] {
         // Reset the peak RSS, so that earlier allocations do not count.
         std::fs::write("/proc/self/clear_refs", "5").unwrap();
-        let cost = Scale::new(TABLETS).run(submit).cost;
+        let cost = Scale::new(TABLETS, BACKENDS).run(submit);
         let per_tablet = cost.log_bytes as f64 / TABLETS as f64;
         eprintln!(
             "{name} of {TABLETS} tablets, {REPLICAS} replicas, {BACKENDS} backends: {:.0} MiB more memory, {:.1} MiB of log \

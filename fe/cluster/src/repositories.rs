@@ -35,7 +35,7 @@ pub enum Purpose<'a> {
     /// A job writes its lease or `__meta`. Each write checks that the repository exists, so `JobTask::first_handle` is
     /// reused without a check.
     Write(JobTask<'a>),
-    /// A job commits its snapshot. `JobTask::first_handle` is reused after a check that the repository exists.
+    /// A job commits its snapshot. `JobTask::first_handle` is reused, after finding a broker that has it mounted.
     Commit(JobTask<'a>),
     /// A job deletes what it wrote. A missing repository is a permanent error, because a cleanup has no timeout.
     Cleanup(JobTask<'a>),
@@ -74,11 +74,11 @@ impl<'a> Repositories<'a> {
                 (Purpose::Statement | Purpose::Cleanup(_), _) => {
                     coffer_repo::Repository::open_with(store, name, &credential).await
                 }
-                (Purpose::Write(_), Some(first)) => first.through(store),
-                (Purpose::Commit(_), Some(first)) => {
+                (Purpose::Commit(_), Some(first)) if store.may_be_mount_point() => {
                     let open = first.through(store)?;
                     open.check_there().await.map(|()| open)
                 }
+                (Purpose::Write(_) | Purpose::Commit(_), Some(first)) => first.through(store),
                 (Purpose::Read(_) | Purpose::Write(_) | Purpose::Commit(_), _) => {
                     coffer_repo::Repository::reopen_with(store, name, &credential).await
                 }
@@ -89,7 +89,8 @@ impl<'a> Repositories<'a> {
             None => opening.await.context(|| target(record))?,
         };
         let open = open.with_object_lock(protection::object_lock(&record.properties)?);
-        let open = open.listing_by_folder(record.location.starts_with("hdfs:"));
+        let has_folders = record.location.starts_with("hdfs:") || open.may_be_mount_point();
+        let open = open.listing_by_folder(has_folders);
         if purpose.task().is_none() && !record.read_only {
             if let Err(error) = open.store_info().await {
                 tracing::warn!(repository = %record.name, %error, "cannot rewrite the missing __repo_info");

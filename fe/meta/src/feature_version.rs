@@ -46,6 +46,8 @@ pub const ADOPTION: u32 = 9;
 pub const RECOVERY: u32 = 10;
 /// Paused and yielding jobs, rate limits for hours of the day, notifications, and replica moves that balance backends.
 pub const UNATTENDED: u32 = 11;
+/// Snapshots share metadata, and a backup's upload number 0 stands for the partitions that it carries over unchanged.
+pub const SHARED_METADATA: u32 = 11;
 
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn required_version(state: &State, command: &Command) -> u32 {

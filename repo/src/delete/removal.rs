@@ -24,7 +24,9 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes, read_all};
 use std::collections::BTreeSet;
 
-const MAX_MARKER_BYTES: u64 = 1 << 20;
+const MAX_MARKER_BYTES: u64 = 16 << 20;
+/// The packs of further jobs wait for a prune after they are a week old.
+const MAX_MARKER_PREFIXES: usize = 100_000;
 const PUT_BACK_ATTEMPTS: u32 = 5;
 
 /// Returns an error if a job of the calling cluster uses the snapshot.
@@ -302,6 +304,7 @@ fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(SnapshotObjec
     let needs_naming = |found: &&&Surveyed| {
         !found.is_root() && !found.evidence.packs.iter().any(|pack| owned.jobs.contains(&pack.prefix()))
     };
+    let shared = owned.objects.iter().flat_map(|found| &found.evidence.shared);
     let marker = DropMarker {
         format: FORMAT_VERSION,
         label: snapshot.label().to_owned(),
@@ -309,6 +312,7 @@ fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(SnapshotObjec
         pack_prefixes: owned.jobs.iter().map(PackPrefix::to_string).collect(),
         objects: owned.objects.iter().filter(needs_naming).map(|found| found.object.name()).collect(),
         nonce: Some(PackPrefix::random()),
+        shared_prefixes: shared.take(MAX_MARKER_PREFIXES).copied().collect(),
     };
     let bytes = to_json_within(&marker, MAX_MARKER_BYTES, "the drop marker")?;
     let (timestamp, checksum) = (snapshot.timestamp().to_owned(), Checksum::of(&bytes));

@@ -2,8 +2,11 @@
 //! JSON.
 
 use crate::format::checksum::Checksum;
+use crate::format::delta;
 use crate::format::layout::{PackPrefix, SnapshotId};
-use crate::{ENCRYPTED_VERSION, FORMAT_VERSION, check_version};
+use crate::{ENCRYPTED_VERSION, FORMAT_VERSION, LAYERED_VERSION, NEWEST_SNAPSHOT_VERSION, check_version};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
 /// Maximum size of `__info_`, enough for about 300,000 partitions and manifest parts.
 pub const MAX_INFO_BYTES: u64 = 64 << 20;
+/// From format version 6 on, a larger list of tables is compressed.
+const MAX_PLAIN_TABLES_BYTES: usize = 4 << 10;
 /// The only value of [`RepositoryInfo::encryption`] in format version 1.
 pub const NOT_ENCRYPTED: &str = "none";
 /// The prefix of [`RepositoryInfo::encryption`] in format version 2. The id of the master key follows it.
@@ -203,6 +208,16 @@ pub struct Totals {
     pub tablets: u64,
 }
 
+impl std::ops::AddAssign for Totals {
+    /// Saturates, because a damaged record is counted before its part's hash is verified.
+    fn add_assign(&mut self, more: Totals) {
+        self.bytes = self.bytes.saturating_add(more.bytes);
+        self.files += more.files;
+        self.rows = self.rows.saturating_add(more.rows);
+        self.tablets += more.tablets;
+    }
+}
+
 impl SnapshotInfo {
     /// Fails if the serialized `__info_` object would be too large to read back.
     pub fn check_size(&self) -> Result<()> {
@@ -230,6 +245,41 @@ pub(crate) struct StoredInfo<T> {
     /// The share of `totals.bytes` that is in other jobs' packs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) reused_bytes: u64,
+}
+
+/// A [`StoredInfo`] whose `tables` may be compressed.
+#[derive(Serialize, Deserialize)]
+struct CompactInfo {
+    #[serde(flatten)]
+    stored: StoredInfo<SnapshotInfo>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tables_zstd: Option<String>,
+}
+
+impl StoredInfo<SnapshotInfo> {
+    pub(crate) fn encode(mut self) -> Result<Vec<u8>> {
+        let what = format!("the info of snapshot '{}'", self.info.label);
+        let (tables, mut tables_zstd) = (to_json_within(&self.info.tables, MAX_INFO_BYTES, &what)?, None);
+        if self.info.format >= LAYERED_VERSION && tables.len() > MAX_PLAIN_TABLES_BYTES {
+            tables_zstd = Some(BASE64_STANDARD.encode(delta::encode(&[], &tables)?));
+            self.info.tables.clear();
+        }
+        to_json_within(&CompactInfo { stored: self, tables_zstd }, MAX_INFO_BYTES, &what)
+    }
+
+    pub(crate) fn parse(bytes: &[u8], path: &str) -> Result<Self> {
+        let CompactInfo { mut stored, tables_zstd } = parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?;
+        if let Some(text) = tables_zstd {
+            stored.info.tables = expand_tables(&text).context(|| format!("read the tables in '{path}'"))?;
+        }
+        Ok(stored)
+    }
+}
+
+fn expand_tables(text: &str) -> Result<Vec<TableSummary>> {
+    let frame = BASE64_STANDARD.decode(text).map_err(|error| Error::corrupt(error.to_string()))?;
+    let json = delta::decode(&[], &frame, MAX_INFO_BYTES)?;
+    serde_json::from_slice(&json).map_err(|error| Error::corrupt(error.to_string()))
 }
 
 /// How a snapshot was requested, and details of its source. Older snapshots record none of this.
@@ -281,6 +331,9 @@ pub(crate) struct DropMarker {
     /// A random value that gives the markers of concurrent drops different file names. Coffer 0.1.0 omits it.
     #[serde(default)]
     pub(crate) nonce: Option<PackPrefix>,
+    /// Other jobs whose packs the snapshot used. Its parts no longer tell once their layers are deleted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) shared_prefixes: BTreeSet<PackPrefix>,
 }
 
 /// The format field of any JSON object. It is parsed first, so that a newer format is reported as such and not as a

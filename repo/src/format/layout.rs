@@ -42,6 +42,8 @@ const INFO_PREFIX: &str = "__info_";
 const DROP_PREFIX: &str = "__drop_";
 /// The manifest part number of the dummy part that stops Coffer 0.1.0 from dropping a snapshot; see `protect::guard`.
 pub(crate) const GUARD_PART: u32 = u32::MAX;
+/// The folder of a job's packs of manifest layers. Their mirrors are in the next one.
+const METADATA_LANE: u8 = 0xfe;
 
 /// Maximum repository name length in UTF-8 bytes, so that it fits in a folder name.
 pub const MAX_NAME_BYTES: usize = MAX_SEGMENT_BYTES - ROOT_PREFIX.len();
@@ -223,6 +225,25 @@ impl PackId {
         id[8..].copy_from_slice(&random().to_be_bytes());
         id[8] = lane;
         PackId(id)
+    }
+
+    /// The id of a pack of manifest layers.
+    pub(crate) fn for_metadata(prefix: PackPrefix, content: Checksum) -> PackId {
+        let mut id = [METADATA_LANE; 16];
+        id[..8].copy_from_slice(&prefix.0);
+        id[9..].copy_from_slice(&content.as_bytes()[..7]);
+        PackId(id)
+    }
+
+    /// Whether the pack is in one of the two folders for manifest layers. Large jobs also put data there.
+    pub(crate) fn may_have_mirror(&self) -> bool {
+        self.0[8] >= METADATA_LANE
+    }
+
+    /// The other copy of a pack of manifest layers.
+    pub(crate) fn mirror(mut self) -> PackId {
+        self.0[8] ^= 1;
+        self
     }
 
     /// Reads an id from its 16 bytes in a manifest.

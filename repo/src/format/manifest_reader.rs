@@ -1,17 +1,19 @@
-//! Streams a manifest part one tablet at a time, buffering one record and one chunk from the store.
+//! Streams a manifest part one tablet at a time, buffering one record and one chunk from the store. A layered
+//! part is held in memory, and only [`crate::Repository::manifest`] can open it.
 //!
 //! The name contains the BLAKE3 of the whole part, so **do not act on records from [`ManifestReader::next`] until it
 //! has returned `None`**. Only then is the checksum verified; before that, a record is merely well formed.
 
 use crate::check_version;
 use crate::format::checksum::Checksum;
-use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
-use crate::format::manifest::{End, HEADER_BYTES, MAGIC, MAX_RECORD_BYTES, Record, RecordKind, TabletRecord};
+use crate::format::layered::{self, CATALOG_PART, Expanded, Layer, LayeredPart};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::manifest::{End, HEADER_BYTES, Head, MAGIC, MAX_RECORD_BYTES, Record, RecordKind, TabletRecord};
 use bytes::{Buf, Bytes, BytesMut};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_store::ByteStream;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 
 /// Reads one part.
@@ -25,6 +27,9 @@ pub struct ManifestReader {
     counts: End,
     state: State,
     job: Option<PackPrefix>,
+    expanded: Option<Expanded>,
+    /// The unread records of a layered part.
+    records: Bytes,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +53,7 @@ impl ManifestReader {
             return Err(Error::invalid(format!("'{name}' is not a manifest part of snapshot {snapshot}")));
         }
         Ok(ManifestReader {
-            body,
+            body: body.fuse().boxed(),
             path,
             object,
             label: snapshot.label().to_owned(),
@@ -57,11 +62,17 @@ impl ManifestReader {
             counts: End::default(),
             state: State::Start,
             job: None,
+            expanded: None,
+            records: Bytes::new(),
         })
     }
 
     /// The next tablet; `None` once the whole part has been read and verified.
     pub async fn next(&mut self) -> Result<Option<TabletRecord>> {
+        if let Some(expanded) = &self.expanded {
+            expanded.content.as_ref().map_err(Error::clone)?;
+            return self.next_layered();
+        }
         if self.state == State::Start {
             self.start().await?;
         }
@@ -93,6 +104,54 @@ impl ManifestReader {
         self.job
     }
 
+    /// The packs that hold the part's own content, if it shares that with other snapshots.
+    pub fn metadata_packs(&self) -> impl Iterator<Item = PackId> {
+        self.layers().iter().flat_map(Layer::packs)
+    }
+
+    pub(crate) fn layers(&self) -> &[Layer] {
+        self.expanded.as_ref().map_or(&[], |expanded| &expanded.part.layers)
+    }
+
+    pub(crate) fn into_expanded(self) -> Option<Expanded> {
+        self.expanded
+    }
+
+    /// Reads and verifies the whole object if it is a layered part. Otherwise consumes nothing.
+    pub(crate) async fn read_if_layered(&mut self) -> Result<Option<LayeredPart>> {
+        if !self.fill(HEADER_BYTES).await? || !self.buffer.starts_with(layered::HEADER) {
+            return Ok(None);
+        }
+        if self.fill(layered::MAX_OBJECT_BYTES + 1).await? || Checksum::finish(&self.hasher) != self.object.checksum {
+            return Err(self.corrupt("does not match the BLAKE3 in its name"));
+        }
+        let part = LayeredPart::parse(&self.buffer[HEADER_BYTES..]);
+        let part = part.map_err(|error| self.corrupt(&format!("is invalid: {error}")))?;
+        self.check_head(&part.head)?;
+        Ok(Some(part))
+    }
+
+    pub(crate) fn continue_with(&mut self, expanded: Expanded) {
+        if expanded.part.head.part != CATALOG_PART {
+            self.records = expanded.content.clone().unwrap_or_default();
+        }
+        (self.job, self.expanded) = (Some(expanded.part.job), Some(expanded));
+    }
+
+    fn next_layered(&mut self) -> Result<Option<TabletRecord>> {
+        if self.records.is_empty() {
+            return Ok(None);
+        }
+        let length = self.records.try_get_u32_le().map_or(usize::MAX, |length| length as usize);
+        if length > self.records.len().min(MAX_RECORD_BYTES) {
+            return Err(self.corrupt("has a record with an invalid length"));
+        }
+        let tablet = TabletRecord::decode(self.records.split_to(length));
+        let tablet = tablet.map_err(|error| self.corrupt(&format!("has a broken record: {error}")))?;
+        self.counts.add(&tablet);
+        Ok(Some(tablet))
+    }
+
     async fn start(&mut self) -> Result<()> {
         let header = self.take(HEADER_BYTES).await?;
         if &header[..8] != MAGIC {
@@ -103,6 +162,12 @@ impl ManifestReader {
         let RecordKind::Head(head) = self.record().await? else {
             return Err(self.corrupt("has no head"));
         };
+        self.check_head(&head)?;
+        self.state = State::Tablets;
+        Ok(())
+    }
+
+    fn check_head(&self, head: &Head) -> Result<()> {
         let ours = head.label == self.label
             && head.timestamp == self.object.timestamp
             && ObjectKind::Manifest(head.part) == self.object.kind;
@@ -110,7 +175,6 @@ impl ManifestReader {
             let text = format!("says it is part {} of '{}' of {}", head.part, head.label, head.timestamp);
             return Err(self.corrupt(&text));
         }
-        self.state = State::Tablets;
         Ok(())
     }
 

@@ -3,8 +3,10 @@
 //! Readers ignore unknown fields, so that later releases may add some. A field that changes the meaning of a restore
 //! needs a new format version. Ids are those of the cluster that made the backup.
 
-use crate::format::info::{check_json, is_default, to_json_within};
-use crate::{EXTENDED_SCHEMA_VERSION, FORMAT_VERSION, SNAPSHOT_VERSION, WIDENED_SUM_VERSION};
+use crate::format::checksum::Checksum;
+use crate::format::info::{MetaRef, check_json, is_default, to_json_within};
+use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject};
+use crate::{EXTENDED_SCHEMA_VERSION, FORMAT_VERSION, LAYERED_VERSION, SNAPSHOT_VERSION, WIDENED_SUM_VERSION};
 use coffer_stdx::Result;
 use coffer_table::{Column, KeyRange, Schema};
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,8 @@ use std::collections::BTreeMap;
 
 /// Maximum size of a `__meta_` object, enough for about ten million tablets.
 pub const MAX_META_BYTES: u64 = 512 << 20;
+/// A larger meta is worth sharing between snapshots.
+const MAX_UNSHARED_BYTES: u64 = 16 << 10;
 
 /// The content of `__meta_`: the definitions of a snapshot's tables and views.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -125,6 +129,23 @@ impl SnapshotMeta {
     /// Fails if the serialized `__meta_` object would be too large to read back.
     pub fn check_size(&self) -> Result<()> {
         check_json(self, MAX_META_BYTES, "the description of the tables")
+    }
+
+    /// What to store as `__meta_` in a commit with [`crate::Sharing`], if this meta is large enough to be shared.
+    pub fn placeholder(&self) -> Option<SnapshotMeta> {
+        check_json(self, MAX_UNSHARED_BYTES, "").is_err().then(|| SnapshotMeta {
+            format: LAYERED_VERSION,
+            tables: Vec::new(),
+            views: Vec::new(),
+            pack_prefix: self.pack_prefix.clone(),
+        })
+    }
+
+    /// The name and size under which [`crate::Repository::write_meta`] stores this meta.
+    pub fn reference(&self, snapshot: &SnapshotId) -> Result<MetaRef> {
+        let (timestamp, bytes) = (snapshot.timestamp().to_owned(), self.encode()?);
+        let object = SnapshotObject { timestamp, kind: ObjectKind::Meta, checksum: Checksum::of(&bytes) };
+        Ok(MetaRef { name: object.name(), bytes: bytes.len() as u64 })
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>> {

@@ -1,7 +1,9 @@
 //! Names and byte formats of the objects in a repository.
 
 pub mod checksum;
+pub(crate) mod delta;
 pub mod info;
+pub(crate) mod layered;
 pub mod layout;
 pub mod manifest;
 pub mod manifest_reader;

@@ -16,12 +16,16 @@ impl Repository {
         self.layout.path_of(snapshot, &SnapshotObject { timestamp, kind, checksum: Checksum::of(GUARD) })
     }
 
+    /// Writes the guard unless it exists.
     pub(crate) async fn put_guard(&self, snapshot: &SnapshotId) -> Result<()> {
-        let path = self.guard_path(snapshot);
-        if self.exists(&path).await? {
+        if self.exists(&self.guard_path(snapshot)).await? {
             return Ok(());
         }
-        self.put_small(&path, GUARD.to_vec()).await
+        self.write_guard(snapshot).await
+    }
+
+    pub(crate) async fn write_guard(&self, snapshot: &SnapshotId) -> Result<()> {
+        self.put_small(&self.guard_path(snapshot), GUARD.to_vec()).await
     }
 
     /// Removes the snapshot's guard part once no other objects of the snapshot remain, except `__drop_` markers.

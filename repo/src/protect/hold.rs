@@ -4,7 +4,7 @@
 //! checks for a hold, so at least one of the two operations sees the other. On full storage, a drop deletes
 //! `__info_` instead of writing a marker, and puts it back if it then finds a hold.
 
-use crate::format::layout::{ObjectKind, SnapshotId, timestamp_in};
+use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, timestamp_in};
 use crate::format::stray::{Stray, is_opaque};
 use crate::read::census::TopLevel;
 use crate::repository::Repository;
@@ -77,7 +77,14 @@ impl Repository {
 
     /// Fails with `Conflict` while the snapshot is being dropped, and with `NotFound` afterwards.
     pub(crate) async fn check_not_dropped(&self, snapshot: &SnapshotId) -> Result<()> {
-        let objects = self.objects_of(snapshot).await?;
+        self.check_listed_not_dropped(snapshot, &self.objects_of(snapshot).await?).await
+    }
+
+    pub(crate) async fn check_listed_not_dropped(
+        &self,
+        snapshot: &SnapshotId,
+        objects: &[SnapshotObject],
+    ) -> Result<()> {
         if objects.iter().any(|object| object.kind == ObjectKind::Drop) {
             return Err(Error::conflict(format!(
                 "snapshot {snapshot} is being dropped. If that was interrupted, run DROP SNAPSHOT again to complete it"

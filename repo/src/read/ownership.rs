@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub(crate) struct Evidence {
     /// Pack prefixes of the job that wrote the object.
     pub(crate) jobs: BTreeSet<PackPrefix>,
-    /// For an `__info_` object: the other jobs whose packs the snapshot uses.
+    /// For an `__info_` object or a `__drop_` marker: the other jobs whose packs the snapshot uses.
     pub(crate) shared: BTreeSet<PackPrefix>,
     /// File names that an `__info_` object or a `__drop_` marker lists.
     pub(crate) names: BTreeSet<String>,
@@ -124,7 +124,10 @@ fn claim_of_snapshot(folder: &[Surveyed], expired: bool) -> Evidence {
 fn has_one_writer(folder: &[Surveyed], expired: bool) -> bool {
     let jobs: BTreeSet<&PackPrefix> = folder.iter().flat_map(|found| &found.evidence.jobs).collect();
     let metas: Vec<&Surveyed> = folder.iter().filter(|found| found.is_meta()).collect();
-    let lists_all = |meta: &Surveyed| folder.iter().all(|part| part.evidence.tablets.is_subset(&meta.evidence.tablets));
+    let lists_all = |Surveyed { evidence: meta, .. }: &Surveyed| {
+        let belongs = |part: &Evidence| !part.jobs.is_disjoint(&meta.jobs) || part.tablets.is_subset(&meta.tablets);
+        folder.iter().all(|found| belongs(&found.evidence))
+    };
     jobs.len() <= 1
         && match metas[..] {
             [meta] if !meta.damaged => lists_all(meta),

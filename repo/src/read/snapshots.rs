@@ -156,7 +156,8 @@ impl Repository {
         let object = checksum_in(name, "the meta of a snapshot")?;
         check_label(&info.label)?;
         let (path, bytes) = self.read_object(&info.label, &object, MAX_META_BYTES).await?;
-        parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)
+        let meta: SnapshotMeta = parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)?;
+        if meta.format == crate::LAYERED_VERSION { self.read_catalog(info).boxed().await } else { Ok(meta) }
     }
 
     pub(crate) async fn read_info_object(
@@ -173,7 +174,7 @@ impl Repository {
         object: &SnapshotObject,
     ) -> Result<StoredInfo<SnapshotInfo>> {
         let (path, bytes) = self.read_object(snapshot.label(), object, MAX_INFO_BYTES).await?;
-        let stored: StoredInfo<SnapshotInfo> = parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)?;
+        let stored = StoredInfo::parse(&bytes, &path)?;
         let info = &stored.info;
         if info.label != snapshot.label() || info.timestamp != object.timestamp {
             let text = format!("'{path}' describes snapshot '{}' of {}: it was moved", info.label, info.timestamp);

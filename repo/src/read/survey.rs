@@ -3,6 +3,7 @@
 use crate::format::checksum::Checksum;
 use crate::format::info::{DropMarker, MAX_INFO_BYTES, SnapshotInfo, parse_json};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::manifest_reader::ManifestReader;
 use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
 use crate::read::ownership::{Evidence, Surveyed};
 use crate::repository::Repository;
@@ -41,7 +42,7 @@ impl Repository {
     ) -> Result<Option<Surveyed>> {
         let mut salvaged = Evidence::default();
         let read = if let ObjectKind::Manifest(_) = object.kind {
-            self.evidence_of_part(snapshot, &object.name()).await.map(Some)
+            self.survey_part(snapshot, &object.name()).await.map(Some)
         } else {
             let path = self.layout.snapshot_object(snapshot.label(), &object.name());
             let limit = if object.kind == ObjectKind::Meta { MAX_META_BYTES } else { MAX_INFO_BYTES };
@@ -61,26 +62,41 @@ impl Repository {
         Ok(Some(Surveyed { object, damaged: intact.is_none(), evidence: intact.unwrap_or(salvaged) }))
     }
 
-    pub(crate) async fn evidence_of_part(&self, snapshot: &SnapshotId, name: &str) -> Result<Evidence> {
+    /// Like [`Repository::evidence_of_part`], but a part whose layers are lost or already deleted still names its job.
+    async fn survey_part(&self, snapshot: &SnapshotId, name: &str) -> Result<Evidence> {
         let mut reader = self.manifest(snapshot, name).await?;
-        let mut evidence = Evidence::default();
-        while let Some(tablet) = reader.next().await? {
-            evidence.tablets.insert(tablet.tablet_id);
-            for file in tablet.files() {
-                evidence.packs.insert(file.pack_id()?);
+        match evidence_of_records(&mut reader).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt && !reader.layers().is_empty() => {
+                let jobs = reader.job().into_iter().collect();
+                Ok(Evidence { jobs, packs: reader.metadata_packs().collect(), ..Evidence::default() })
             }
+            read => read,
         }
-        evidence.jobs = match reader.job() {
-            Some(job) => [job].into(),
-            None => evidence.packs.iter().map(PackId::prefix).collect(),
-        };
-        Ok(evidence)
     }
+
+    pub(crate) async fn evidence_of_part(&self, snapshot: &SnapshotId, name: &str) -> Result<Evidence> {
+        evidence_of_records(&mut self.manifest(snapshot, name).await?).await
+    }
+}
+
+async fn evidence_of_records(reader: &mut ManifestReader) -> Result<Evidence> {
+    let mut evidence = Evidence { packs: reader.metadata_packs().collect(), ..Evidence::default() };
+    while let Some(tablet) = reader.next().await? {
+        evidence.tablets.insert(tablet.tablet_id);
+        for file in tablet.files() {
+            evidence.packs.insert(file.pack_id()?);
+        }
+    }
+    evidence.jobs = match reader.job() {
+        Some(job) => [job].into(),
+        None => evidence.packs.iter().map(PackId::prefix).collect(),
+    };
+    Ok(evidence)
 }
 
 /// Extracts ownership evidence from a JSON object; `None` for an `__info_` object copied here from another snapshot.
 fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path: &str) -> Result<Option<Evidence>> {
-    let mut shared = BTreeSet::new();
+    let shared;
     let (prefixes, names) = match kind {
         ObjectKind::Info => {
             let info: SnapshotInfo = parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?;
@@ -92,6 +108,7 @@ fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path:
         }
         ObjectKind::Drop => {
             let marker: DropMarker = parse_json(bytes, path, FORMAT_VERSION)?;
+            shared = marker.shared_prefixes;
             (marker.pack_prefixes, marker.objects)
         }
         _ => return Ok(Some(evidence_of_meta(&parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?))),

@@ -10,14 +10,14 @@
 //! nor a snapshot.
 
 pub(crate) mod objects;
+pub(crate) mod parts;
 mod put;
 
 use crate::crypto::unlock::{not_encrypted, read_key, read_keys, unlock};
 use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};
 use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
-use crate::format::layout::{Layout, ObjectKind, PackId, SnapshotId};
-use crate::format::manifest_reader::ManifestReader;
+use crate::format::layout::{Layout, ObjectKind, PackId};
 use crate::format::pack::{self, BlobEntry};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -142,6 +142,25 @@ impl Repository {
             (found, tried) = (Repository::find(&store, name, credential).await?, tried + 1);
         }
         found.ok_or_else(|| not_found_error(name, &layout))
+    }
+
+    /// A handle that makes no request, for work that overlaps with [`Repository::reopen_with`]. Its results count only
+    /// if that succeeds. `None` if the repository must be opened first: to find the broker that has it mounted, or to
+    /// derive its key from a passphrase.
+    pub fn unchecked(store: Arc<dyn Store>, name: &str, credential: &Credential) -> Result<Option<Repository>> {
+        let plain = Repository::with_defaults(store, name, 0)?;
+        let plain = Repository { info_is_stored: true, ..plain };
+        match credential {
+            _ if plain.may_be_mount_point() => Ok(None),
+            Credential::None => Ok(Some(plain)),
+            Credential::MasterKey(master) => plain.encrypted(master.clone()).map(Some),
+            Credential::Passphrase(_) => Ok(None),
+        }
+    }
+
+    /// Whether the repository is on a file system, where an unmounted folder looks empty and accepts writes.
+    pub fn may_be_mount_point(&self) -> bool {
+        self.raw.may_be_mount_point()
     }
 
     /// An unencrypted handle with the default settings. Makes no request to the store.
@@ -287,15 +306,6 @@ impl Repository {
     /// The repository's path layout.
     pub fn layout(&self) -> &Layout {
         &self.layout
-    }
-
-    /// Read a manifest part.
-    pub async fn manifest(&self, snapshot: &SnapshotId, name: &str) -> Result<ManifestReader> {
-        let path = self.layout.snapshot_object(snapshot.label(), name);
-        // The name is checked before it becomes part of a request.
-        crate::format::layout::checksum_in(name, "a manifest part")?;
-        let body = self.store.get(&path, None).await.context(|| format!("read manifest '{path}'"))?;
-        ManifestReader::new(body, snapshot, name, path)
     }
 
     /// Reads a byte range of a pack. The caller verifies blobs against their BLAKE3.

@@ -26,8 +26,9 @@ impl Repository {
             self.check_there().await.context(|| format!("write '{path}'"))?;
         }
         let put = match self.layout.parse_pack(path) {
-            Some(_) => self.store.put(path, body, options).await,
-            None => self.store.put_metadata(path, body, options).await,
+            // Only data packs are written with `create_new`. Manifest layers must not get their storage class.
+            Some(_) if options.create_new => self.store.put(path, body, options).await,
+            _ => self.store.put_metadata(path, body, options).await,
         };
         if put.as_ref().is_err_and(|error| !error.kind().is_transient())
             && let Err(away) = self.check_there().await

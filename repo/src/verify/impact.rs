@@ -26,8 +26,9 @@ pub(super) struct Impact {
     names: usize,
 }
 
-/// For one snapshot: each damaged pack that it uses, and the ids of the partitions lost with that pack.
-type Losses = BTreeMap<PackId, BTreeSet<u64>>;
+/// For one snapshot: each damaged pack that it uses, and the ids of the partitions lost with that pack. `None`
+/// stands for one copy of a manifest layer.
+type Losses = BTreeMap<PackId, BTreeSet<Option<u64>>>;
 
 impl Repository {
     /// The snapshots that may use one of these packs.
@@ -65,11 +66,16 @@ impl Repository {
                 let is_affected = found.lost.is_empty() || !partitions.is_empty();
                 if reported.contains(&pack) {
                     let label = is_affected.then_some(head.id.label());
-                    impact.add(self.layout.pack(&pack), found, label, partitions.iter().filter_map(|id| names.get(id)));
+                    impact.add(
+                        self.layout.pack(&pack),
+                        found,
+                        label,
+                        partitions.iter().flatten().filter_map(|id| names.get(id)),
+                    );
                 }
                 affecting.extend(is_affected.then_some((pack, partitions)));
             }
-            impact.snapshots.extend(summary(&affecting, &names).map(|text| (head.id.clone(), text)));
+            impact.snapshots.extend(summary(&affecting, &names, is_complete).map(|text| (head.id.clone(), text)));
         }
         Ok(impact)
     }
@@ -79,7 +85,7 @@ impl Repository {
         let (mut parts, mut losses) = (self.parts(std::slice::from_ref(head)), Losses::new());
         let mut is_complete = head.damage.is_empty();
         while let Some((_, _, part)) = parts.try_next().await? {
-            is_complete &= part.is_ok();
+            is_complete &= part.as_ref().is_ok_and(|part| part.lost.is_none());
             for file in part.unwrap_or_default().files {
                 if let Some(found) = damage.get(&file.pack) {
                     losses.entry(file.pack).or_default().extend(found.loses(&file.blob).then_some(file.partition));
@@ -114,14 +120,15 @@ impl Impact {
     }
 }
 
-fn summary(losses: &Losses, names: &BTreeMap<u64, String>) -> Option<String> {
+fn summary(losses: &Losses, names: &BTreeMap<u64, String>, is_complete: bool) -> Option<String> {
     let packs = match losses.len() {
         0 => return None,
         1 => "a pack is damaged".to_owned(),
         count => format!("{count} packs are damaged"),
     };
-    let lost: BTreeSet<&String> = losses.values().flatten().filter_map(|id| names.get(id)).collect();
+    let lost: BTreeSet<&String> = losses.values().flatten().flatten().filter_map(|id| names.get(id)).collect();
     Some(match (lost.first(), lost.len()) {
+        (None, _) if !is_complete => format!("{packs}, and some of the snapshot's metadata cannot be read"),
         (None, _) => format!("{packs}, but all rows can still be restored"),
         (Some(name), 1) => format!("{packs}; partition {name} cannot be restored"),
         (Some(name), count) => format!("{packs}; {count} partitions cannot be restored, such as {name}"),

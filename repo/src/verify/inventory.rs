@@ -1,7 +1,7 @@
 //! The first step of a verification: checks the metadata and lists the packs to read.
 
 use super::check::PackContents;
-use super::metadata::{FileUse, SnapshotHead};
+use super::metadata::{FileUse, Part, SnapshotHead};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::format::checksum::Checksum;
@@ -150,10 +150,8 @@ impl Repository {
     ) -> Result<BTreeMap<PackId, Referenced>> {
         let (mut parts, mut referenced) = (self.parts(heads), BTreeMap::new());
         while let Some((index, path, part)) = parts.try_next().await? {
-            let part = part.unwrap_or_else(|problem| {
-                heads[index].damage.push((path, problem));
-                Default::default()
-            });
+            let part = part.unwrap_or_else(|problem| Part { lost: Some(problem), ..Part::default() });
+            heads[index].damage.extend(part.lost.map(|problem| (path, problem)));
             for file in &part.files {
                 let new = || Referenced { position: selection.position(&file.pack), end: 0 };
                 let found = referenced.entry(file.pack).or_insert_with(new);
@@ -222,7 +220,7 @@ mod tests {
             for offset in (0..10).chain(0..10) {
                 for pack in &packs {
                     let blob = BlobEntry { checksum: Checksum::of(b""), offset, length: 1 };
-                    window.add(Selection::All.position(pack), &FileUse { pack: *pack, blob, partition: 1 });
+                    window.add(Selection::All.position(pack), &FileUse { pack: *pack, blob, partition: Some(1) });
                 }
             }
             assert!(window.count <= 25);

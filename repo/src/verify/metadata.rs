@@ -5,12 +5,14 @@ use super::request::Scope;
 use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, check_label, checksum_in};
+use crate::format::manifest_reader::ManifestReader;
 use crate::format::pack::BlobEntry;
 use crate::format::stray::Stray;
 use crate::protect::lease::Remover;
 use crate::read::census::LabelFolder;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently};
+use crate::repository::parts::is_catalog;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -36,19 +38,22 @@ pub(super) struct SnapshotHead {
     pub(super) damage: Vec<(String, String)>,
 }
 
-/// The content of an intact manifest part.
+/// The content of a manifest part whose own object is intact.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) files: Vec<FileUse>,
     /// The number of tablets per partition id.
     pub(super) tablets: BTreeMap<u64, u64>,
+    /// Why the part's layers cannot be read. `files` then has only the layers.
+    pub(super) lost: Option<String>,
 }
 
 #[derive(Debug)]
 pub(super) struct FileUse {
     pub(super) pack: PackId,
     pub(super) blob: BlobEntry,
-    pub(super) partition: u64,
+    /// `None` for a manifest layer.
+    pub(super) partition: Option<u64>,
 }
 
 /// A snapshot's index, the path of one of its manifest parts, and the part or a description of its damage.
@@ -189,14 +194,13 @@ impl Repository {
     }
 
     async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
-        let (mut reader, mut part) = (self.manifest(id, name).await?, Part::default());
-        while let Some(tablet) = reader.next().await? {
-            *part.tablets.entry(tablet.partition_id).or_default() += 1;
-            for file in tablet.files() {
-                let checksum = Checksum::from_slice(&file.blake3)?;
-                let blob = BlobEntry { checksum, offset: file.offset, length: file.length };
-                part.files.push(FileUse { pack: file.pack_id()?, blob, partition: tablet.partition_id });
-            }
+        let mut reader = self.manifest(id, name).await?;
+        let mut part = match read_records(&mut reader).await {
+            read if reader.layers().is_empty() => read?,
+            read => damage_of(read)?.unwrap_or_else(|problem| Part { lost: Some(problem), ..Part::default() }),
+        };
+        for layer in reader.layers() {
+            part.files.extend(layer.packs().map(|pack| FileUse { pack, blob: layer.blob, partition: None }));
         }
         Ok(part)
     }
@@ -235,7 +239,7 @@ impl Repository {
         let finding = |(object, problem): &(String, String)| {
             let partitions = match self.layout.parse_snapshot_object(object) {
                 Some((_, found)) if found.is_guard() => BTreeSet::new(),
-                Some((_, found)) if found.is_part() => unlisted.clone(),
+                Some((_, found)) if found.is_part() && !is_catalog(&found.name()) => unlisted.clone(),
                 _ => all.clone(),
             };
             let snapshots = [head.id.label().to_owned()].into();
@@ -243,6 +247,19 @@ impl Repository {
         };
         Ok(head.damage.iter().map(finding).collect())
     }
+}
+
+async fn read_records(reader: &mut ManifestReader) -> Result<Part> {
+    let mut part = Part::default();
+    while let Some(tablet) = reader.next().await? {
+        *part.tablets.entry(tablet.partition_id).or_default() += 1;
+        for file in tablet.files() {
+            let checksum = Checksum::from_slice(&file.blake3)?;
+            let blob = BlobEntry { checksum, offset: file.offset, length: file.length };
+            part.files.push(FileUse { pack: file.pack_id()?, blob, partition: Some(tablet.partition_id) });
+        }
+    }
+    Ok(part)
 }
 
 fn includes(scope: &Scope, stored: &StoredInfo<SnapshotInfo>) -> bool {

@@ -12,7 +12,7 @@ use crate::read::health::PackDamage;
 use crate::repository::Repository;
 use crate::repository::objects::if_present;
 use crate::write::body::CHUNK_BYTES;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::hdfs::is_missing_block;
 use coffer_store::{ByteStream, PutOptions};
@@ -43,7 +43,9 @@ impl Repository {
         let lost = pack.blobs.iter().filter(|blob| damage.loses(blob));
         let offered = |blob: &BlobEntry| Some((*blob, sources.get(&blob.checksum)?.clone()));
         let patches: Vec<(BlobEntry, Vec<PathBuf>)> = lost.filter_map(offered).collect();
-        if patches.is_empty() && !damage.lost.is_empty() {
+        let has_mirror = pack.id.may_have_mirror() && self.exists(&self.layout.pack(&pack.id.mirror())).await?;
+        let mirrored = if has_mirror { self.read_from_mirror(pack, damage).await? } else { Vec::new() };
+        if patches.is_empty() && mirrored.is_empty() && !damage.lost.is_empty() {
             return Ok(false);
         }
         let path = self.layout.pack(&pack.id);
@@ -54,6 +56,11 @@ impl Repository {
             Salvage { repository: self, path: &path, spool: &mut spool, gaps: Vec::new(), may_return: false };
         let end = if old_bytes.is_some() { salvage.copy(&old, damage).await? } else { old.end() };
         let must_be_whole = salvage.may_return;
+        for (offset, bytes) in &mirrored {
+            spool.seek(SeekFrom::Start(*offset)).await?;
+            spool.write_all(bytes).await?;
+            spool.flush().await?;
+        }
         let segments = segments(&old, end)?;
         let (spool, damage) = (spool.into_std().await, damage.clone());
         let assembled =
@@ -64,9 +71,22 @@ impl Repository {
         // If the pack was missing, do not overwrite one that has reappeared, for example after a remount.
         let options = PutOptions { create_new: old_bytes.is_none(), length_hint: Some(bytes) };
         self.check_there().await?;
-        self.store.put(&path, body_of(spool), options).await?;
+        match has_mirror {
+            true => self.store.put_metadata(&path, body_of(spool), options).await?,
+            false => self.store.put(&path, body_of(spool), options).await?,
+        };
         self.lock_like_newest(&path).await?;
         Ok(true)
+    }
+
+    /// The offsets and bytes of the lost manifest layers that are intact in the pack's mirror.
+    async fn read_from_mirror(&self, pack: &PackContents, damage: &PackDamage) -> Result<Vec<(u64, Bytes)>> {
+        let mut found = Vec::new();
+        for blob in pack.blobs.iter().filter(|blob| damage.loses(blob)) {
+            let read = damage_of(self.read_blob(pack.id.mirror(), *blob).await)?;
+            found.extend(read.map(|bytes| (blob.offset, bytes)));
+        }
+        Ok(found)
     }
 }
 

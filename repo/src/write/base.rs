@@ -1,18 +1,24 @@
 //! Prepares existing snapshots for reuse by an incremental backup.
 
-use crate::format::info::SnapshotInfo;
-use crate::format::layout::{PackId, SnapshotId};
+use crate::format::info::{SnapshotInfo, Totals};
+use crate::format::layout::{ObjectKind, PackId, SnapshotId};
+use crate::format::manifest::TabletRecord;
 use crate::repository::Repository;
-use crate::repository::objects::{concurrently, unless_transient};
-use crate::write::references::References;
+use crate::repository::objects::{PARALLEL, concurrently, unless_transient};
+use crate::write::references::{Listing, References, totals_of};
+use bytes::Bytes;
 use coffer_stdx::{ErrorKind, Result};
-use futures::FutureExt;
-use std::collections::BTreeSet;
+use futures::{FutureExt, StreamExt, stream};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A pack is sparse if less than 1/`SPARSE_RATIO` of it is referenced.
 const SPARSE_RATIO: u64 = 3;
 /// Sparse packs are reused until they waste this many bytes in total. A per-pack limit would let small ones pile up.
 const MIN_SPARSE_WASTE: u64 = 8 << 20;
+/// Maximum bytes of records in a [`BaseContents`].
+const KEPT_RECORD_BYTES: usize = 64 << 20;
 
 /// The reusable content of a backup's bases.
 #[derive(Debug, Clone, Default)]
@@ -37,11 +43,57 @@ pub struct BasePart {
     pub tablets: Vec<u64>,
 }
 
+/// A [`BaseIndex`], and what spares backends from reading the bases or visiting unchanged partitions.
+#[derive(Debug, Default)]
+pub struct BaseContents {
+    pub(super) index: BaseIndex,
+    pub(super) listing: Listing,
+    /// Whether a base has layered parts.
+    pub(super) is_layered: bool,
+    /// By base and partition id: totals over the tablets without DELETEs.
+    partitions: BTreeMap<SnapshotId, HashMap<u64, Totals>>,
+    /// For each part of `index`, encoded records by tablet id.
+    records: Vec<HashMap<u64, Bytes>>,
+}
+
+/// What was read from one part.
+#[derive(Default)]
+struct PartContents {
+    tablets: Vec<u64>,
+    partitions: Vec<(u64, Totals)>,
+    records: HashMap<u64, Bytes>,
+}
+
+impl BaseContents {
+    /// The parts and packs of the bases.
+    pub fn index(&self) -> &BaseIndex {
+        &self.index
+    }
+
+    /// The encoded record of a tablet in `index().parts[part]`, if it was kept.
+    pub fn record(&self, part: usize, tablet: u64) -> Option<&Bytes> {
+        self.records.get(part)?.get(&tablet)
+    }
+
+    /// The totals of an unchanged partition with this many tablets, if a new snapshot can take over its records. It
+    /// cannot if they name an unusable or sparse pack, or have DELETEs, whose effect only a backend can count.
+    pub fn reusable_partition(&self, base: &SnapshotId, partition: u64, tablets: u64) -> Option<Totals> {
+        self.partitions.get(base)?.get(&partition).copied().filter(|totals| totals.tablets == tablets)
+    }
+}
+
 impl Repository {
     /// Whether a snapshot can serve as a base. Call it after writing a lease that names the snapshot.
     pub async fn claim_base(&self, snapshot: &SnapshotId) -> Result<bool> {
-        self.put_guard(snapshot).await?;
-        match self.check_not_dropped(snapshot).await {
+        let listing = self.listing(snapshot.label()).await?.into_iter().map(|(object, _)| object);
+        let mut objects: Vec<_> = listing.filter(|object| object.timestamp == snapshot.timestamp()).collect();
+        if objects.iter().any(|object| object.kind == ObjectKind::Info)
+            && !objects.iter().any(|object| object.is_guard())
+        {
+            self.write_guard(snapshot).await?;
+            objects = self.objects_of(snapshot).await?;
+        }
+        match self.check_listed_not_dropped(snapshot, &objects).await {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(false),
             checked => checked.map(|()| true),
         }
@@ -49,32 +101,105 @@ impl Repository {
 
     /// Reads the manifests of `bases` and checks their packs. Damaged parts are left out. Writes nothing.
     pub async fn index_bases(&self, bases: &[SnapshotInfo]) -> Result<BaseIndex> {
-        let (mut parts, mut index, mut all) = (Vec::new(), BaseIndex::default(), References::default());
-        for info in bases {
-            let id = info.id()?;
-            parts.extend(info.manifests.iter().map(|part| (id.clone(), part.name.clone())));
-        }
-        let read = concurrently(parts.clone(), |(id, name)| self.references_of(id, name).map(unless_transient).boxed());
-        let (read, unusable) = futures::try_join!(read, self.unusable_objects())?;
-        for ((snapshot, name), found) in parts.into_iter().zip(read) {
-            match found {
-                Ok(found) => {
-                    all.include(&found);
-                    index.parts.push(BasePart { snapshot, name, tablets: found.tablets });
-                }
-                Err(error) => tracing::warn!(%snapshot, %error, "cannot reuse a manifest part of the base"),
-            }
-        }
-        if all.packs.is_empty() {
-            return Ok(index);
-        }
-        let stored = self.packs_of(&all.jobs()).await?;
-        index.unusable = all.unusable(&unusable, &stored);
+        Ok(self.read_bases(bases, &HashSet::new()).await?.index)
+    }
+
+    /// Like [`Repository::index_bases`]. Also adds up the `unchanged` partitions, and keeps up to 64 MiB of the records
+    /// of the others.
+    pub async fn read_bases(&self, bases: &[SnapshotInfo], unchanged: &HashSet<u64>) -> Result<BaseContents> {
+        let named = bases.iter().flat_map(|info| info.shared_prefixes.iter().flatten().chain([&info.pack_prefix]));
+        let jobs = named.filter_map(|job| job.parse().ok()).collect();
+        let ((mut contents, all), unusable, listing) = futures::try_join!(
+            self.read_base_parts(bases, unchanged).boxed(),
+            self.unusable_objects(),
+            self.extend_listing(Listing::default(), &jobs)
+        )?;
+        contents.is_layered = bases.iter().any(|info| info.format >= crate::LAYERED_VERSION);
+        contents.listing = self.extend_listing(listing, &all.jobs()).await?;
+        let (index, stored) = (&mut contents.index, &contents.listing.packs);
+        index.unusable = all.unusable(&unusable, stored);
         index.unusable.extend(self.weakly_locked(all.packs.keys().copied().collect()).await?);
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
         let usage = all.packs.iter().map(|(id, usage)| PackUse { id: *id, size: size(id), referenced: usage.bytes });
         index.sparse = sparse_packs(usage);
-        Ok(index)
+        if !unchanged.is_empty() {
+            self.exclude_partitions(&mut contents).boxed().await?;
+        }
+        Ok(contents)
+    }
+
+    async fn read_base_parts(
+        &self,
+        bases: &[SnapshotInfo],
+        unchanged: &HashSet<u64>,
+    ) -> Result<(BaseContents, References)> {
+        let (mut parts, kept) = (Vec::new(), &AtomicUsize::new(0));
+        for info in bases {
+            let id = info.id()?;
+            parts.extend(info.manifests.iter().map(|part| (id.clone(), part.name.clone())));
+        }
+        let read = |(snapshot, name): (SnapshotId, String)| {
+            async move {
+                let mut part = PartContents::default();
+                let visit = |tablet: &TabletRecord| {
+                    part.tablets.push(tablet.tablet_id);
+                    if unchanged.contains(&tablet.partition_id) && tablet.deletes.is_empty() {
+                        part.partitions.push((tablet.partition_id, totals_of(tablet)));
+                    } else if kept.fetch_add(tablet.encoded_len(), Ordering::Relaxed) < KEPT_RECORD_BYTES {
+                        part.records.insert(tablet.tablet_id, tablet.encode_to_vec().into());
+                    }
+                };
+                let references = self.references_of(&snapshot, &name, visit).await;
+                (snapshot, name, references.map(|references| (part, references)))
+            }
+            .boxed()
+        };
+        let (mut contents, mut all) = (BaseContents::default(), References::default());
+        let mut reads = stream::iter(parts).map(read).buffered(PARALLEL).boxed();
+        while let Some((snapshot, name, read)) = reads.next().await {
+            match unless_transient(read)? {
+                Ok((part, references)) => {
+                    all.include(&references);
+                    let partitions = contents.partitions.entry(snapshot.clone()).or_default();
+                    part.partitions.into_iter().for_each(|(id, more)| *partitions.entry(id).or_default() += more);
+                    contents.records.push(part.records);
+                    contents.index.parts.push(BasePart { snapshot, name, tablets: part.tablets });
+                }
+                Err(error) => tracing::warn!(%snapshot, %error, "cannot reuse a manifest part of the base"),
+            }
+        }
+        Ok((contents, all))
+    }
+
+    /// Forgets the partitions with a file in an unusable or sparse pack. Such packs are rare, so the parts are read again
+    /// instead of remembering every partition's packs.
+    async fn exclude_partitions(&self, contents: &mut BaseContents) -> Result<()> {
+        let (avoided, parts) = (&(&contents.index.unusable | &contents.index.sparse), &contents.index.parts);
+        if avoided.is_empty() {
+            return Ok(());
+        }
+        let affected = |at: usize| {
+            async move {
+                let mut found = BTreeSet::new();
+                let visit = |tablet: &TabletRecord| {
+                    if tablet.files().any(|file| file.pack_id().is_ok_and(|pack| avoided.contains(&pack))) {
+                        found.insert(tablet.partition_id);
+                    }
+                };
+                let read = self.references_of(&parts[at].snapshot, &parts[at].name, visit).await;
+                Ok(unless_transient(read)?.ok().map(|_| found))
+            }
+            .boxed()
+        };
+        let affected = concurrently((0..parts.len()).collect(), affected).await?;
+        for (part, affected) in parts.iter().zip(affected) {
+            let partitions = contents.partitions.entry(part.snapshot.clone()).or_default();
+            match affected {
+                Some(affected) => affected.iter().for_each(|partition| _ = partitions.remove(partition)),
+                None => partitions.clear(),
+            }
+        }
+        Ok(())
     }
 }
 

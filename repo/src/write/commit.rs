@@ -1,13 +1,18 @@
 //! Commits a snapshot and confirms that no concurrent DROP or PRUNE can take its objects; see [`crate::protect::intent`].
+//!
+//! Round trips dominate a small backup, so requests whose order does not matter run together.
 
-use crate::FORMAT_VERSION;
-use crate::format::info::{DropMarker, MAX_INFO_BYTES, Origin, SnapshotInfo, StoredInfo, parse_json};
+use crate::format::info::{DropMarker, MAX_INFO_BYTES, ManifestRef, Origin, SnapshotInfo, StoredInfo, parse_json};
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::format::meta::SnapshotMeta;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present};
-use crate::write::references::{References, Unusable};
-use crate::write::writer::check_complete;
+use crate::write::base::BaseContents;
+use crate::write::references::{Listing, References, Unusable};
+use crate::write::sharing::Sharing;
+use crate::write::writer::{check_complete, meta_object};
+use crate::{FORMAT_VERSION, LAYERED_VERSION};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use futures::{FutureExt, join, try_join};
@@ -15,45 +20,198 @@ use futures::{FutureExt, join, try_join};
 const ADVICE: &str = "This happens when a job is paused for longer than repository_lease_s, or when files are deleted or \
                       changed from outside. Run the backup again";
 
+/// A snapshot whose packs and manifest parts are uploaded.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Draft<'a> {
+    /// Its `totals` and `shared_prefixes` are taken from the manifests.
+    pub info: SnapshotInfo,
+    /// How the snapshot was requested.
+    pub origin: Origin,
+    /// The snapshots whose packs it may use.
+    pub bases: &'a [SnapshotId],
+    /// The content of `info.meta`, if the commit is to write it. Only for a snapshot with uploaded parts: their absence
+    /// is what stops a repeated commit from bringing back a dropped snapshot.
+    pub unwritten_meta: Option<&'a SnapshotMeta>,
+    /// Bases that were read a moment ago, whose packs need no listing before `__info_` is written.
+    pub fresh_bases: Option<&'a BaseContents>,
+    /// `None` keeps the uploaded parts.
+    pub sharing: Option<Sharing<'a>>,
+    /// The uploaded parts, once `info` names layered ones.
+    replaced: Vec<ManifestRef>,
+}
+
+impl<'a> Draft<'a> {
+    /// A snapshot whose `__meta_` is stored, and which shares no metadata.
+    pub fn new(info: SnapshotInfo, origin: Origin, bases: &'a [SnapshotId]) -> Draft<'a> {
+        Draft { info, origin, bases, unwritten_meta: None, fresh_bases: None, sharing: None, replaced: Vec::new() }
+    }
+}
+
+enum Prepared {
+    Ready(References),
+    /// An earlier attempt wrote this info.
+    Committed(Box<SnapshotInfo>),
+}
+
+/// A snapshot whose `__info_` exists, and protects it in place of the job's lease.
+#[must_use = "the backup is finished only after Repository::confirm"]
+#[derive(Debug)]
+pub struct Published {
+    info: SnapshotInfo,
+    references: References,
+    /// Read after `__info_` was written.
+    unusable: Unusable,
+    uploaded: Vec<ManifestRef>,
+}
+
+impl Published {
+    /// The stored info.
+    pub fn info(&self) -> &SnapshotInfo {
+        &self.info
+    }
+}
+
 impl Repository {
     /// Writes `__info_`, with `totals` and `shared_prefixes` taken from the manifests. Idempotent. The backup is
     /// finished only once this succeeds. After a failure `__info_` may exist: retry, or call [`Repository::withdraw`].
-    pub async fn commit(&self, mut info: SnapshotInfo, origin: Origin, bases: &[SnapshotId]) -> Result<()> {
-        let (id, own) = (info.id()?, info.pack_prefix.parse::<PackPrefix>()?);
-        let names = info.manifests.iter().map(|part| part.name.clone()).collect();
-        let parts = concurrently(names, |name| self.references_of(id.clone(), name).boxed());
-        // Round trips dominate a small backup, so reads whose order does not matter run together.
-        let (own_folder, parts, unusable, dropped_base) =
-            join!(self.check_own_folder(&info), parts, self.unusable_objects(), self.dropped_base(bases));
-        own_folder?;
-        let mut references = References::default();
-        parts.context(|| format!("commit snapshot {id}"))?.iter().for_each(|part| references.include(part));
-        let shared: Vec<String> =
-            references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
-        let reused_bytes =
-            references.packs.iter().filter(|(pack, _)| pack.prefix() != own).map(|(_, usage)| usage.bytes).sum();
-        // This early check keeps a broken snapshot from appearing. Only the second check, after `__info_` is written,
-        // is free of races.
-        self.check_references(&info, &references, &unusable?).await?;
-        // A drop on full storage writes no intent. It deletes the base's `__info_` and then reads the manifest parts of
-        // unfinished backups, so it has seen ours if the base still exists now.
-        if let Some(base) = dropped_base?.filter(|_| !shared.is_empty())
-            && !self.has_info(&id).await?
-        {
-            return Err(Error::conflict(format!("cannot commit snapshot {id}: its base {base} was dropped. {ADVICE}")));
+    pub async fn commit(&self, info: SnapshotInfo, origin: Origin, bases: &[SnapshotId]) -> Result<()> {
+        self.confirm(self.publish(Draft::new(info, origin, bases)).await?).await
+    }
+
+    /// The first half of [`Repository::commit`], which makes the snapshot visible.
+    pub async fn publish(&self, mut draft: Draft<'_>) -> Result<Published> {
+        let uploaded = draft.info.manifests.clone();
+        let prepared = match draft.sharing.filter(|sharing| sharing.applies_to(&draft.info)) {
+            Some(sharing) => self.prepare_layered(&mut draft, sharing).boxed().await?,
+            None => self.prepare(&draft, None).boxed().await?,
+        };
+        let (references, is_committed) = match prepared {
+            Prepared::Ready(references) => (references, false),
+            // An earlier attempt may have chosen other layers and deleted the uploaded parts, so check what it stored.
+            Prepared::Committed(stored) => {
+                draft.info = *stored;
+                self.check_own_folder(&draft.info, &self.folder(&draft.info.label).await?).await?;
+                (self.references_in(&draft.info).await?, true)
+            }
+        };
+        let (Draft { mut info, origin, bases, .. }, mut written) = (draft, None);
+        if !is_committed {
+            let own = info.pack_prefix.parse()?;
+            let shared = references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
+            (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
+            let stored = StoredInfo { info: info.clone(), origin, reused_bytes: references.reused_bytes(own) };
+            written = Some(self.put_info(stored).await?);
         }
-        if !shared.is_empty() || origin.incremental || origin.schedule.is_some() {
-            self.put_guard(&id).await?;
-        }
-        (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
-        self.write_stored_info(&StoredInfo { info: &info, origin, reused_bytes }).await?;
-        // Read the deletion intents before checking that the objects exist.
+        let alone = async {
+            let Some(written) = &written else { return Ok(()) };
+            self.withdraw_unless_alone(&info, written).await
+        };
         let drops = concurrently(bases.to_vec(), |base| self.check_no_unannounced_drop(base).boxed());
-        let (_, unusable) = try_join!(drops, self.unusable_objects())?;
-        let (packs, own_folder) =
-            join!(self.check_references(&info, &references, &unusable), self.check_own_folder(&info));
+        let (alone, drops, unusable) = join!(alone, drops, self.unusable_objects());
+        Ok(Published { unusable: alone.and(drops).and(unusable)?, info, references, uploaded })
+    }
+
+    /// The second half of [`Repository::commit`]: checks that nothing the snapshot needs is gone, and locks it.
+    pub async fn confirm(&self, published: Published) -> Result<()> {
+        let Published { info, references, unusable, uploaded } = published;
+        let packs = self.check_references(&info, &references, &unusable, Listing::default());
+        let own_folder = async { self.check_own_folder(&info, &self.folder(&info.label).await?).await };
+        let (packs, own_folder, removed) = join!(packs, own_folder, self.remove_replaced(&info, uploaded).boxed());
+        if let Err(error) = removed {
+            tracing::warn!(label = info.label, %error, "replaced manifest parts stay until the next prune");
+        }
         packs.and(own_folder)?;
         self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
+    }
+
+    /// Replaces the draft's parts with layered ones first. Writes nothing if the snapshot is committed or was dropped.
+    async fn prepare_layered(&self, draft: &mut Draft<'_>, sharing: Sharing<'_>) -> Result<Prepared> {
+        let ((), folder) = try_join!(self.check_there(), self.folder_of(draft))?;
+        if let Some((_, stored)) = self.committed(&draft.info, &folder).await? {
+            return Ok(Prepared::Committed(Box::new(stored)));
+        }
+        self.check_own_folder(&draft.info, &folder).await?;
+        let shared = self.share(&draft.info, sharing).await;
+        let (manifests, references) = shared.context(|| format!("commit snapshot '{}'", draft.info.label))?;
+        draft.replaced = std::mem::replace(&mut draft.info.manifests, manifests);
+        draft.info.format = LAYERED_VERSION;
+        self.prepare(draft, Some(references)).boxed().await
+    }
+
+    /// Does everything that precedes `__info_`. Its checks keep a broken snapshot from appearing, but only those of
+    /// [`Repository::confirm`] are free of races.
+    async fn prepare(&self, draft: &Draft<'_>, references: Option<References>) -> Result<Prepared> {
+        let (info, id, own) = (&draft.info, draft.info.id()?, draft.info.pack_prefix.parse::<PackPrefix>()?);
+        let is_guarded = draft.origin.incremental || draft.origin.schedule.is_some();
+        let guard = async { if is_guarded { self.write_guard(&id).await } else { Ok(()) } };
+        let meta = async {
+            let Some(meta) = draft.unwritten_meta else { return Ok(()) };
+            self.write_meta(&id, meta).await.map(drop)
+        };
+        let references = async {
+            let Some(known) = references else { return self.references_in(info).await };
+            Ok(known)
+        };
+        let (listing, jobs) = (draft.fresh_bases.map(|bases| bases.listing.clone()).unwrap_or_default(), [own].into());
+        let (there, folder, references, unusable, listing, dropped_base, guard, meta) = join!(
+            self.check_there(),
+            self.folder_of(draft),
+            references,
+            self.unusable_objects(),
+            self.extend_listing(listing, &jobs),
+            self.dropped_base(draft.bases),
+            guard,
+            meta
+        );
+        let folder = there.and(folder)?;
+        if let Some((_, stored)) = self.committed(info, &folder).await? {
+            return Ok(Prepared::Committed(Box::new(stored)));
+        }
+        // The replaced parts must still exist, or else another attempt has committed and its snapshot was dropped.
+        let manifests = [&info.manifests[..], &draft.replaced].concat();
+        self.check_own_folder(&SnapshotInfo { manifests, ..info.clone() }, &folder).await?;
+        let references = guard.and(meta).and(references)?;
+        self.check_references(info, &references, &unusable?, listing?).await?;
+        if references.jobs().iter().any(|job| *job != own) {
+            // A drop on full storage writes no intent. It deletes the base's `__info_` and then reads the manifest parts
+            // of unfinished backups, so it has seen ours if the base still exists now.
+            if let Some(base) = dropped_base? {
+                let text = format!("cannot commit snapshot {id}: its base {base} was dropped. {ADVICE}");
+                return Err(Error::conflict(text));
+            }
+            if !is_guarded {
+                self.put_guard(&id).await?;
+            }
+        }
+        Ok(Prepared::Ready(references))
+    }
+
+    /// The objects under the draft's label, including a meta that is still to be written.
+    async fn folder_of(&self, draft: &Draft<'_>) -> Result<Folder> {
+        let mut folder = self.folder(&draft.info.label).await?;
+        if let Some(meta) = draft.unwritten_meta {
+            folder.push((meta_object(&draft.info.id()?, meta)?, draft.info.meta.bytes));
+        }
+        Ok(folder)
+    }
+
+    async fn references_in(&self, info: &SnapshotInfo) -> Result<References> {
+        let (id, mut all) = (&info.id()?, References::default());
+        let read = |part: ManifestRef| async move { self.references_of(id, &part.name, |_| ()).await }.boxed();
+        let parts = concurrently(info.manifests.clone(), read).await.context(|| format!("commit snapshot {id}"))?;
+        parts.iter().for_each(|part| all.include(part));
+        Ok(all)
+    }
+
+    /// Deletes the uploaded parts of a snapshot that has layered ones instead.
+    async fn remove_replaced(&self, info: &SnapshotInfo, mut uploaded: Vec<ManifestRef>) -> Result<()> {
+        uploaded.retain(|part| info.format == LAYERED_VERSION && !info.manifests.contains(part));
+        let paths: Vec<_> = uploaded.iter().map(|part| self.layout.snapshot_object(&info.label, &part.name)).collect();
+        // A bucket with Object Lock is versioned, and a plain delete would only hide them.
+        let mut repository = self.clone();
+        repository.purges |= self.object_lock.is_some();
+        repository.delete_all(paths).await
     }
 
     async fn dropped_base<'a>(&self, bases: &'a [SnapshotId]) -> Result<Option<&'a SnapshotId>> {
@@ -67,19 +225,24 @@ impl Repository {
 
     /// Checks that the snapshot's objects are complete and not being dropped. A commit repeated after a failover must
     /// not bring back a snapshot that was dropped in between.
-    async fn check_own_folder(&self, info: &SnapshotInfo) -> Result<()> {
-        let (id, folder) = (info.id()?, self.folder(&info.label).await?);
-        if self.drop_markers(&id, &folder).await?.iter().any(|marker| marker.pack_prefixes.contains(&info.pack_prefix))
-        {
+    async fn check_own_folder(&self, info: &SnapshotInfo, folder: &Folder) -> Result<()> {
+        let id = info.id()?;
+        if self.drop_markers(&id, folder).await?.iter().any(|marker| marker.pack_prefixes.contains(&info.pack_prefix)) {
             return Err(Error::conflict(format!(
                 "cannot commit snapshot {id}: it is being dropped. Run the backup again"
             )));
         }
-        check_complete(info, &folder).map_err(|error| Error::new(error.kind(), format!("{error}. {ADVICE}")))
+        check_complete(info, folder).map_err(|error| Error::new(error.kind(), format!("{error}. {ADVICE}")))
     }
 
-    async fn check_references(&self, info: &SnapshotInfo, references: &References, unusable: &Unusable) -> Result<()> {
-        let stored = self.packs_of(&references.jobs()).await?;
+    async fn check_references(
+        &self,
+        info: &SnapshotInfo,
+        references: &References,
+        unusable: &Unusable,
+        listing: Listing,
+    ) -> Result<()> {
+        let stored = self.extend_listing(listing, &references.jobs()).await?.packs;
         let pack = references.unusable(unusable, &stored).first().map(|pack| self.layout.pack(pack));
         let lost = pack.or_else(|| {
             let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);

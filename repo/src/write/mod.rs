@@ -4,6 +4,8 @@ pub(crate) mod base;
 pub mod body;
 pub(crate) mod commit;
 pub(crate) mod global;
+mod layers;
 pub(crate) mod references;
 pub mod reuse;
+pub(crate) mod sharing;
 pub(crate) mod writer;

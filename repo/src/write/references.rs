@@ -1,7 +1,9 @@
 //! Which packs a set of manifest parts uses, and whether those packs are still usable.
 
 use crate::format::info::Totals;
+use crate::format::layered::Layer;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
+use crate::format::manifest::TabletRecord;
 use crate::format::pack::FOOTER_BYTES;
 use crate::protect::intent::Intent;
 use crate::read::health::Health;
@@ -14,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
+    /// Whether the blobs are manifest layers instead of files.
+    is_metadata: bool,
     /// Where the last referenced blob ends.
     end: u64,
 }
@@ -21,36 +25,67 @@ pub(crate) struct Usage {
 #[derive(Debug, Default)]
 pub(crate) struct References {
     pub(crate) packs: BTreeMap<PackId, Usage>,
-    pub(crate) tablets: Vec<u64>,
     pub(crate) totals: Totals,
 }
 
+/// The stored packs of some jobs.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Listing {
+    jobs: BTreeSet<PackPrefix>,
+    pub(crate) packs: Packs,
+}
+
 /// The objects that a new snapshot must not reference, even though they may exist.
+#[derive(Debug)]
 pub(crate) struct Unusable {
     pub(crate) deletions: Intent,
     health: Health,
 }
 
+pub(crate) fn totals_of(tablet: &TabletRecord) -> Totals {
+    Totals { bytes: tablet.bytes(), files: tablet.files().count() as u64, rows: tablet.rows, tablets: 1 }
+}
+
 impl References {
     fn add(&mut self, pack: PackId, more: Usage) {
         let usage = self.packs.entry(pack).or_default();
-        *usage = Usage { bytes: usage.bytes.saturating_add(more.bytes), end: usage.end.max(more.end) };
+        *usage = Usage { bytes: usage.bytes.saturating_add(more.bytes), end: usage.end.max(more.end), ..more };
+    }
+
+    pub(crate) fn add_tablet(&mut self, tablet: &TabletRecord) -> Result<()> {
+        for file in tablet.files() {
+            let end = file.offset.saturating_add(file.length);
+            self.add(file.pack_id()?, Usage { bytes: file.length, is_metadata: false, end });
+        }
+        self.totals += totals_of(tablet);
+        Ok(())
+    }
+
+    pub(crate) fn add_layers(&mut self, layers: &[Layer]) {
+        for layer in layers {
+            let (bytes, end) = (layer.blob.length, layer.blob.offset + layer.blob.length);
+            layer.packs().into_iter().for_each(|pack| self.add(pack, Usage { bytes, is_metadata: true, end }));
+        }
+    }
+
+    /// The bytes of files in the packs of jobs other than `own`.
+    pub(crate) fn reused_bytes(&self, own: PackPrefix) -> u64 {
+        let reused = self.packs.iter().filter(|(pack, usage)| pack.prefix() != own && !usage.is_metadata);
+        reused.map(|(_, usage)| usage.bytes).sum()
     }
 
     /// Adds the packs and totals of another manifest part.
     pub(crate) fn include(&mut self, part: &References) {
         part.packs.iter().for_each(|(pack, usage)| self.add(*pack, *usage));
-        self.totals.bytes += part.totals.bytes;
-        self.totals.files += part.totals.files;
-        self.totals.rows += part.totals.rows;
-        self.totals.tablets += part.totals.tablets;
+        self.totals += part.totals;
     }
 
     pub(crate) fn jobs(&self) -> BTreeSet<PackPrefix> {
         self.packs.keys().map(PackId::prefix).collect()
     }
 
-    /// Packs that are missing, truncated, damaged or about to be deleted. `known` must have been read before `stored`.
+    /// Packs that are missing, truncated, damaged or about to be deleted.
+    /// The result is free of races only if `known` was read before `stored`.
     pub(crate) fn unusable(&self, known: &Unusable, stored: &Packs) -> BTreeSet<PackId> {
         let is_usable = |pack, usage: &Usage| {
             !known.deletions.covers(pack)
@@ -67,17 +102,26 @@ impl Repository {
         Ok(Unusable { deletions, health })
     }
 
-    pub(crate) async fn references_of(&self, snapshot: SnapshotId, part: String) -> Result<References> {
-        let mut reader = self.manifest(&snapshot, &part).await?;
-        let mut found = References::default();
+    /// Reads a part, and shows each record to `visit`. The records can be trusted only if this succeeds.
+    pub(crate) async fn references_of(
+        &self,
+        snapshot: &SnapshotId,
+        part: &str,
+        mut visit: impl FnMut(&TabletRecord) + Send,
+    ) -> Result<References> {
+        let (mut reader, mut found) = (self.manifest(snapshot, part).await?, References::default());
+        found.add_layers(reader.layers());
         while let Some(tablet) = reader.next().await? {
-            found.tablets.push(tablet.tablet_id);
-            for file in tablet.files() {
-                found.add(file.pack_id()?, Usage { bytes: file.length, end: file.offset.saturating_add(file.length) });
-            }
+            found.add_tablet(&tablet)?;
+            visit(&tablet);
         }
-        let end = reader.counts();
-        found.totals = Totals { bytes: end.bytes, files: end.files, rows: end.rows, tablets: end.tablets };
         Ok(found)
+    }
+
+    /// Adds the packs of those `jobs` that `listing` does not cover yet.
+    pub(crate) async fn extend_listing(&self, mut listing: Listing, jobs: &BTreeSet<PackPrefix>) -> Result<Listing> {
+        listing.packs.extend(self.packs_of(&(jobs - &listing.jobs)).await?);
+        listing.jobs.extend(jobs);
+        Ok(listing)
     }
 }

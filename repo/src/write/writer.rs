@@ -5,7 +5,7 @@
 //! restored and is removed by [`Repository::delete_leftovers`]. A later crash leaves a complete snapshot.
 
 use crate::format::checksum::Checksum;
-use crate::format::info::{MAX_INFO_BYTES, MetaRef, Origin, SnapshotInfo, StoredInfo, to_json, to_json_within};
+use crate::format::info::{MetaRef, Origin, SnapshotInfo, StoredInfo, to_json};
 use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::meta::SnapshotMeta;
 use crate::read::snapshots::Folder;
@@ -90,44 +90,60 @@ impl Repository {
     /// Like [`Repository::write_info`], and records the name that the writing cluster uses for the repository.
     pub async fn write_info_as(&self, info: &SnapshotInfo, repository_name: Option<&str>) -> Result<String> {
         let origin = Origin { repository_name: repository_name.map(str::to_owned), ..Origin::default() };
-        self.write_stored_info(&StoredInfo { info, origin, reused_bytes: 0 }).await
+        let before = self.folder(&info.label).await?;
+        let committed = self.committed(info, &before).await?;
+        check_complete(info, &before)?;
+        if let Some((name, _)) = committed {
+            return Ok(name);
+        }
+        let written = self.put_info(StoredInfo { info: info.clone(), origin, reused_bytes: 0 }).await?;
+        self.withdraw_unless_alone(info, &written).await?;
+        Ok(written.0.name())
     }
 
-    pub(crate) async fn write_stored_info(&self, stored: &StoredInfo<&SnapshotInfo>) -> Result<String> {
-        let (info, snapshot) = (stored.info, stored.info.id()?);
-        let bytes = to_json_within(stored, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", info.label))?;
-        let object = object(&snapshot, ObjectKind::Info, &bytes);
-        let before = self.folder(&info.label).await?;
-        let committed = self.committed(&snapshot, info, &before).await?;
-        check_complete(info, &before)?;
-        if let Some(ours) = committed {
-            return Ok(ours);
-        }
-        let length = bytes.len() as u64;
+    /// Writes `__info_`, and returns it as a listing shows it.
+    pub(super) async fn put_info(&self, stored: StoredInfo<SnapshotInfo>) -> Result<(SnapshotObject, u64)> {
+        let (snapshot, bytes) = (stored.info.id()?, stored.encode()?);
+        let (object, length) = (object(&snapshot, ObjectKind::Info, &bytes), bytes.len() as u64);
         self.put_object(&snapshot, &object, from_bytes(bytes), length).await?;
-        let after = self.folder(&info.label).await?;
+        Ok((object, length))
+    }
+
+    /// Deletes the `__info_` that was just `written` if the folder has another one, or lacks an object.
+    pub(super) async fn withdraw_unless_alone(
+        &self,
+        info: &SnapshotInfo,
+        written: &(SnapshotObject, u64),
+    ) -> Result<()> {
+        let (snapshot, after) = (info.id()?, self.folder(&info.label).await?);
         let infos = after.iter().filter(|(other, _)| other.kind == ObjectKind::Info);
-        if !infos.eq([&(object.clone(), length)]) || check_complete(info, &after).is_err() {
-            let path = self.layout.snapshot_object(&info.label, &object.name());
+        if !infos.eq([written]) || check_complete(info, &after).is_err() {
+            let path = self.layout.snapshot_object(&info.label, &written.0.name());
             self.delete(path, false).await.context(|| format!("withdraw snapshot {snapshot}"))?;
             return Err(Error::unavailable(format!(
                 "snapshot {snapshot} was withdrawn because its folder changed during the commit: check that no other \
                  cluster writes this label and that the repository stays mounted"
             )));
         }
-        Ok(object.name())
+        Ok(())
     }
 
-    /// The file name of this job's `__info_` object, if it has already committed. Fails if another job has the label.
-    async fn committed(&self, snapshot: &SnapshotId, info: &SnapshotInfo, folder: &Folder) -> Result<Option<String>> {
+    /// The name and content of this job's `__info_`, if it has already committed. Fails if another job has the label.
+    pub(super) async fn committed(
+        &self,
+        info: &SnapshotInfo,
+        folder: &Folder,
+    ) -> Result<Option<(String, SnapshotInfo)>> {
         let mut ours = None;
         for (object, _) in folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info) {
-            if object.timestamp != info.timestamp
-                || self.read_info_object(snapshot, object).await?.pack_prefix != info.pack_prefix
-            {
+            if object.timestamp != info.timestamp {
                 return Err(label_taken_error(info));
             }
-            ours = Some(object.name());
+            let stored = self.read_info_object(&info.id()?, object).await?;
+            if stored.pack_prefix != info.pack_prefix {
+                return Err(label_taken_error(info));
+            }
+            ours = Some((object.name(), stored));
         }
         Ok(ours)
     }
@@ -146,7 +162,7 @@ impl Repository {
     }
 }
 
-fn object(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8]) -> SnapshotObject {
+pub(super) fn object(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8]) -> SnapshotObject {
     SnapshotObject { timestamp: snapshot.timestamp().to_owned(), kind, checksum: Checksum::of(bytes) }
 }
 

@@ -7,13 +7,15 @@ use coffer_repo::layout::timestamp_text;
 use coffer_repo::pack::{self, BlobEntry};
 use coffer_repo::reuse::{self, Rules};
 use coffer_repo::{
-    BaseIndex, Content, FORMAT_VERSION, Lease, ManifestRef, ManifestWriter, NewSnapshot, Origin, PackId, PackPrefix,
-    Repository, SnapshotId, SnapshotInfo, SnapshotMeta, TabletRecord, Totals,
+    BaseContents, BaseIndex, Content, Draft, FORMAT_VERSION, Lease, ManifestRef, ManifestWriter, NewSnapshot, Origin,
+    PackId, PackPrefix, PartitionMeta, Published, Repository, Sharing, SnapshotId, SnapshotInfo, SnapshotMeta,
+    TableMeta, TabletRecord, Totals,
 };
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, Store, from_bytes};
 use futures::TryStreamExt;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 pub(crate) const LEASE_MS: u64 = 90_000;
 
@@ -24,7 +26,13 @@ pub(crate) struct Job {
     pub(crate) id: SnapshotId,
     pub(crate) prefix: PackPrefix,
     pub(crate) same_lineage: bool,
+    /// Whether the job shares metadata, and carries over unchanged tablets.
+    pub(crate) shares: bool,
     base: Option<SnapshotId>,
+    /// The tablets that have their version in the base. Each is a partition with the same id.
+    unchanged: Vec<u64>,
+    /// What the current leader read from the base.
+    contents: RefCell<Rc<BaseContents>>,
     tablets: Vec<Tablet>,
     /// Uploads started so far. Each writes new packs and a new manifest part.
     attempts: Cell<u32>,
@@ -37,6 +45,7 @@ pub(crate) struct Upload {
     pub(crate) reused_by_hash: usize,
     /// Reused files that the replica has since compacted.
     pub(crate) reused_by_range: usize,
+    pub(crate) carried: usize,
 }
 
 fn backup_time_ms(number: usize) -> u64 {
@@ -53,7 +62,12 @@ async fn read_part(repository: &Repository, id: &SnapshotId, name: &str) -> Resu
 
 impl Job {
     pub(crate) fn new(number: usize, cluster: usize, tablets: Vec<Tablet>, base: Option<&Job>) -> Job {
+        let pairs =
+            base.iter().filter(|base| base.cluster == cluster).flat_map(|base| base.tablets.iter().zip(&tablets));
         Job {
+            unchanged: pairs.filter(|(old, new)| old.rows == new.rows).map(|(old, _)| old.id).collect(),
+            shares: false,
+            contents: RefCell::default(),
             number,
             cluster,
             id: SnapshotId::new(&format!("s{number}"), &timestamp_text(backup_time_ms(number))).unwrap(),
@@ -70,9 +84,20 @@ impl Job {
     }
 
     pub(crate) fn meta(&self) -> SnapshotMeta {
+        let partition = |tablet: &Tablet| PartitionMeta {
+            id: tablet.id,
+            name: tablet.id.to_string(),
+            range: None,
+            visible_version: tablet.rows.len() as u64 + 1,
+            replication_num: 1,
+            tablets: vec![tablet.id],
+            rows: 0,
+            bytes: 0,
+        };
+        let table = serde_json::from_str(r#"{"id": 1, "name": "t", "schema": {"columns": []}, "partitions": []}"#);
         SnapshotMeta {
             format: FORMAT_VERSION,
-            tables: Vec::new(),
+            tables: vec![TableMeta { partitions: self.tablets.iter().map(partition).collect(), ..table.unwrap() }],
             views: Vec::new(),
             pack_prefix: self.prefix.to_string(),
         }
@@ -96,6 +121,7 @@ impl Job {
     /// Writes the job's lease and returns the base snapshot's blob index, which is empty if there is no base or it is
     /// being dropped.
     pub(crate) async fn begin(&self, repository: &Repository) -> Result<BaseIndex> {
+        self.contents.take();
         let Some(base) = &self.base else {
             // A full backup continues without its lease.
             let _ = self.put_lease(repository).await;
@@ -107,9 +133,10 @@ impl Job {
         };
         self.put_lease(repository).await?;
         if info.is_some() && repository.claim_base(base).await? {
-            return repository.index_bases(info.as_slice()).await;
+            let unchanged = self.unchanged.iter().copied().filter(|_| self.shares).collect();
+            self.contents.replace(Rc::new(repository.read_bases(info.as_slice(), &unchanged).await?));
         }
-        Ok(BaseIndex::default())
+        Ok(self.contents.borrow().index().clone())
     }
 
     /// Writes the packs, one manifest part and the `__meta_` object.
@@ -122,8 +149,12 @@ impl Job {
         }
         let rules = Rules { unusable: index.unusable, sparse: index.sparse, round: Some(self.number as u64) };
         let mut writer = ManifestWriter::for_job(Vec::<u8>::new(), &self.id, self.attempts.get(), self.prefix)?;
-        let (mut reused_by_hash, mut reused_by_range) = (0, 0);
+        let (mut reused_by_hash, mut reused_by_range, mut carried) = (0, 0, 0);
         for tablet in &self.tablets {
+            if self.base.iter().any(|base| self.contents.borrow().reusable_partition(base, tablet.id, 1).is_some()) {
+                carried += 1;
+                continue;
+            }
             let local = tablet.record();
             let mut record = match bases.iter().position(|base| base.tablet_id == tablet.id) {
                 Some(at) => reuse::plan(local.clone(), bases.remove(at), self.same_lineage, &rules),
@@ -139,8 +170,15 @@ impl Job {
             writer.tablet(record)?;
         }
         let (part, bytes) = writer.finish()?;
-        repository.put_manifest(&self.id, &part.name, from_bytes(bytes), part.bytes).await?;
-        let meta = repository.write_meta(&self.id, &self.meta()).await?;
+        let mut manifests = Vec::new();
+        if carried < self.tablets.len() {
+            repository.put_manifest(&self.id, &part.name, from_bytes(bytes), part.bytes).await?;
+            manifests.push(ManifestRef { name: part.name, bytes: part.bytes, tablets: part.counts.tablets });
+        }
+        let meta = match self.defers_meta(&manifests) {
+            true => self.meta().reference(&self.id)?,
+            false => repository.write_meta(&self.id, &self.meta()).await?,
+        };
         let info = SnapshotInfo {
             format: FORMAT_VERSION,
             label: self.id.label().to_owned(),
@@ -153,12 +191,16 @@ impl Job {
             tables: Vec::new(),
             views: Vec::new(),
             meta,
-            manifests: vec![ManifestRef { name: part.name, bytes: part.bytes, tablets: part.counts.tablets }],
+            manifests,
             totals: Totals::default(),
             pack_prefix: self.prefix.to_string(),
             shared_prefixes: None,
         };
-        Ok(Upload { info, reused_by_hash, reused_by_range })
+        Ok(Upload { info, reused_by_hash, reused_by_range, carried })
+    }
+
+    fn defers_meta(&self, manifests: &[ManifestRef]) -> bool {
+        self.shares && self.base.is_some() && !manifests.is_empty()
     }
 
     /// Uploads the new files of `record` and fills in their locations. Avoids `PackBody`, which needs real files.
@@ -181,9 +223,20 @@ impl Job {
     }
 
     pub(crate) async fn commit(&self, repository: &Repository, info: &SnapshotInfo) -> Result<()> {
+        repository.confirm(self.publish(repository, info).await?).await
+    }
+
+    pub(crate) async fn publish(&self, repository: &Repository, info: &SnapshotInfo) -> Result<Published> {
         let origin = Origin { incremental: self.base.is_some(), ..Origin::default() };
-        let committed = repository.commit(info.clone(), origin, self.base.as_slice()).await;
-        if committed.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+        let (meta, contents, bases) = (self.meta(), self.contents.borrow().clone(), self.base.as_slice());
+        let mut sharing = Sharing::new(&meta, &contents, if self.same_lineage { bases } else { &[] });
+        // The manifests are tiny, so only lower limits put them into packs.
+        (sharing.plain_bytes, sharing.inline_bytes) = (0, if self.number.is_multiple_of(3) { 0 } else { 120 });
+        let mut draft = Draft::new(info.clone(), origin, bases);
+        draft.unwritten_meta = self.defers_meta(&info.manifests).then_some(&meta);
+        (draft.sharing, draft.fresh_bases) = self.shares.then_some((sharing, &*contents)).unzip();
+        let committed = repository.publish(draft).await;
+        if committed.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) && !info.manifests.is_empty() {
             // Like the real leader, rewrite `__meta_` in case it is missing, so that a retry can commit.
             repository.write_meta(&self.id, &self.meta()).await?;
         }
@@ -206,6 +259,7 @@ impl Job {
                 restored.push((record.tablet_id, rows));
             }
         }
+        restored.sort();
         let expected: Vec<(u64, Vec<u64>)> =
             self.tablets.iter().map(|tablet| (tablet.id, tablet.rows.clone())).collect();
         if restored != expected {

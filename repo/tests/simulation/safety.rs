@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 /// Every `Event` must occur if at least this many seeds run. A replay may run fewer.
 const SEEDS_FOR_COVERAGE: u64 = 100;
-const EVENTS: [Event; 14] = [
+const EVENTS: [Event; 16] = [
+    Event::Carried,
+    Event::SharedLayer,
     Event::ReusedByHash,
     Event::ReusedByRange,
     Event::ReusedAcrossClusters,

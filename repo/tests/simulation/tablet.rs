@@ -57,7 +57,7 @@ impl Tablet {
             start_version = end_version + 1;
         }
         let (version, rows) = (start_version - 1, self.rows.len() as u64);
-        TabletRecord { tablet_id: self.id, version, rows, rowsets, ..TabletRecord::default() }
+        TabletRecord { tablet_id: self.id, partition_id: self.id, version, rows, rowsets, ..TabletRecord::default() }
     }
 }
 

@@ -4,7 +4,7 @@ use crate::job::{Job, LEASE_MS};
 use crate::store::{Client, DAY_MS, complete};
 use crate::tablet::Tablet;
 use coffer_repo::{Lease, Remover, Repository, SnapshotId, SnapshotInfo, SnapshotStatus};
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -31,6 +31,8 @@ pub(crate) enum Operation {
 /// An event that the seeds must cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
+    Carried,
+    SharedLayer,
     ReusedByHash,
     ReusedByRange,
     ReusedAcrossClusters,
@@ -64,6 +66,8 @@ pub(crate) enum Violation {
 #[derive(Default)]
 struct Progress {
     uploaded: OnceCell<SnapshotInfo>,
+    /// The info that the commit stored.
+    stored: RefCell<Option<SnapshotInfo>>,
     finished: Cell<bool>,
     cancelled: Cell<bool>,
     held: Cell<bool>,
@@ -202,7 +206,8 @@ impl World {
             1 | 2 => newest(false).or(newest(true)),
             _ => newest(true).or(newest(false)),
         };
-        let job = Job::new(number, cluster, tablets[cluster].clone(), base.map(|base| &backups[base].job));
+        let mut job = Job::new(number, cluster, tablets[cluster].clone(), base.map(|base| &backups[base].job));
+        job.shares = !self.one_in(3);
         backups.push(Rc::new(Backup { job, progress: Progress::default() }));
         number
     }
@@ -260,6 +265,7 @@ impl World {
                 upload.reused_by_hash > 0,
             );
             self.count(Event::ReusedByRange, upload.reused_by_range > 0);
+            self.count(Event::Carried, upload.carried > 0);
             progress.uploaded.set(upload.info).unwrap();
         }
         for attempt in 1..=COMMIT_ATTEMPTS {
@@ -267,7 +273,7 @@ impl World {
             if client.now_ms() > leased_ms && self.one_in(2) && job.put_lease(repository).await.is_ok() {
                 leased_ms = client.now_ms();
             }
-            let committed = job.commit(repository, progress.uploaded.get().unwrap()).await;
+            let committed = self.commit(repository, backup).await;
             self.count(Event::LeaseExpired, client.now_ms() >= leased_ms + LEASE_MS);
             let Err(error) = committed else { break };
             self.count(Event::CommitRefused, !error.kind().is_transient());
@@ -275,10 +281,19 @@ impl World {
                 return Err(error);
             }
         }
-        // Ignore a failure: the lease then expires by itself.
-        let _ = repository.release_lease(&job.lease_name()).await;
         progress.finished.set(true);
         Ok(())
+    }
+
+    async fn commit(&self, repository: &Repository, Backup { job, progress }: &Backup) -> Result<()> {
+        let published = job.publish(repository, progress.uploaded.get().unwrap()).await?;
+        let (info, lease) = (published.info(), job.lease_name());
+        progress.stored.replace(Some(info.clone()));
+        if let Ok(part) = complete(self.observer.repository.manifest(&job.id, &info.manifests[0].name)) {
+            self.count(Event::SharedLayer, part.metadata_packs().any(|pack| pack.prefix() != job.prefix));
+        }
+        // Ignore a failed release: the lease then expires by itself.
+        futures::join!(repository.confirm(published), repository.release_lease(&lease)).0
     }
 
     async fn cancel(&self, repository: &Repository, backup: &Backup) -> Result<()> {
@@ -299,11 +314,12 @@ impl World {
         let lease = Lease { holder: name.clone(), duration_ms: LEASE_MS, writes: None, reads: vec![job.id.clone()] };
         repository.put_lease(&name, &lease).await?;
         let expiry_ms = self.observer.now_ms() + LEASE_MS;
+        let is_deleted = |error: &Error| error.kind() == ErrorKind::NotFound || error.message().contains("are missing");
         if let Ok(info) = repository.read_info(&job.id).await {
             match job.download(repository, &info).await {
                 Ok(()) => self.count(Event::Restored, true),
                 Err(error) if error.kind().is_transient() => {}
-                Err(error) if error.kind() == ErrorKind::NotFound && self.observer.now_ms() >= expiry_ms => {}
+                Err(error) if is_deleted(&error) && self.observer.now_ms() >= expiry_ms => {}
                 Err(error) => self.report(Violation::RestoreFailed, format!("{}: {error}", job.id)),
             }
         }
@@ -346,7 +362,7 @@ impl World {
     fn check(&self, backup: &Backup) {
         let held = backup.progress.held.get();
         let repository = &self.observer.repository;
-        let restore = || match backup.progress.uploaded.get() {
+        let restore = || match &*backup.progress.stored.borrow() {
             // A drop on full storage that races with a hold may fail to put `__info_` back. It must delete nothing else.
             Some(info) if self.fills_up.get() && backup.is_dropped() => complete(backup.job.download(repository, info)),
             _ => complete(backup.job.verify(repository)),

@@ -4,5 +4,6 @@
 
 mod damage;
 mod fixture;
+mod layers;
 mod results;
 mod strays;

@@ -24,6 +24,7 @@ mod round_trip;
 mod s3;
 mod schedules;
 mod shared_location;
+mod shared_metadata;
 mod snapshot_choice;
 mod strays;
 mod total_loss;

@@ -3,20 +3,29 @@
 //! The backup history names the candidates, so the cost does not depend on the number of snapshots. Only if none of them
 //! exists is the repository searched for a snapshot of the same database.
 
+use crate::job::carried::Carried;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::job::{BackupJob, RestoreJob, RestoreState};
 use coffer_fe_meta::catalog::table::{Partition, Table};
+use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{PartitionId, TabletId};
 use coffer_proto::v1;
 use coffer_repo::{
-    BaseIndex, Content, PackId, PartitionSummary, Repository, SnapshotId, SnapshotInfo, SnapshotSummary,
+    BaseContents, Content, PackId, PartitionSummary, Repository, SnapshotId, SnapshotInfo, SnapshotSummary,
 };
 use coffer_stdx::Result;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::{Duration, Instant};
 
 /// Maximum ids in a task's list of unusable or sparse packs. If more packs than this are unusable, nothing is reused.
 const MAX_LISTED_PACKS: usize = 50_000;
+/// Fewer unchanged tablets are linked at once, which is faster than waiting to see whether they can be carried over.
+const MIN_CARRIED_TABLETS: usize = 256;
+/// Maximum bytes of base records per task. The backend reads the others from the repository.
+const TASK_RECORD_BYTES: usize = 2 << 20;
+/// For this long, the listing of the bases' packs also serves the commit's preliminary check.
+const FRESH_FOR: Duration = Duration::from_secs(2);
 
 /// The possible bases of an incremental backup that the replicated state records, newest first.
 #[derive(Debug)]
@@ -24,6 +33,8 @@ pub(crate) struct Candidates {
     history: Vec<PastBackup>,
     /// Snapshots that were restored into the database since its last backup.
     restored: Vec<SnapshotId>,
+    /// The partitions to carry over if their bases allow it.
+    pub(crate) unchanged: HashSet<u64>,
 }
 
 /// A snapshot, and the partitions of the job that build on it.
@@ -38,8 +49,10 @@ pub(crate) struct Base {
 #[derive(Debug, Default)]
 pub(crate) struct Bases {
     chosen: Vec<Base>,
-    index: BaseIndex,
-    /// For each tablet: the position of its base manifest part in `index`, and its tablet id in that part.
+    pub(super) contents: BaseContents,
+    read_at: Option<Instant>,
+    pub(crate) carried: Carried,
+    /// For each tablet: the position of its base manifest part in `contents`, and its tablet id in that part.
     sources: HashMap<TabletId, (usize, u64)>,
     round: Option<u64>,
 }
@@ -121,7 +134,23 @@ impl Candidates {
         let restores = state.restores.values().rev().filter(is_new);
         let restored =
             restores.filter_map(|restore| SnapshotId::new(&restore.label, &restore.timestamp).ok()).collect();
-        Candidates { history, restored }
+        let is_unchanged = |partition: &&Partition| {
+            let has_version = |past: &PastBackup| past.versions.get(&partition.id) == Some(&partition.visible_version);
+            history.iter().any(|past| past.same_lineage && has_version(past))
+        };
+        let mut unchanged: Vec<_> = job.loaded_partitions().map(|found| found.1).filter(is_unchanged).collect();
+        let tablets: usize = unchanged.iter().map(|partition| partition.tablets.len()).sum();
+        if tablets < MIN_CARRIED_TABLETS || state.rules < feature_version::SHARED_METADATA {
+            unchanged.clear();
+        }
+        Candidates { history, restored, unchanged: unchanged.iter().map(|partition| partition.id.0).collect() }
+    }
+
+    /// The bases that [`Candidates::choose`] picks unless a snapshot was dropped or restored.
+    pub(crate) fn likely(&self, job: &BackupJob) -> Result<Vec<SnapshotId>> {
+        let partitions: HashSet<PartitionId> = job.loaded_partitions().map(|(_, partition)| partition.id).collect();
+        let newest = self.history.iter().filter(|past| past.versions.keys().any(|id| partitions.contains(id)));
+        newest.map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect()
     }
 
     /// Picks each partition's base: its newest backup that still exists, or else a snapshot with matching names.
@@ -160,7 +189,8 @@ impl Candidates {
     /// Reads the manifests of the `chosen` bases.
     pub(crate) async fn index(&self, repository: &Repository, job: &BackupJob, chosen: Vec<Base>) -> Result<Bases> {
         let infos: Vec<SnapshotInfo> = chosen.iter().map(|base| base.info.clone()).collect();
-        let index = repository.index_bases(&infos).await?;
+        let (read_at, contents) = (Some(Instant::now()), repository.read_bases(&infos, &self.unchanged).await?);
+        let index = contents.index();
         if index.unusable.len() > MAX_LISTED_PACKS {
             return Ok(Bases::default());
         }
@@ -181,7 +211,9 @@ impl Candidates {
             stored.any(|stored| stored.version == partition.visible_version)
         });
         let round = self.history.first().filter(|_| !unchanged).map(|past| past.round);
-        Ok(Bases { chosen, index, sources, round })
+        let mut bases = Bases { chosen, contents, read_at, carried: Carried::default(), sources, round };
+        job.loaded_partitions().for_each(|(_, partition)| bases.carry_if_possible(partition));
+        Ok(bases)
     }
 }
 
@@ -198,6 +230,27 @@ impl Bases {
         self.chosen.iter().map(|base| base.id.clone()).collect()
     }
 
+    /// The bases in which equal tablet ids and versions mean equal rows.
+    pub(super) fn ancestors(&self) -> Vec<SnapshotId> {
+        self.chosen.iter().filter(|base| base.same_lineage).map(|base| base.id.clone()).collect()
+    }
+
+    pub(super) fn is_fresh(&self) -> bool {
+        self.read_at.is_some_and(|at| at.elapsed() < FRESH_FOR)
+    }
+
+    fn carry_if_possible(&mut self, partition: &Partition) {
+        let (id, tablets) = (partition.id, &partition.tablets);
+        if let Some(base) = self.chosen.iter().find(|base| base.is_earlier_state(id))
+            && base.counterparts[&id].version == partition.visible_version
+            && let Some(found) = self.contents.reusable_partition(&base.id, id.0, tablets.len() as u64)
+            && tablets.iter().all(|tablet| self.sources.contains_key(&tablet.id))
+        {
+            self.carried.partitions.insert(id.0);
+            self.carried.totals += found;
+        }
+    }
+
     pub(crate) fn of_partition(&self, partition: PartitionId) -> Option<&SnapshotId> {
         self.chosen.iter().find(|base| base.counterparts.contains_key(&partition)).map(|base| &base.id)
     }
@@ -205,13 +258,17 @@ impl Bases {
     /// The base manifest parts and pack lists from which a backend decides which blobs of `tablets` to reuse.
     pub(crate) fn reuse(&self, tablets: &[(TabletId, u64)]) -> v1::Reuse {
         let mut by_part: BTreeMap<usize, Vec<v1::BaseTablet>> = BTreeMap::new();
+        let mut room = TASK_RECORD_BYTES;
         for (tablet, _) in tablets {
             if let Some(&(part, base_tablet_id)) = self.sources.get(tablet) {
-                by_part.entry(part).or_default().push(v1::BaseTablet { tablet_id: tablet.0, base_tablet_id });
+                let record = self.contents.record(part, base_tablet_id).filter(|record| record.len() <= room);
+                let record = record.cloned().unwrap_or_default();
+                room -= record.len();
+                by_part.entry(part).or_default().push(v1::BaseTablet { tablet_id: tablet.0, base_tablet_id, record });
             }
         }
         let part = |(at, tablets): (usize, Vec<v1::BaseTablet>)| {
-            let part = &self.index.parts[at];
+            let part = &self.contents.index().parts[at];
             v1::BasePart {
                 label: part.snapshot.label().to_owned(),
                 timestamp: part.snapshot.timestamp().to_owned(),
@@ -225,8 +282,8 @@ impl Bases {
         };
         v1::Reuse {
             parts: by_part.into_iter().map(part).collect(),
-            unusable_packs: ids(&self.index.unusable),
-            sparse_packs: ids(&self.index.sparse),
+            unusable_packs: ids(&self.contents.index().unusable),
+            sparse_packs: ids(&self.contents.index().sparse),
             round: self.round,
         }
     }

@@ -9,11 +9,14 @@
 //! moves to a new part on the other one, whose snapshot is unaffected by later loads and compactions. If no replica is
 //! left, the job fails with an error that names the tablet.
 //!
+//! Partitions that are carried over from a base unchanged are neither linked nor uploaded.
+//!
 //! A leader crash loses only in-memory state. The next leader repeats the snapshot tasks, which find the existing
 //! links, and resumes the parts that are not recorded as done.
 
 pub(crate) mod bases;
 pub mod boundaries;
+pub(crate) mod commit;
 pub mod estimate;
 mod replicas;
 pub mod snapshot;
@@ -68,9 +71,7 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = match &job.state {
         BackupState::Pending => advance(job, facts, BackupState::Snapshoting, None),
         BackupState::Snapshoting => make_snapshots(job, memory, facts),
-        BackupState::UploadSnapshot { holders } => {
-            advance(job, facts, BackupState::Uploading { parts: parts_of(holders, &memory.links) }, None)
-        }
+        BackupState::UploadSnapshot { holders } => advance(job, facts, after_snapshots(job, holders, memory), None),
         BackupState::Uploading { parts } => upload(job, parts, memory, facts),
         BackupState::SaveMeta { manifests } => match &memory.meta {
             Some(meta) => {
@@ -120,6 +121,24 @@ fn tablets(job: &BackupJob) -> impl Iterator<Item = (&Tablet, u64)> {
         .flat_map(|(_, partition)| partition.tablets.iter().map(|tablet| (tablet, partition.visible_version)))
 }
 
+/// Like [`tablets`], without those that are carried over.
+fn tablets_to_upload<'a>(job: &'a BackupJob, memory: &'a Memory) -> impl Iterator<Item = (&'a Tablet, u64)> {
+    job.loaded_partitions()
+        .filter(|(_, partition)| !memory.carried.partitions.contains(&partition.id.0))
+        .flat_map(|(_, partition)| partition.tablets.iter().map(|tablet| (tablet, partition.visible_version)))
+}
+
+fn after_snapshots(job: &BackupJob, holders: &[(BackendId, Vec<TabletId>)], memory: &Memory) -> BackupState {
+    let held: usize = holders.iter().map(|(_, tablets)| tablets.len()).sum();
+    if held + memory.carried.totals.tablets as usize != tablets(job).count() {
+        // Only the previous leader knew what it would carry over.
+        return BackupState::Snapshoting;
+    }
+    let mut parts = parts_of(holders, &memory.links);
+    parts.extend(memory.carried.as_part());
+    BackupState::Uploading { parts }
+}
+
 /// Starts at most one snapshot task per backend.
 fn start_snapshots(
     wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
@@ -139,8 +158,8 @@ fn start_snapshots(
 fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let able = ReplicaSelector::new(memory, facts);
     let mut wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
-    let (mut running, mut wake) = (false, None);
-    for (tablet, version) in tablets(job) {
+    let (mut running, mut wake) = (memory.carried.is_tentative, None);
+    for (tablet, version) in tablets_to_upload(job, memory) {
         let links = memory.links.of(tablet.id);
         let mut missing = LINKS.saturating_sub(links.len());
         let (mut asked, mut soon) = (missing == 0, None::<u64>);
@@ -179,7 +198,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
     }
     if wanted.is_empty() && !running && wake.is_none() {
         let to = BackupState::UploadSnapshot { holders: assign_uploads(job, memory, facts) };
-        return advance(job, facts, to, Some(memory.counts));
+        return advance(job, facts, to, Some(memory.carried.added_to(memory.counts)));
     }
     let mut actions: Vec<Action> = wake.map(Action::WakeAt).into_iter().collect();
     start_snapshots(wanted, memory, facts, &mut actions);
@@ -189,7 +208,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
 /// Assigns each tablet's upload to a backend with its snapshot, preferring live ones with the fewest assigned bytes.
 fn assign_uploads(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(BackendId, Vec<TabletId>)> {
     let mut holders: BTreeMap<BackendId, (u64, Vec<TabletId>)> = BTreeMap::new();
-    for (tablet, _) in tablets(job) {
+    for (tablet, _) in tablets_to_upload(job, memory) {
         let busy = |backend: &BackendId| holders.get(backend).map_or(0, |(bytes, _)| *bytes);
         let links = memory.links.of(tablet.id).iter();
         let Some(best) = links.min_by_key(|backend| (!facts.up(**backend), busy(backend))) else { continue };

@@ -1,6 +1,7 @@
 //! Builds a backup's repository metadata: its catalog objects and its summary. Pure. The same job record always yields
 //! the same bytes, so writes are idempotent.
 
+use crate::job::carried::is_uploaded;
 use coffer_fe_meta::catalog::database::portable;
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::{Partition, Table};
@@ -108,6 +109,7 @@ pub fn info(job: &BackupJob, manifests: &[ManifestPart], meta: MetaRef, cluster_
         meta,
         manifests: manifests
             .iter()
+            .filter(|part| is_uploaded(part))
             .map(|part| ManifestRef { name: part.name.clone(), bytes: part.bytes, tablets: part.tablets })
             .collect(),
         totals: Totals {

@@ -512,3 +512,22 @@ fn a_backend_has_four_uploads_at_a_time() {
     world.memory.stopped(first[0].key);
     assert_eq!(planned_uploads(&world).len(), 1);
 }
+
+#[test]
+fn a_carried_partition_needs_no_backend_unless_a_new_leader_decides_otherwise() {
+    for fails_over_in in [None, Some("UPLOAD_SNAPSHOT"), Some("UPLOADING")] {
+        let mut world = World::backup();
+        let partitions = world.state.backups[&world.job].loaded_partitions().map(|found| found.1.id.0).collect();
+        (world.memory.carried.partitions, world.memory.carried.is_tentative) = (partitions, true);
+        world.run_until(|world| world.name() == "SNAPSHOTING");
+        assert!(world.plan().iter().all(|action| matches!(action, Action::WakeAt(_))));
+        world.memory.carried.is_tentative = false;
+        world.memory.carried.totals = coffer_repo::Totals { bytes: 70, files: 7, rows: 9, tablets: 2 };
+        world.run_until(|world| Some(world.name()) == fails_over_in);
+        world.memory = Memory::default();
+        world.run();
+        let (job, is_carried) = (&world.state.backups[&world.job], fails_over_in != Some("UPLOAD_SNAPSHOT"));
+        assert_eq!((world.name(), world.begun.iter().all(|task| task.tablets.is_empty())), ("FINISHED", is_carried));
+        assert_eq!((job.reused_bytes(), job.rows), if is_carried { (70, 9) } else { (0, 2) });
+    }
+}

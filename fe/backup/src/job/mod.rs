@@ -1,6 +1,7 @@
 //! The model that all job planners share: their inputs, their actions and the leader's state of a running job.
 
 pub mod action;
+pub(crate) mod carried;
 pub mod cluster_status;
 pub(crate) mod common;
 pub(crate) mod lease;

@@ -5,6 +5,7 @@
 //! Errors are classified only in [`retry_policy`](crate::job::retry_policy).
 
 use crate::job::action::{Event, Fact, Key, Task};
+use crate::job::carried::Carried;
 use crate::job::links::{LINKS, Links};
 use crate::job::placement::PlacementCache;
 use crate::job::retry_policy::{Verdict, is_transient, verdict};
@@ -73,6 +74,7 @@ pub struct Memory {
     /// The progress of a verification job; unused by other kinds.
     pub verifying: Verifying,
     pub(crate) timeouts: Timeouts,
+    pub(crate) carried: Carried,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

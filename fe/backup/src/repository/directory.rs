@@ -84,6 +84,7 @@ impl Directory {
         let (mut tablets, mut packs) = (Tablets::new(), BTreeSet::new());
         for part in &info.manifests {
             let mut reader = repository.manifest(id, &part.name).await?;
+            packs.extend(reader.metadata_packs().map(|pack| below(&repository.layout().pack(&pack))));
             while let Some(record) = reader.next().await? {
                 let path =
                     |file: &FileRecord| -> Result<String> { Ok(below(&repository.layout().pack(&file.pack_id()?))) };

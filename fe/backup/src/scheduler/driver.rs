@@ -191,6 +191,11 @@ impl Driver {
         self.check().await;
         let _renewal = AbortOnDropHandle::new(tokio::spawn(self.runner.clone().keep_lease(self.job)));
         let _watchdog = AbortOnDropHandle::new(tokio::spawn(watchdog::run(self.runner.clone(), self.job)));
+        self.memory.carried = self.runner.tentatively_carried(self.job);
+        let mut carrying = JoinSet::new();
+        if self.memory.carried.is_tentative {
+            carrying.spawn(self.runner.clone().carried(self.job));
+        }
         let mut applied = self.runner.context.meta.applied();
         let mut changes = self.runner.context.backends.changes();
         loop {
@@ -217,6 +222,7 @@ impl Driver {
                         self.ended(ended);
                     }
                 }
+                Some(carried) = carrying.join_next() => self.memory.carried = carried.unwrap_or_default(),
                 () = changed(&mut applied, moved_on) => (),
                 _ = changes.changed() => (),
                 () = tokio::time::sleep(sleep) => (),

@@ -28,7 +28,7 @@ use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
-use commit::with_timeout;
+use commit::{with_longer_timeout, with_timeout};
 use futures::future::join_all;
 use leasing::Leasing;
 #[cfg(test)]
@@ -107,7 +107,9 @@ impl Runner {
             (Key::Meta, _) => with_timeout(self.write_meta(job)).await.map(Fact::Meta),
             // With S3 Object Lock the commit makes two requests per pack, so only the job's timeout bounds it.
             (Key::Info, _) if self.uses_object_lock(job) => self.write_info(job).await.map(|()| Fact::Done),
-            (Key::Info, _) => with_timeout(self.write_info(job)).await.map(|_| Fact::Done),
+            (Key::Info, _) => {
+                with_longer_timeout(self.time_for_manifests(job), self.write_info(job)).await.map(|()| Fact::Done)
+            }
             (Key::Leftovers, _) => with_timeout(self.remove_leftovers(job)).await.map(|()| Fact::Done),
             (Key::Inventory(from), _) => self.inventory(job, from).await,
             (Key::Check(batch), Some(backend)) => self.check(job, backend, batch).await,

@@ -165,7 +165,8 @@ impl Repository {
     async fn orphan(&self, snapshot: SnapshotId, object: SnapshotObject, stat: Stat) -> Result<Option<Orphan>> {
         let Ok(Some(found)) = unless_transient(self.survey_object(&snapshot, object).await)? else { return Ok(None) };
         let evidence = if found.damaged { Default::default() } else { found.evidence };
-        let shared = evidence.packs.iter().map(PackId::prefix).filter(|job| !evidence.jobs.contains(job)).collect();
+        let used = evidence.packs.iter().map(PackId::prefix).chain(evidence.shared);
+        let shared = used.filter(|job| !evidence.jobs.contains(job)).collect();
         Ok(Some(Orphan { snapshot, object: found.object, stat, jobs: evidence.jobs, shared, names: evidence.names }))
     }
 }

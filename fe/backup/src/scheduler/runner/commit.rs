@@ -2,13 +2,13 @@
 
 use super::Runner;
 use crate::backup::bases::Bases;
+use crate::backup::commit::Commit;
 use crate::backup::snapshot;
 use crate::job::action::Key;
 use crate::job::lease;
-use coffer_fe_meta::catalog::job::BackupState;
 use coffer_proto::ids::JobId;
 use coffer_repo::{PackPrefix, SnapshotId};
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use std::time::Duration;
 
 /// Timeout for one attempt to write or remove a snapshot's metadata.
@@ -19,33 +19,25 @@ const LATE_WRITE_GRACE: Duration = Duration::from_millis(1_500);
 impl Runner {
     pub(super) async fn write_meta(&self, job: JobId) -> Result<String> {
         let job = self.backup(job)?;
-        let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let repository = self.open(job.id, Key::Meta, job.repository).await?;
-        Ok(repository.write_meta(&id, &snapshot::meta(&job)).await?.name)
+        let commit = self.context.meta.view(|state| Commit::new(state, &job))?;
+        commit.save_meta(&self.open(job.id, Key::Meta, job.repository).await?).await
     }
 
     pub(super) async fn write_info(&self, job: JobId) -> Result<()> {
         let job = self.backup(job)?;
-        let BackupState::UploadInfo { manifests, meta } = &job.state else {
-            return Err(Error::cancelled(format!("job {} is {}", job.id, job.state.name())));
-        };
-        let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let repository = self.open(job.id, Key::Info, job.repository).await?;
-        let content = snapshot::meta(&job);
-        let meta = match snapshot::meta_ref(&content, meta) {
-            Some(known) => known,
-            // The checksum differs, so another Coffer version wrote `__meta`. Write a new one for `__info` to use.
-            None => repository.write_meta(&id, &content).await?,
-        };
-        let cluster = self.context.meta.view(|state| state.cluster_id.clone());
-        let info = snapshot::info(&job, manifests, meta, cluster);
-        let bases = self.bases(job.id).await?.map(Bases::ids).unwrap_or_default();
-        let written = repository.commit(info, snapshot::origin(&job), &bases).await;
-        if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
-            // Rewrite `__meta` in case it is missing, so that the retry can commit.
-            repository.write_meta(&id, &content).await?;
+        let commit = self.context.meta.view(|state| Commit::new(state, &job))?;
+        let (repository, none) = (self.open(job.id, Key::Info, job.repository).await?, Bases::default());
+        let published = commit.publish(&repository, self.bases(job.id).await?.unwrap_or(&none)).await?;
+        // The info now protects the snapshot's objects. Locking takes long, and the lease keeps drops away until it ends.
+        if self.uses_object_lock(job.id) {
+            return repository.confirm(published).await;
         }
-        written
+        futures::join!(repository.confirm(published), self.release_lease(job.id)).0
+    }
+
+    /// The extra time that a commit gets for rewriting the manifests: a millisecond per file, or about 300 kB/s.
+    pub(super) fn time_for_manifests(&self, job: JobId) -> Duration {
+        Duration::from_millis(self.context.meta.view(|state| state.backups.get(&job).map_or(0, |job| job.files)))
     }
 
     pub(super) async fn remove_leftovers(&self, job: JobId) -> Result<()> {
@@ -75,6 +67,11 @@ impl Runner {
 }
 
 pub(super) async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timeout(format!("the repository took longer than {} s", REPOSITORY_TIMEOUT.as_secs()));
-    tokio::time::timeout(REPOSITORY_TIMEOUT, work).await.map_err(late)?
+    with_longer_timeout(Duration::ZERO, work).await
+}
+
+pub(super) async fn with_longer_timeout<T>(extra: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let limit = REPOSITORY_TIMEOUT + extra;
+    let late = |_| Error::timeout(format!("the repository took longer than {} s", limit.as_secs()));
+    tokio::time::timeout(limit, work).await.map_err(late)?
 }

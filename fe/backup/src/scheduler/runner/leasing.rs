@@ -6,10 +6,13 @@
 use super::commit::with_timeout;
 use super::{Runner, SharedByTasks, gone};
 use crate::backup::bases::{Bases, Candidates};
+use crate::job::carried::Carried;
 use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
+use coffer_fe_meta::catalog::job::BackupState;
 use coffer_proto::ids::{JobId, RepositoryId};
-use coffer_repo::SnapshotId;
+use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::Result;
+use futures::FutureExt;
 use futures::future::try_join_all;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OnceCell};
@@ -18,6 +21,8 @@ use tokio::sync::{Mutex, OnceCell};
 const RENEWALS: u32 = 6;
 /// Maximum delay before a failed renewal or release is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How long unchanged partitions stay without hard links while the bases are read.
+const CARRY_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 pub(crate) struct Leasing {
@@ -63,24 +68,59 @@ impl Runner {
         self.shared.leasing.bases.get_or_try_init(|| with_timeout(self.lease_bases(id))).await.map(Some)
     }
 
+    /// What an incremental backup that has yet to plan its uploads expects to carry over.
+    pub(crate) fn tentatively_carried(&self, id: JobId) -> Carried {
+        let partitions = self.context.meta.view(|state| {
+            let job = state.backups.get(&id).filter(|job| job.incremental)?;
+            matches!(job.state, BackupState::Pending | BackupState::Snapshoting | BackupState::UploadSnapshot { .. })
+                .then(|| Candidates::of(state, job).unchanged)
+        });
+        let partitions = partitions.unwrap_or_default();
+        Carried { is_tentative: !partitions.is_empty(), partitions, ..Carried::default() }
+    }
+
+    /// What the bases allow to carry over. Nothing if they cannot be read soon: the job must not stay without links.
+    pub(crate) async fn carried(self, id: JobId) -> Carried {
+        match tokio::time::timeout(CARRY_TIMEOUT, self.bases(id)).await {
+            Ok(Ok(Some(bases))) => bases.carried.clone(),
+            _ => Carried::default(),
+        }
+    }
+
+    /// Leases the likely bases while it chooses and reads the real ones. A step that guessed wrong is repeated.
     async fn lease_bases(&self, id: JobId) -> Result<Bases> {
         let job = self.backup(id)?;
+        if let Some(opened) = self.context.handover.take(&job.pack_prefix) {
+            self.shared.first_handle.get_or_init(|| opened);
+        }
         let repository = self.open_for_lease(id, job.repository).await?;
         let candidates = self.context.meta.view(|state| Candidates::of(state, &job));
-        let chosen = candidates.choose(&repository, &job).await?;
-        let ids = chosen.iter().map(|base| base.id.clone()).collect();
-        self.write_lease(id, Some(ids)).await?;
+        let choosing = candidates.choose(&repository, &job).boxed().shared();
         let claims = async {
-            let claimed = try_join_all(chosen.iter().map(|base| repository.claim_base(&base.id))).await?;
+            let likely = candidates.likely(&job)?;
+            let mut claimed = self.claim(id, &repository, &likely).await?;
+            let mut chosen = choosing.clone().await?;
+            let ids: Vec<SnapshotId> = chosen.iter().map(|base| base.id.clone()).collect();
+            if ids != likely {
+                claimed = self.claim(id, &repository, &ids).await?;
+            }
             self.context.lease_attempts.record(id);
-            Ok(claimed)
+            chosen.retain(|base| claimed.contains(&base.id));
+            Ok((chosen.len() < ids.len()).then_some(chosen))
         };
-        // Build the index concurrently, assuming that every `claim_base` succeeds; it is rebuilt below if one does not.
-        let (claimed, index) = futures::join!(claims, candidates.index(&repository, &job, chosen.clone()));
-        let claimed: Result<Vec<bool>> = claimed;
-        let usable: Vec<_> =
-            chosen.iter().zip(claimed?).filter(|(_, is_claimed)| *is_claimed).map(|(base, _)| base.clone()).collect();
-        if usable.len() == chosen.len() { index } else { candidates.index(&repository, &job, usable).await }
+        let index = async { candidates.index(&repository, &job, choosing.clone().await?).await };
+        let (fewer, index): (Result<_>, _) = futures::join!(claims, index);
+        match fewer? {
+            Some(usable) => candidates.index(&repository, &job, usable).await,
+            None => index,
+        }
+    }
+
+    /// Writes the lease for these bases, and returns those that are not being dropped.
+    async fn claim(&self, id: JobId, repository: &Repository, bases: &[SnapshotId]) -> Result<Vec<SnapshotId>> {
+        self.write_lease(id, Some(bases.to_vec())).await?;
+        let claimed = try_join_all(bases.iter().map(|base| repository.claim_base(base))).await?;
+        Ok(bases.iter().zip(claimed).filter(|(_, is_claimed)| *is_claimed).map(|(base, _)| base.clone()).collect())
     }
 
     /// The repository and the name of the lease. `None` if the job takes none, or the repository is READ ONLY or gone.

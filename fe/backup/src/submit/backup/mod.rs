@@ -9,7 +9,7 @@ use crate::backup::estimate::{self, PartitionEstimate};
 use crate::context::Context;
 use crate::repository::check_writable;
 use crate::repository::overlap::is_same;
-use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_cluster::repositories::{Purpose, within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::command::{Command, NewBackup, Outcome};
@@ -75,6 +75,7 @@ pub async fn submit(context: &Context, request: &BackupRequest) -> Result<Vec<St
 /// Runs the checks of a backup and returns what it would upload and reuse, by partition.
 pub async fn estimate(context: &Context, request: &BackupRequest) -> Result<Vec<PartitionEstimate>> {
     let new = prepare(context, request).await?;
+    context.handover.take(&new.pack_prefix);
     let mut state = context.meta.view(State::clone);
     simulate(&mut state, &Command::CreateBackup(new))?;
     let job = state.backups.values().next_back().ok_or_else(|| Error::bug("the planned backup has no record"))?;
@@ -110,8 +111,8 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
         context.config.check_job_tablets(objects::tablet_count(&finished, &chosen))?;
         Ok((repository, database.id, (chosen, warnings)))
     })?;
-    let taken = within("the repository", async { context.open(&repository).await?.label_exists(label).await });
-    if taken.await? {
+    let (open, is_taken) = within("the repository", open_and_find_label(context, &repository, label)).await?;
+    if is_taken {
         return Err(Error::already_exists(format!(
             "Snapshot with name '{label}' already exist in repository {}",
             repository.name
@@ -122,6 +123,10 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
     }
     let now_ms = now_ms();
     let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));
+    let pack_prefix = PackPrefix::random().to_string();
+    if options.incremental {
+        context.handover.put(pack_prefix.clone(), open);
+    }
     Ok(NewBackup {
         db,
         label: label.clone(),
@@ -129,12 +134,34 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
         objects,
         timestamp,
         timeout_s: options.timeout_s,
-        pack_prefix: PackPrefix::random().to_string(),
+        pack_prefix,
         now_ms,
         metadata_only: options.metadata_only,
         incremental: options.incremental,
         warnings,
     })
+}
+
+/// Opens a repository and checks whether a snapshot has the label, in one round trip where the storage allows it.
+async fn open_and_find_label(
+    context: &Context,
+    repository: &Repository,
+    label: &str,
+) -> Result<(coffer_repo::Repository, bool)> {
+    let early = async {
+        let (store, credential) = context.repositories().connect(repository, Purpose::Statement).await?;
+        match coffer_repo::Repository::unchecked(store, &repository.remote_name, &credential)? {
+            Some(unchecked) => unchecked.label_exists(label).await.map(Some),
+            None => Ok(None),
+        }
+    };
+    // The error from opening says more, so it goes first.
+    let (open, early) = futures::try_join!(context.open(repository), async { Ok(early.await) })?;
+    let is_taken = match early? {
+        Some(is_taken) => is_taken,
+        None => open.label_exists(label).await?,
+    };
+    Ok((open, is_taken))
 }
 
 /// The running backup that will write this label to the repository. Two jobs that start at the same time both pass this

@@ -16,8 +16,9 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-/// Sizes are not read if the manifests exceed this total, which is about half a million files.
+/// Sizes are not read if the manifests exceed either total.
 const MAX_MANIFEST_BYTES: u64 = 64 << 20;
+const MAX_FILES: u64 = 600_000;
 const READS: usize = 4;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -66,7 +67,7 @@ pub async fn list(
     if tablets.is_empty() {
         return Ok(Some(Listing::new()));
     }
-    if info.manifests.iter().map(|part| part.bytes).sum::<u64>() > MAX_MANIFEST_BYTES {
+    if info.manifests.iter().map(|part| part.bytes).sum::<u64>() > MAX_MANIFEST_BYTES || info.totals.files > MAX_FILES {
         return Ok(None);
     }
     let late = || Error::timeout(format!("the manifests were not read within {} s", timeout.as_secs()));

@@ -1,0 +1,85 @@
+//! Opens manifest parts, and reads the layers of those that share their content.
+
+use super::Repository;
+use super::objects::unless_transient;
+use crate::format::checksum::Checksum;
+use crate::format::info::{SnapshotInfo, parse_json};
+use crate::format::layered::{CATALOG_PART, Expanded, Layer, LayeredPart};
+use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::manifest_reader::ManifestReader;
+use crate::format::meta::SnapshotMeta;
+use crate::format::pack::BlobEntry;
+use bytes::Bytes;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+use futures::future::try_join_all;
+
+pub(crate) fn is_catalog(name: &str) -> bool {
+    SnapshotObject::parse(name).is_some_and(|object| object.kind == ObjectKind::Manifest(CATALOG_PART))
+}
+
+impl Repository {
+    /// Read a manifest part.
+    pub async fn manifest(&self, snapshot: &SnapshotId, name: &str) -> Result<ManifestReader> {
+        let path = self.layout.snapshot_object(snapshot.label(), name);
+        // The name is checked before it becomes part of a request.
+        checksum_in(name, "a manifest part")?;
+        let body = self.store.get(&path, None).await.context(|| format!("read manifest '{path}'"))?;
+        let mut reader = ManifestReader::new(body, snapshot, name, path.clone())?;
+        if let Some(part) = reader.read_if_layered().await? {
+            reader.continue_with(self.expand(part, &path).boxed().await?);
+        }
+        Ok(reader)
+    }
+
+    /// The meta of a snapshot whose `__meta_` object is a [placeholder](SnapshotMeta::placeholder).
+    pub(crate) async fn read_catalog(&self, info: &SnapshotInfo) -> Result<SnapshotMeta> {
+        let id = info.id()?;
+        let absent = || Error::corrupt(format!("snapshot {id} has no manifest part with its table definitions"));
+        let name = &info.manifests.iter().find(|part| is_catalog(&part.name)).ok_or_else(absent)?.name;
+        let content = self.manifest(&id, name).await?.into_expanded().ok_or_else(absent)?.content?;
+        let meta = parse_json(&content, name, crate::NEWEST_SNAPSHOT_VERSION)?;
+        Ok(SnapshotMeta { pack_prefix: info.pack_prefix.clone(), ..meta })
+    }
+
+    /// Reads the layers. Only a transient error fails; callers need to know a part's job and layers even if it is lost.
+    async fn expand(&self, part: LayeredPart, path: &str) -> Result<Expanded> {
+        let reads: Vec<_> = part.layers.iter().map(|layer| self.read_layer(*layer)).collect();
+        let mut intact = Vec::new();
+        let content = try_join_all(reads).await.and_then(|layers| {
+            intact.extend(layers.iter().take_while(|(_, is_intact)| *is_intact).map(|(bytes, _)| bytes.clone()));
+            part.assemble(&layers.into_iter().map(|(bytes, _)| bytes).collect::<Vec<_>>())
+        });
+        Ok(Expanded { part, intact, content: unless_transient(content.context(|| format!("read manifest '{path}'")))? })
+    }
+
+    /// The layer's bytes, and whether its first copy is intact.
+    async fn read_layer(&self, Layer { pack, blob }: Layer) -> Result<(Bytes, bool)> {
+        let first = match self.read_blob(pack, blob).await {
+            Ok(bytes) => return Ok((bytes, true)),
+            Err(error) => error,
+        };
+        let is_damage = |error: &Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt);
+        match self.read_blob(pack.mirror(), blob).await {
+            Ok(bytes) => {
+                tracing::warn!(%pack, error = %first, "read shared metadata from its mirror");
+                Ok((bytes, false))
+            }
+            Err(_) if !is_damage(&first) => Err(first),
+            Err(second) if !is_damage(&second) => Err(second),
+            Err(_) => Err(Error::corrupt(format!("its metadata pack {pack} and the mirror are missing or damaged"))),
+        }
+    }
+
+    /// Reads a blob that fits in memory, and verifies it.
+    pub(crate) async fn read_blob(&self, pack: PackId, blob: BlobEntry) -> Result<Bytes> {
+        let path = self.layout.pack(&pack);
+        let range = blob.offset..blob.offset.saturating_add(blob.length);
+        let bytes = self.slice(&path, range).await.context(|| format!("read pack '{path}'"))?;
+        if Checksum::of(&bytes) != blob.checksum {
+            return Err(Error::corrupt(format!("the blob at {} of '{path}' does not match its BLAKE3", blob.offset)));
+        }
+        Ok(bytes.into())
+    }
+}

@@ -1,0 +1,271 @@
+//! Turns the manifest parts that backends uploaded into layered parts, which share unchanged metadata with the bases.
+//!
+//! A tablet stays in the part that it had in the base, whichever backend uploaded it, so that the part's delta is
+//! small. New tablets and the remains of shrunken parts fill up a last part.
+
+use crate::format::info::{Content, ManifestRef, SnapshotInfo};
+use crate::format::layered::{CATALOG_PART, Expanded, MAX_OBJECT_BYTES};
+use crate::format::layout::SnapshotId;
+use crate::format::manifest::TabletRecord;
+use crate::format::meta::SnapshotMeta;
+use crate::repository::Repository;
+use crate::repository::objects::unless_transient;
+use crate::repository::parts::is_catalog;
+use crate::write::base::{BaseContents, BasePart};
+use crate::write::layers::LayerWriter;
+use crate::write::references::References;
+use coffer_stdx::{Error, Result};
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use prost::Message;
+use std::collections::HashMap;
+use std::pin::Pin;
+
+/// A new part ends at either size. Later it may grow to twice the bytes, and is merged once it is below half of both.
+const PART_TABLETS: u64 = 2_000;
+const PART_BYTES: usize = 2 << 20;
+/// Maximum bytes of uploaded records that wait in memory for their place in a base's part. Others start new parts.
+const MAX_CHANGED_BYTES: u64 = 128 << 20;
+const CONCURRENT_PARTS: usize = 4;
+
+/// Lets a commit share metadata with the snapshot's bases. A snapshot that does so has format version 6.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Sharing<'a> {
+    /// The complete meta. If it has a [placeholder](SnapshotMeta::placeholder), `__meta_` must be that.
+    pub meta: &'a SnapshotMeta,
+    /// The bases; empty for a full backup.
+    pub bases: &'a BaseContents,
+    /// The bases that are earlier states of the same cluster. Tablets that no uploaded part lists are taken from them.
+    pub ancestors: &'a [SnapshotId],
+    /// Uploaded parts up to this total size stay as they are, unless something else needs format version 6.
+    pub plain_bytes: u64,
+    /// A delta up to this size is stored in its part instead of a pack.
+    pub inline_bytes: usize,
+}
+
+impl<'a> Sharing<'a> {
+    /// Sharing with the default sizes.
+    pub fn new(meta: &'a SnapshotMeta, bases: &'a BaseContents, ancestors: &'a [SnapshotId]) -> Sharing<'a> {
+        Sharing { meta, bases, ancestors, plain_bytes: 32 << 10, inline_bytes: 4 << 10 }
+    }
+
+    pub(super) fn applies_to(&self, info: &SnapshotInfo) -> bool {
+        let sum = |of_part: fn(&ManifestRef) -> u64| info.manifests.iter().map(of_part).sum::<u64>();
+        self.bases.is_layered
+            || sum(|part| part.bytes) > self.plain_bytes
+            || sum(|part| part.tablets) < self.tablets(info).count() as u64
+            || self.meta.placeholder().is_some()
+    }
+
+    /// The id and version of each tablet that the manifests must list.
+    fn tablets(&self, info: &SnapshotInfo) -> impl Iterator<Item = (u64, u64)> {
+        let tables = self.meta.tables.iter().filter(|_| info.content == Content::All);
+        let loaded = tables.flat_map(|table| &table.partitions).filter(|partition| partition.visible_version > 1);
+        loaded.flat_map(|partition| partition.tablets.iter().map(|tablet| (*tablet, partition.visible_version)))
+    }
+}
+
+struct ReadPart {
+    tablets: Vec<TabletRecord>,
+    layered: Option<Expanded>,
+}
+
+/// The content of a part that is being assembled.
+#[derive(Default)]
+struct Group {
+    content: Vec<u8>,
+    tablets: u64,
+    base: Option<Expanded>,
+}
+
+impl Group {
+    fn push(&mut self, tablet: &TabletRecord) {
+        self.content.extend_from_slice(&(tablet.encoded_len() as u32).to_le_bytes());
+        tablet.encode_raw(&mut self.content);
+        self.tablets += 1;
+    }
+
+    /// Whether the group has 1/`divisor` of the size of a part.
+    fn fills(&self, divisor: u64) -> bool {
+        self.tablets * divisor >= PART_TABLETS || self.content.len() * divisor as usize >= PART_BYTES
+    }
+}
+
+/// Uploaded records by tablet id: their position in upload order, which is also pack order, and their encoding.
+type Changed = HashMap<u64, (usize, Vec<u8>)>;
+
+fn decode(record: &[u8]) -> Result<TabletRecord> {
+    TabletRecord::decode(record).map_err(|error| Error::bug(format!("decode a buffered manifest record: {error}")))
+}
+
+struct Merger<'a> {
+    writer: LayerWriter<'a>,
+    /// The version of each tablet that is in no part yet.
+    missing: HashMap<u64, u64>,
+    changed: Changed,
+    last: Group,
+    parts: u32,
+    references: References,
+}
+
+impl Merger<'_> {
+    fn count(&mut self, tablet: &TabletRecord) -> Result<()> {
+        let TabletRecord { tablet_id, version, .. } = tablet;
+        if self.missing.remove(tablet_id) != Some(*version) {
+            return Err(Error::bug(format!("version {version} of tablet {tablet_id} is unexpected or listed twice")));
+        }
+        self.references.add_tablet(tablet)
+    }
+
+    /// Adds a tablet to the last part.
+    async fn append(&mut self, tablet: &TabletRecord) -> Result<()> {
+        self.count(tablet)?;
+        self.last.push(tablet);
+        self.write_last_if_full().await
+    }
+
+    /// Writes the successor of a base's part.
+    async fn update(&mut self, base: ReadPart, is_ancestor: bool) -> Result<()> {
+        let mut group = Group { base: base.layered, ..Group::default() };
+        for old in base.tablets {
+            let tablet = match self.changed.remove(&old.tablet_id) {
+                Some((_, record)) => decode(&record)?,
+                None if is_ancestor && self.missing.get(&old.tablet_id) == Some(&old.version) => old,
+                None => continue,
+            };
+            if group.base.is_none() || group.content.len() >= 2 * PART_BYTES {
+                self.append(&tablet).await?;
+            } else {
+                self.count(&tablet)?;
+                group.push(&tablet);
+            }
+        }
+        if group.fills(2) {
+            return self.write(group).await;
+        }
+        if self.last.base.is_none() && group.tablets > 0 {
+            self.last.base = group.base;
+        }
+        self.last.content.extend(group.content);
+        self.last.tablets += group.tablets;
+        self.write_last_if_full().await
+    }
+
+    async fn write_last_if_full(&mut self) -> Result<()> {
+        let full = if self.last.fills(1) { std::mem::take(&mut self.last) } else { return Ok(()) };
+        self.write(full).await
+    }
+
+    async fn write(&mut self, group: Group) -> Result<()> {
+        self.parts += 1;
+        self.writer.add(self.parts, &group.content, group.tablets, group.base).await
+    }
+
+    async fn finish(mut self) -> Result<(Vec<ManifestRef>, References)> {
+        let mut new: Vec<_> = std::mem::take(&mut self.changed).into_values().collect();
+        new.sort_unstable();
+        for (_, record) in new {
+            self.append(&decode(&record)?).await?;
+        }
+        if let Some(tablet) = self.missing.keys().min() {
+            self.writer.repository.check_there().await?;
+            return Err(Error::conflict(format!(
+                "the base snapshot that holds the unchanged tablet {tablet} was dropped or damaged. Run the backup again"
+            )));
+        }
+        let last = std::mem::take(&mut self.last);
+        if last.tablets > 0 {
+            self.write(last).await?;
+        }
+        self.writer.flush().await?;
+        self.references.add_layers(&self.writer.layers);
+        Ok((self.writer.written, self.references))
+    }
+}
+
+impl Repository {
+    /// Writes the layered parts that replace `info.manifests`, and returns them with the packs that they need.
+    pub(super) async fn share(
+        &self,
+        info: &SnapshotInfo,
+        sharing: Sharing<'_>,
+    ) -> Result<(Vec<ManifestRef>, References)> {
+        let (id, bases) = (info.id()?, &sharing.bases.index);
+        let (mut buffered, mut streamed, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for part in &info.manifests {
+            bytes += part.bytes;
+            let waits = sharing.bases.is_layered && bytes <= MAX_CHANGED_BYTES;
+            if waits { &mut buffered } else { &mut streamed }.push((id.clone(), part.name.clone()));
+        }
+        let named = |part: &BasePart| (part.snapshot.clone(), part.name.clone());
+        let mut base_parts = self.read_parts(bases.parts.iter().map(named).collect()).peekable();
+        let (changed, ()) = futures::join!(self.read_changed(buffered), async {
+            Pin::new(&mut base_parts).peek().await;
+        });
+        let mut merger = Merger {
+            writer: LayerWriter {
+                repository: self,
+                snapshot: id,
+                job: info.pack_prefix.parse()?,
+                bases,
+                inline_bytes: sharing.inline_bytes.min(MAX_OBJECT_BYTES / 2),
+                pending: Vec::new(),
+                written: Vec::new(),
+                layers: Vec::new(),
+            },
+            missing: sharing.tablets(info).collect(),
+            changed: changed?,
+            last: Group::default(),
+            parts: 0,
+            references: References::default(),
+        };
+        let mut uploaded = self.read_parts(streamed);
+        while let Some(part) = uploaded.try_next().await? {
+            for tablet in &part.tablets {
+                merger.append(tablet).await?;
+            }
+        }
+        let mut catalog = None;
+        for base in &bases.parts {
+            let Some(read) = base_parts.next().await else { break };
+            match unless_transient(read)? {
+                Ok(part) if is_catalog(&base.name) => catalog = catalog.or(part.layered),
+                Ok(part) => merger.update(part, sharing.ancestors.contains(&base.snapshot)).await?,
+                Err(error) => tracing::warn!(base = %base.snapshot, %error, "cannot share a manifest part of the base"),
+            }
+        }
+        if sharing.meta.placeholder().is_some() {
+            let content = SnapshotMeta { pack_prefix: String::new(), ..sharing.meta.clone() }.encode()?;
+            merger.writer.add(CATALOG_PART, &content, 0, catalog).await?;
+        }
+        merger.finish().await
+    }
+
+    async fn read_changed(&self, parts: Vec<(SnapshotId, String)>) -> Result<Changed> {
+        let (mut parts, mut changed) = (self.read_parts(parts), Changed::new());
+        while let Some(part) = parts.try_next().await? {
+            for tablet in part.tablets {
+                changed.insert(tablet.tablet_id, (changed.len(), tablet.encode_to_vec()));
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Reads whole parts in order. No request is left open between items, when the caller may be writing: it would hold
+    /// on to a broker's memory or a rate limit.
+    fn read_parts(&self, parts: Vec<(SnapshotId, String)>) -> BoxStream<'_, Result<ReadPart>> {
+        let read = move |(snapshot, name): (SnapshotId, String)| {
+            async move {
+                let (mut reader, mut tablets) = (self.manifest(&snapshot, &name).await?, Vec::new());
+                while let Some(tablet) = reader.next().await? {
+                    tablets.push(tablet);
+                }
+                Ok(ReadPart { tablets, layered: reader.into_expanded() })
+            }
+            .boxed()
+        };
+        let batches = stream::iter(parts).map(read).chunks(CONCURRENT_PARTS);
+        batches.then(futures::future::join_all).flat_map(stream::iter).boxed()
+    }
+}
