@@ -192,6 +192,5 @@ fn a_tiny_file_has_little_overhead() {
     let rows = table(&kinds, 5, |row, at| Some([0.to_string(), random(row).to_string(), payload(row)][at].clone()));
     let dir = tempfile::tempdir().unwrap();
     let overhead = write_both(dir.path(), &rows).map(|path| path.metadata().unwrap().len() - 5 * 64 * 8);
-    println!("{overhead:?}");
     assert!(overhead[0] + 250 < overhead[1], "{overhead:?}");
 }
