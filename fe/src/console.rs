@@ -26,6 +26,7 @@ pub(crate) fn routes(context: Context, metrics: Metrics) -> axum::Router {
 impl Frontend {
     async fn run(&self, who: &Identity, sql: &str) -> Result<Outcome> {
         let mut session = Session { account: who.account.clone(), ..Session::new(0, &who.user, &who.host) };
+        session.variables.insert(exec::variables::CACHED_SNAPSHOTS.to_owned(), "1".to_owned());
         let statement = exec::query::parse(sql).await?;
         match forward::run(&self.context, &mut session, sql, statement).await? {
             Answer::Rows(set) => Ok(Outcome { table: Table::new(set.columns, set.rows), warnings: session.warnings }),

@@ -49,13 +49,15 @@ pub use format::manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecor
 pub use format::manifest_reader::ManifestReader;
 pub use format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
 pub use format::stray::Stray;
+pub use format::summary::SnapshotSummary;
 pub use protect::lease::{Lease, NewSnapshot, Remover};
 pub use protect::object_lock::probe_object_lock;
 pub use read::health::SnapshotHealth;
 pub use read::places::repositories_at;
 pub use read::snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
+pub use repository::summary_cache::SummaryCache;
 pub use repository::{ObjectLock, Opened, Repository};
-pub use summary::{Listed, SnapshotSummary};
+pub use summary::Listed;
 pub use write::base::{BaseContents, BaseIndex, BasePart};
 pub use write::body::{PackBody, PackFile};
 pub use write::commit::{Draft, Published};

@@ -1,43 +1,22 @@
 //! Lists snapshots with the facts that SHOW SNAPSHOT, retention and RESTORE ... AS OF need.
 
-use crate::format::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
-use crate::format::layout::{SnapshotId, check_label};
+use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label};
 use crate::format::stray::Stray;
+use crate::format::summary::{SnapshotSummary, summarize};
+use crate::read::census::Census;
 use crate::read::health::SnapshotHealth;
-use crate::read::snapshots::{Folder, Inspected, SnapshotEntry, entry, infos, without_guards};
+use crate::read::snapshots::{Inspected, SnapshotEntry, entry, infos, without_guards};
 use crate::repository::Repository;
-use crate::repository::objects::unless_transient;
+use crate::repository::objects::{Stat, unless_transient};
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
-/// The fields of a snapshot's `__info_` object, without the lists of tables and manifest parts.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotSummary {
-    /// Label and timestamp.
-    pub id: SnapshotId,
-    /// The database's name when the snapshot was taken. Empty in a global snapshot.
-    pub database: String,
-    /// The database's properties when the snapshot was taken.
-    pub database_properties: BTreeMap<String, String>,
-    /// The database's id in its cluster.
-    pub database_id: u64,
-    /// The id of the cluster that took the snapshot.
-    pub cluster_id: String,
-    /// The backup time, in milliseconds since 1970 UTC.
-    pub backup_time_ms: u64,
-    /// Whether the snapshot includes data.
-    pub content: Content,
-    /// Whether an incremental backup was requested, even if there was nothing to reuse.
-    pub incremental: bool,
-    /// Whether ON or EXCLUDE left out part of the database.
-    pub partial: bool,
-    /// Bytes of the files that this snapshot's job uploaded.
-    pub new_bytes: u64,
-    /// Bytes of the files that were reused from earlier snapshots.
-    pub reused_bytes: u64,
-    /// The schedule that took the snapshot.
-    pub schedule: Option<ScheduleTag>,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Storage,
+    CacheFirst,
 }
 
 /// A snapshot in a listing, complete or not.
@@ -55,31 +34,6 @@ pub struct Listed {
     pub health: SnapshotHealth,
 }
 
-impl SnapshotSummary {
-    /// Whether the snapshot holds accounts and definitions instead of a database.
-    pub fn is_global(&self) -> bool {
-        self.database.is_empty()
-    }
-}
-
-fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummary {
-    let StoredInfo { info, origin, reused_bytes } = stored;
-    SnapshotSummary {
-        id,
-        database: info.database,
-        database_properties: origin.database_properties,
-        database_id: info.database_id,
-        cluster_id: info.cluster_id,
-        backup_time_ms: info.backup_time_ms,
-        content: info.content,
-        incremental: origin.incremental,
-        partial: origin.partial,
-        new_bytes: info.totals.bytes.saturating_sub(reused_bytes),
-        reused_bytes,
-        schedule: origin.schedule,
-    }
-}
-
 impl Repository {
     /// The snapshots with these labels. Beyond a few requests, it takes one listing per label and one read per snapshot.
     pub async fn summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
@@ -92,11 +46,24 @@ impl Repository {
             Some(label) => check_label(label).map(|()| self.census_of(label))?.await?,
             None => self.full_census().await?,
         };
+        self.list_census(census, Source::Storage).await
+    }
+
+    /// Like [`Repository::overview`] of all labels, but without requests for each unchanged snapshot; see
+    /// [`Repository::with_summary_cache`]. On HDFS, each label is still listed.
+    ///
+    /// For display only: for up to 15 minutes it can miss damage to an `__info_` object that changed neither its size
+    /// nor its modification time, unless a verification or another listing has found it.
+    pub async fn cached_overview(&self) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        self.list_census(self.bulk_census().await?, Source::CacheFirst).await
+    }
+
+    async fn list_census(&self, census: Census, source: Source) -> Result<(Vec<Listed>, Vec<Stray>)> {
         let repository = self.clone();
         let read = census
             .folders
             .into_iter()
-            .map(move |folder| repository.clone().list_folder(folder.label, without_guards(folder.objects)).boxed());
+            .map(move |folder| repository.clone().list_folder(folder.label, folder.objects, source).boxed());
         Ok((self.with_holds_and_health(self.gather(read).await?).await?, census.strays))
     }
 
@@ -122,13 +89,20 @@ impl Repository {
 
     async fn list_label(self, label: String) -> Result<Vec<Listed>> {
         check_label(&label)?;
-        let folder = self.folder(&label).await?;
-        self.list_folder(label, folder).await
+        let folder = self.listing(&label).await?;
+        self.list_folder(label, folder, Source::Storage).await
     }
 
-    async fn list_folder(self, label: String, folder: Folder) -> Result<Vec<Listed>> {
+    async fn list_folder(
+        self,
+        label: String,
+        folder: Vec<(SnapshotObject, Stat)>,
+        source: Source,
+    ) -> Result<Vec<Listed>> {
+        let stats = folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info);
+        let stats: HashMap<String, Stat> = stats.map(|(info, stat)| (info.timestamp.clone(), *stat)).collect();
         let mut found = Vec::new();
-        for (timestamp, infos) in infos(folder) {
+        for (timestamp, infos) in infos(without_guards(folder)) {
             let id = SnapshotId::new(&label, &timestamp)?;
             let mut listed = Listed {
                 entry: entry(&label, timestamp, &infos),
@@ -138,8 +112,8 @@ impl Repository {
                 health: SnapshotHealth::default(),
             };
             if let [info] = &infos[..] {
-                match unless_transient(self.read_listed(&id, info).await)? {
-                    Ok(stored) => listed.summary = Some(summarize(id, stored)),
+                match unless_transient(self.summary_of(&id, info, stats[&info.timestamp], source).await)? {
+                    Ok(summary) => listed.summary = Some(summary),
                     Err(error) if error.kind() == ErrorKind::NotFound => continue,
                     Err(error) => listed.damage = Some(error),
                 }
@@ -147,5 +121,25 @@ impl Repository {
             found.push(listed);
         }
         Ok(found)
+    }
+
+    async fn summary_of(
+        &self,
+        id: &SnapshotId,
+        info: &SnapshotObject,
+        stat: Stat,
+        source: Source,
+    ) -> Result<SnapshotSummary> {
+        let (cache, begun_ms) = (self.summary_cache.as_ref(), now_ms());
+        if source == Source::CacheFirst
+            && let Some(summary) = cache.and_then(|cache| cache.get(id, info.checksum, stat, begun_ms))
+        {
+            return Ok(summary);
+        }
+        let read = self.read_listed(id, info).await.map(|stored| summarize(id.clone(), stored));
+        if let Some(cache) = cache {
+            cache.record(info.checksum, stat, read.as_ref().ok(), begun_ms);
+        }
+        read
     }
 }

@@ -20,6 +20,7 @@ pub struct Context {
     pub(crate) lease_attempts: LeaseAttempts,
     pub(crate) prunes: Prunes,
     pub(crate) handover: Handover,
+    pub(crate) summaries: coffer_repo::SummaryCache,
 }
 
 impl Context {
@@ -29,6 +30,7 @@ impl Context {
 
     /// Opens a repository for a statement or a schedule step. Callers apply a timeout.
     pub async fn open(&self, repository: &Repository) -> Result<coffer_repo::Repository> {
-        self.repositories().open(repository, Purpose::Statement).await
+        let open = self.repositories().open(repository, Purpose::Statement).await?;
+        Ok(open.with_summary_cache(&self.summaries, repository.id.0))
     }
 }

@@ -54,6 +54,7 @@ pub struct Jobs {
     monitor: Monitor,
     prunes: Prunes,
     handover: Handover,
+    summaries: coffer_repo::SummaryCache,
 }
 
 /// Drives all jobs whenever this frontend is the leader, until `shutdown`.
@@ -68,8 +69,15 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
 impl Jobs {
     /// The context for backup operations on the frontend that runs these jobs.
     pub fn context(&self, meta: Meta, backends: Backends, config: Arc<Config>) -> Context {
-        let Jobs { lease_attempts, prunes, handover, .. } = self.clone();
-        Context { meta, backends, config, lease_attempts, prunes, handover }
+        Context {
+            meta,
+            backends,
+            config,
+            lease_attempts: self.lease_attempts.clone(),
+            prunes: self.prunes.clone(),
+            handover: self.handover.clone(),
+            summaries: self.summaries.clone(),
+        }
     }
 
     /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.

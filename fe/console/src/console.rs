@@ -83,7 +83,7 @@ impl Visit {
         }
     }
 
-    /// A repository's snapshots, cached if `reuse` is set, because listing takes two requests per snapshot. The cache
+    /// A repository's snapshots, cached if `reuse` is set, because a large repository is slow to list. The cache
     /// bypasses no privilege check: `id` comes from SHOW REPOSITORIES, which needs the same privilege as SHOW SNAPSHOT.
     pub(crate) async fn listing(&self, id: &str, name: &str, reuse: bool) -> Result<Arc<Listing>> {
         let usable =

@@ -25,6 +25,10 @@ pub const CONSISTENT_READS: &str = "enable_strong_consistency_read";
 /// Name of the variable that makes SHOW CREATE TABLE use the syntax and types of MySQL.
 pub const MYSQL_DEFINITIONS: &str = "show_create_table_as_mysql";
 
+/// Marks the console's sessions, in which SHOW SNAPSHOT may use cached summaries. It is a variable so that it is
+/// forwarded to the leader.
+pub(crate) const CACHED_SNAPSHOTS: &str = "console_cached_snapshots";
+
 /// Name of the variable that holds the query timeout in seconds.
 pub const QUERY_TIMEOUT: &str = "query_timeout";
 /// Name of the variable that holds the query timeout in milliseconds.

@@ -11,3 +11,4 @@ pub mod meta;
 pub mod pack;
 pub mod plan;
 pub(crate) mod stray;
+pub(crate) mod summary;

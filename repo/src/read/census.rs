@@ -82,7 +82,21 @@ impl Repository {
 
     /// Lists all snapshot folders and [`Stray`] entries of the repository, including entries that may be holds.
     pub(crate) async fn full_census(&self) -> Result<Census> {
-        let top = self.top_level().await?;
+        self.census_with_holds(self.top_level().await?).await
+    }
+
+    /// Like [`Repository::full_census`], with one listing for most labels where the storage allows it.
+    pub(crate) async fn bulk_census(&self) -> Result<Census> {
+        let mut top = self.top_level().await?;
+        let listed = self.bulk_listing(&top.labels).await?;
+        top.labels.retain(|label| !listed.contains_key(label));
+        let mut census = self.census_with_holds(top).await?;
+        census.folders.extend(listed.into_iter().map(|(label, objects)| LabelFolder { label, objects, stray: None }));
+        census.folders.sort_by(|a, b| a.label.cmp(&b.label));
+        Ok(census)
+    }
+
+    async fn census_with_holds(&self, top: TopLevel) -> Result<Census> {
         let mut census = self.census(&top, "").await?;
         let holds = self.stray_holds(&top).await?;
         let new: Vec<Stray> =

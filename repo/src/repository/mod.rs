@@ -12,6 +12,7 @@
 pub(crate) mod objects;
 pub(crate) mod parts;
 mod put;
+pub(crate) mod summary_cache;
 
 use crate::crypto::unlock::{not_encrypted, read_key, read_keys, unlock};
 use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};
@@ -26,6 +27,7 @@ use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
 use futures::TryStreamExt;
 use std::ops::Range;
 use std::sync::Arc;
+use summary_cache::SummaryCache;
 
 /// Whether [`Repository::create`] created the repository or attached to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +60,7 @@ pub struct Repository {
     /// Whether `__repo_info` exists.
     info_is_stored: bool,
     pub(crate) lists_by_folder: bool,
+    pub(crate) summary_cache: Option<SummaryCache>,
     pub(crate) object_lock: Option<ObjectLock>,
     /// Whether deletes remove object versions and respect locks; see `protect::object_lock`.
     pub(crate) purges: bool,
@@ -173,6 +176,7 @@ impl Repository {
             info: RepositoryInfo::new(name, created_ms),
             info_is_stored: false,
             lists_by_folder: false,
+            summary_cache: None,
             object_lock: None,
             purges: false,
             lock_support: LockSupport::Absent,
@@ -291,6 +295,12 @@ impl Repository {
             Some(master) => plain.encrypted(master),
             None => Ok(plain),
         }
+    }
+
+    /// Makes listings record what they read in `cache`, for [`Repository::cached_overview`]. Each repository that
+    /// shares the cache needs its own `key`.
+    pub fn with_summary_cache(self, cache: &SummaryCache, key: u64) -> Repository {
+        Repository { summary_cache: Some(cache.for_repository(key)), ..self }
     }
 
     /// Declares that a recursive listing costs a request per folder, as on HDFS. Only the pack folders in use are then listed.

@@ -375,3 +375,34 @@ async fn the_protection_benchmark_completes_and_cleans_up() -> Outcome {
     assert_eq!(std::fs::read_dir(&storage)?.count(), 0);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_incremental_benchmark_completes_and_the_console_makes_no_request_per_snapshot() -> Outcome {
+    let local = Local::new()?;
+    let storage = local.dir.path().join("storage");
+    std::fs::create_dir(&storage)?;
+    let location = format!("file://{}", storage.display());
+    let output = Command::new(program("cofferctl")?)
+        .args(["bench", "incremental", "--location", &location, "--port-base", &local.port_base, "--dir"])
+        .arg(local.dir())
+        .args([
+            "--scenarios",
+            "small-backups,console",
+            "--snapshots",
+            "20",
+            "--console-snapshots",
+            "200",
+            "--rounds",
+            "1",
+        ])
+        .output()
+        .await?;
+    let said = text(&output);
+    assert!(output.status.success() && said.contains("time of BACKUP 20 / BACKUP 2"), "{said}");
+    assert!(
+        said.lines().any(|line| line.starts_with("second visit, broker requests") && line.ends_with(": met")),
+        "{said}"
+    );
+    assert_eq!(std::fs::read_dir(&storage)?.count(), 0);
+    Ok(())
+}

@@ -41,13 +41,24 @@ pub async fn list_all(
     context: &Context,
     repository: &Repository,
 ) -> Result<(coffer_repo::Repository, (Vec<Listed>, Vec<Stray>))> {
+    let (open, more) = open_for_listing(context, repository).await?;
+    let found = within_more("the repository", more, open.overview(None)).await?;
+    Ok((open, found))
+}
+
+/// Like [`list_all`], for display only; see [`coffer_repo::Repository::cached_overview`].
+pub async fn list_cached(context: &Context, repository: &Repository) -> Result<(Vec<Listed>, Vec<Stray>)> {
+    let (open, more) = open_for_listing(context, repository).await?;
+    within_more("the repository", more, open.cached_overview()).await
+}
+
+/// The open repository, and the extra timeout for its labels.
+async fn open_for_listing(context: &Context, repository: &Repository) -> Result<(coffer_repo::Repository, Duration)> {
     let opening = async {
         let open = context.open(repository).await?;
         let labels = open.labels().await?;
         Ok((open, labels))
     };
     let (open, labels) = within("the repository", opening).await?;
-    let more = PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
-    let found = within_more("the repository", more, open.overview(None)).await?;
-    Ok((open, found))
+    Ok((open, PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX)))
 }

@@ -66,7 +66,7 @@ pub async fn show_snapshots(
     timestamp: Option<&str>,
 ) -> Result<Answer> {
     need_admin(context, session)?;
-    snapshots::rows(context, repository, label, timestamp).await.map(Answer::Rows)
+    snapshots::rows(context, session, repository, label, timestamp).await.map(Answer::Rows)
 }
 
 pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Result<Answer> {

@@ -3,9 +3,11 @@
 use super::show::{time, type_name};
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
+use crate::exec::session::Session;
+use crate::exec::variables::CACHED_SNAPSHOTS;
 use coffer_fe_backup::repository::details::details_json;
 use coffer_fe_backup::repository::directory::Directory;
-use coffer_fe_backup::repository::list_all;
+use coffer_fe_backup::repository::{list_all, list_cached};
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_sql::ast::RowCondition;
@@ -22,12 +24,16 @@ const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
 /// The SHOW SNAPSHOT rows: all snapshots, those with `label`, or the details of the one with `label` and `timestamp`.
 pub(in crate::exec) async fn rows(
     context: &Context,
+    session: &Session,
     repository: &str,
     label: Option<&str>,
     timestamp: Option<&str>,
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {
+        if session.variables.contains_key(CACHED_SNAPSHOTS) {
+            return list_cached(&context.backup(), &repository).await.map(list_with_unreadable);
+        }
         return list_all(&context.backup(), &repository).await.map(|(_, found)| list_with_unreadable(found));
     }
     within(REPOSITORY, async {
