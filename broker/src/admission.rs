@@ -2,7 +2,7 @@
 //!
 //! A client that has other brokers sets a queue timeout, and gets a busy response when it expires.
 
-use crate::limits::RESERVE_BYTES;
+use crate::limits::{MIN_FREE_PART_BYTES, RESERVE_BYTES};
 use coffer_store::Budget;
 use coffer_store::budget::Permit;
 use std::sync::Arc;
@@ -57,6 +57,12 @@ impl Admission {
         })
     }
 
+    /// Reserves `bytes` without waiting, if necessary from `parts`, where it leaves room for the largest upload part.
+    pub(crate) fn try_enter_or_borrow(&self, bytes: u64, parts: &Budget) -> Option<Permit> {
+        let leaves_room = |_: &Permit| parts.total() - parts.used() >= MIN_FREE_PART_BYTES.max(parts.total() / 2);
+        self.budget.try_take(bytes).or_else(|| parts.try_take(bytes).filter(leaves_room))
+    }
+
     pub fn waiting(&self) -> u32 {
         self.waiting.load(Ordering::Relaxed)
     }
@@ -85,5 +91,14 @@ mod tests {
         assert!(waits.as_mut().now_or_never().is_some_and(|entered| entered.is_ok()));
         drop(waits);
         assert_eq!(admission.waiting(), 0);
+    }
+
+    #[test]
+    fn borrowing_leaves_room_for_an_upload_part() {
+        for (parts_mib, admitted) in [(64, 2 + 16), (8, 2)] {
+            let (admission, parts) = (Admission::new(Budget::new(4 << 20)), Budget::new(parts_mib << 20));
+            let held: Vec<_> = std::iter::from_fn(|| admission.try_enter_or_borrow(2 << 20, &parts)).collect();
+            assert_eq!(held.len(), admitted);
+        }
     }
 }

@@ -27,6 +27,7 @@ use coffer_proto::channel::{MAX_MESSAGE_BYTES, incoming, server};
 use coffer_proto::listener::Io;
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::broker_server::BrokerServer;
+use coffer_proto::v1::uploads_server::UploadsServer;
 use coffer_proto::{options, tls};
 use coffer_stdx::error::Context;
 use coffer_stdx::options::Changes;
@@ -35,7 +36,7 @@ use coffer_stdx::{Error, Result, fsx, notify};
 use coffer_store::{Budget, LocalAccess};
 use config::Config;
 use futures::{Stream, StreamExt, stream};
-use limits::Shares;
+use limits::{Shares, WRITE_WINDOW_BYTES};
 use metrics::Metrics;
 use rate_limits::BrokerLimits;
 use service::{Memory, Objects, Service};
@@ -116,15 +117,18 @@ impl Bound {
         let options =
             options::service(Arc::clone(config), move |config, changed| apply_changes(config, changed, &changing));
         let service = Service::new(stores, metrics, pace, memory);
+        let uploads = UploadsServer::new(service.clone());
         let objects = Objects(service.clone());
         let service = BrokerServer::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let token = shutdown.token();
         let grpc = server()
+            .initial_stream_window_size(WRITE_WINDOW_BYTES)
             .layer(secret::guard())
             .add_service(service)
             .add_service(objects)
+            .add_service(uploads)
             .add_service(options)
             .serve_with_incoming_shutdown(until_shutdown(self.grpc, &shutdown), async move { token.cancelled().await });
         let http = coffer_proto::http::serve(self.http, http::router(pages), shutdown.clone());

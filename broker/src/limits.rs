@@ -7,6 +7,10 @@ use std::time::Duration;
 pub const READ_STREAM_BYTES: u64 = 2 << 20;
 /// Memory per write stream: one buffer being filled, one being written, and one gRPC message.
 pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
+/// The HTTP/2 window of a write stream. An unbuffered upload reserves only this much, because its store reserves the rest.
+pub(crate) const WRITE_WINDOW_BYTES: u32 = 1 << 20;
+/// Reads borrow from the share for upload parts only while half of it, and at least this much, stays free.
+pub(crate) const MIN_FREE_PART_BYTES: u64 = 8 << 20;
 /// Minimum memory reserved by a write stream, however small its length hint.
 pub const SMALLEST_WRITE_BYTES: u64 = 64 << 10;
 /// Extra memory that SQL statements may use when jobs have exhausted the budget. Reads and writes each get this much.

@@ -22,6 +22,7 @@ use crate::stores::Stores;
 use coffer_proto::status::{busy, to_status};
 use coffer_proto::v1;
 use coffer_proto::v1::broker_server::Broker;
+use coffer_proto::v1::uploads_server::Uploads;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result, retry};
 use coffer_store::{Budget, Child, Limited, ObjectInfo, PutOptions, Store, from_bytes};
@@ -338,5 +339,13 @@ impl Broker for Service {
         let purge = async { self.store(request.storage).await?.purge(&request.path, request.recursive).await };
         let done = running.run(purge).await.map(|locked| v1::PurgeReply { locked });
         running.answer(done)
+    }
+}
+
+#[tonic::async_trait]
+impl Uploads for Service {
+    async fn get_required_digests(&self, request: Request<v1::StorageSpec>) -> Answer<v1::RequiredDigests> {
+        let kinds = async { self.store(Some(request.into_inner())).await?.required_digests().await };
+        Ok(Response::new(v1::RequiredDigests { kinds: kinds.await.map_err(|error| to_status(&error))? }))
     }
 }

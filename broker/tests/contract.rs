@@ -263,3 +263,57 @@ async fn eventually(mut holds: impl AsyncFnMut() -> bool) {
     };
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("it never came about");
 }
+
+/// The minimum memory budget fits one upload part, but four unbuffered uploads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unbuffered_uploads_run_concurrently_and_s3_verifies_them() -> Result<()> {
+    let test = "broker contract::unbuffered_uploads_run_concurrently_and_s3_verifies_them";
+    let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
+    let dir = tempfile::tempdir()?;
+    let broker = start(dir.path()).await?;
+    let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
+    let properties = [
+        ("s3.endpoint", endpoint),
+        ("s3.access_key", variable("KEY")),
+        ("s3.secret_key", variable("SECRET")),
+        ("s3.content_md5", "false".to_owned()),
+        ("use_path_style", "true".to_owned()),
+    ];
+    let properties = properties.map(|(key, value)| (key.to_owned(), value)).into();
+    let location = format!("s3://{}/unbuffered-{}", variable("BUCKET"), std::process::id());
+    let store = open(&v1::StorageSpec { properties, ..spec(location, &[&broker.address]) }, &LocalAccess::default())?;
+    let data = Bytes::from(vec![7; 9 << 20]);
+    let kinds = store.required_digests().await?.unwrap();
+    let digests = coffer_store::digest::compute(kinds, 9 << 20, from_bytes(data.clone())).await?;
+    let all_admitted = Arc::new(tokio::sync::Barrier::new(4));
+    let put = |path, chunks: Vec<Result<Bytes>>| {
+        let all_admitted = Arc::clone(&all_admitted);
+        let body = stream::once(async move {
+            all_admitted.wait().await;
+            stream::iter(chunks)
+        });
+        let options = PutOptions { create_new: true, length_hint: Some(digests.length) };
+        store.put_unbuffered(path, body.flatten().boxed(), digests.clone(), options)
+    };
+    let (intact, changed, failed, short) = tokio::join!(
+        put("f/intact", vec![Ok(data.clone())]),
+        put("f/changed", vec![Ok(data.slice(1..)), Ok("x".into())]),
+        put("f/failed", vec![Ok(data.clone()), Err(Error::conflict("stop"))]),
+        put("f/short", vec![Ok(data.slice(1..))]),
+    );
+    let errors = [changed, failed, short].map(|outcome| outcome.unwrap_err().kind());
+    assert_eq!(errors, [ErrorKind::Unavailable, ErrorKind::Conflict, ErrorKind::Invalid]);
+    assert!(read_all(&*store, &intact?.path, u64::MAX).await? == data);
+    assert_eq!(store.list("f").await?.count().await, 1);
+    store.delete("f", true).await
+}
+
+#[tokio::test]
+async fn a_broker_without_the_uploads_service_requires_no_digests() -> Result<()> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let store = remote("s3://bucket".to_owned(), &[&listener.local_addr()?.to_string()])?;
+    let server = coffer_proto::channel::server().add_routes(tonic::service::Routes::default());
+    tokio::spawn(server.serve_with_incoming(coffer_proto::channel::incoming(listener)));
+    assert_eq!(store.required_digests().await?, None);
+    Ok(())
+}

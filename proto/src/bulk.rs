@@ -22,6 +22,7 @@ use std::future::poll_fn;
 use tonic::body::Body;
 use tonic::codegen::http::header::{CONTENT_TYPE, TE};
 use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower_service::Service;
@@ -30,6 +31,7 @@ use tower_service::Service;
 pub const READ: &str = "/coffer.v1.Objects/Read";
 /// The gRPC path for writing an object through a broker.
 pub const WRITE: &str = "/coffer.v1.Objects/Write";
+const DIGESTS_KEY: &str = "coffer-digests-bin";
 /// Size of the gRPC message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -63,8 +65,36 @@ pub type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
 /// Calls `path` ("/package.Service/Method") with `messages`. Returns the response stream once its headers arrive.
 pub async fn call<Q: Carrier, A: Message + Default + 'static>(
+    channel: Channel,
+    path: &'static str,
+    messages: impl Stream<Item = Q> + Send + 'static,
+) -> Result<Messages<A>, Status> {
+    call_with_metadata(channel, path, MetadataMap::new(), messages).await
+}
+
+/// Calls [`WRITE`]. With `digests`, the broker may pass the object on without buffering it.
+pub async fn write(
+    channel: Channel,
+    digests: Option<&v1::BodyDigests>,
+    messages: impl Stream<Item = v1::WriteObject> + Send + 'static,
+) -> Result<Messages<v1::WriteAnswer>, Status> {
+    let mut metadata = MetadataMap::new();
+    if let Some(digests) = digests {
+        metadata.insert_bin(DIGESTS_KEY, MetadataValue::from_bytes(&digests.encode_to_vec()));
+    }
+    call_with_metadata(channel, WRITE, metadata, messages).await
+}
+
+/// The digests that a client passed to [`write()`], unless they are missing or malformed.
+pub fn digests(request: &Request<Body>) -> Option<v1::BodyDigests> {
+    let metadata = MetadataMap::from_headers(request.headers().clone());
+    v1::BodyDigests::decode(metadata.get_bin(DIGESTS_KEY)?.to_bytes().ok()?).ok()
+}
+
+async fn call_with_metadata<Q: Carrier, A: Message + Default + 'static>(
     mut channel: Channel,
     path: &'static str,
+    metadata: MetadataMap,
     messages: impl Stream<Item = Q> + Send + 'static,
 ) -> Result<Messages<A>, Status> {
     let frames = messages.flat_map(|message| stream::iter(frames(message).map(Ok::<_, Infallible>)));
@@ -72,6 +102,7 @@ pub async fn call<Q: Carrier, A: Message + Default + 'static>(
     *request.method_mut() = Method::POST;
     *request.version_mut() = Version::HTTP_2;
     *request.uri_mut() = Uri::from_static(path);
+    *request.headers_mut() = metadata.into_headers();
     request.headers_mut().insert(CONTENT_TYPE, GRPC);
     request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
     let failed = |error: tonic::transport::Error| Status::from_error(error.into());

@@ -10,13 +10,14 @@
 //! - memory use is bounded, regardless of object size and listing length.
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
-//! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`,
-//! `null`, `remote` | `retrying`, `limited`, `faulty` | `open` | `suite`.
+//! `path`, `entry`, `body`, `buffers`, `digest`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` |
+//! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` | `open` | `suite`.
 #![warn(missing_docs)]
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::Result;
+use digest::{BodyDigests, DigestKinds};
 use futures::{Stream, StreamExt, TryStreamExt};
 use lock::{LockState, LockSupport, Retention};
 use std::fmt::Debug;
@@ -26,7 +27,9 @@ use std::pin::Pin;
 
 pub mod body;
 pub mod budget;
+pub mod buffers;
 mod compat;
+pub mod digest;
 mod entry;
 #[cfg(feature = "testing")]
 pub mod faulty;
@@ -94,6 +97,23 @@ pub trait Store: Send + Sync + Debug {
 
     /// [`Store::put`] for a small or short-lived object, which does not get the configured storage class.
     async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.put(path, body, options).await
+    }
+
+    /// The digests that [`Store::put_unbuffered`] needs, or `None` if it would be no different from [`Store::put`].
+    async fn required_digests(&self) -> Result<Option<DigestKinds>> {
+        Ok(None)
+    }
+
+    /// [`Store::put`] for a body that the caller can read again. The store keeps no copy, so it needs little memory, but
+    /// uses one connection and cannot retry. After a transient error, retry with [`Store::put`].
+    async fn put_unbuffered(
+        &self,
+        path: &str,
+        body: ByteStream,
+        _digests: BodyDigests,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
         self.put(path, body, options).await
     }
 

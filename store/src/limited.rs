@@ -1,5 +1,6 @@
 //! A store wrapper that applies one or more rate limits to object bodies.
 
+use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::rate::Pair;
 use crate::{ByteStream, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
@@ -49,6 +50,24 @@ impl Store for Limited {
 
     async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         self.inner.put_metadata(path, self.paced_upload(body), options).await
+    }
+
+    async fn required_digests(&self) -> Result<Option<DigestKinds>> {
+        // Pacing an unbuffered body leaves its connection idle, and services close idle connections.
+        if self.limits.iter().any(|limit| limit.upload.per_second() > 0) {
+            return Ok(None);
+        }
+        self.inner.required_digests().await
+    }
+
+    async fn put_unbuffered(
+        &self,
+        path: &str,
+        body: ByteStream,
+        digests: BodyDigests,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
+        self.inner.put_unbuffered(path, self.paced_upload(body), digests, options).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {

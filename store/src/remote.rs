@@ -14,6 +14,7 @@ mod recent_failures;
 mod upload;
 
 use crate::body::Buffered;
+use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, Child, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path, s3};
 use async_trait::async_trait;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use coffer_proto::bulk::{self, Messages};
 use coffer_proto::channel::SMALL_OBJECT_BYTES;
 use coffer_proto::v1;
+use coffer_proto::v1::uploads_client::UploadsClient;
 use coffer_proto::v1::write_answer::Kind;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -99,13 +101,13 @@ impl RemoteStore {
         path::check(path)?;
         let is_small = options.length_hint.is_some_and(|bytes| bytes <= SMALL_OBJECT_BYTES as u64);
         if !is_small || options.create_new {
-            return self.put_streamed(storage, path, body, options).await;
+            return self.put_streamed(storage, path, body, None, options).await;
         }
         match body::buffer_up_to(body, SMALL_OBJECT_BYTES).await? {
             Buffered::All(data) => self.put_unary(storage, path, data).await,
             // The body is longer than its length hint.
             Buffered::More(body) => {
-                self.put_streamed(storage, path, body, PutOptions { length_hint: None, ..options }).await
+                self.put_streamed(storage, path, body, None, PutOptions { length_hint: None, ..options }).await
             }
         }
     }
@@ -136,6 +138,7 @@ impl RemoteStore {
         storage: &v1::StorageSpec,
         path: &str,
         body: ByteStream,
+        digests: Option<&BodyDigests>,
         options: PutOptions,
     ) -> Result<ObjectInfo> {
         let upload = Upload::new(body);
@@ -151,7 +154,7 @@ impl RemoteStore {
             |client, wait_ms| {
                 let (go, ready) = oneshot::channel();
                 let messages = upload.messages(v1::OpenWrite { wait_ms, ..open.clone() }, ready);
-                async move { await_stored(bulk::call(client.channel, bulk::WRITE, messages), go).await }
+                async move { await_stored(bulk::write(client.channel, digests, messages), go).await }
             },
         );
         let answer = asked.await;
@@ -223,6 +226,28 @@ impl Store for RemoteStore {
         let mut storage = self.storage.clone();
         storage.properties.retain(|name, _| !s3::same_property(name, "s3.storage_class"));
         self.put_to(&storage, path, body, options).await
+    }
+
+    async fn required_digests(&self) -> Result<Option<DigestKinds>> {
+        let asked = self.call(self.storage.clone(), RESPONSE_TIMEOUT, |client, request| async move {
+            UploadsClient::new(client.channel).get_required_digests(request).await
+        });
+        match asked.await {
+            // An older broker lacks the service.
+            Err(error) if error.kind() == ErrorKind::NotSupported => Ok(None),
+            other => other.map(|required| required.kinds),
+        }
+    }
+
+    async fn put_unbuffered(
+        &self,
+        path: &str,
+        body: ByteStream,
+        digests: BodyDigests,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
+        path::check(path)?;
+        self.put_streamed(&self.storage, path, body, Some(&digests), options).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {

@@ -8,6 +8,7 @@
 
 mod listing;
 
+use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
@@ -79,6 +80,20 @@ impl Store for Retrying {
 
     async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         self.inner.put_metadata(path, body, options).await
+    }
+
+    async fn required_digests(&self) -> Result<Option<DigestKinds>> {
+        self.inner.required_digests().await
+    }
+
+    async fn put_unbuffered(
+        &self,
+        path: &str,
+        body: ByteStream,
+        digests: BodyDigests,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
+        self.inner.put_unbuffered(path, body, digests, options).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {

@@ -10,10 +10,9 @@
 //! `upload`. An unresponsive service fails a call in under 20 s; a slow transfer continues as long as it makes progress
 //! (`progress`).
 //!
-//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `splitter`,
-//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `sweep`, `upload`.
+//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `splitter`,
+//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `sweep`, `unbuffered`, `upload`.
 
-mod buffers;
 mod client;
 mod copy;
 mod dialect;
@@ -29,8 +28,10 @@ mod settings;
 mod splitter;
 mod sweep;
 mod transport;
+mod unbuffered;
 mod upload;
 
+use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{Budget, ByteStream, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, entry, path};
 use async_trait::async_trait;
@@ -38,6 +39,7 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
+use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::{Delete, ObjectIdentifier, StorageClass};
 use coffer_proto::v1::StorageSpec;
@@ -142,14 +144,19 @@ impl S3Store {
         class: Option<StorageClass>,
     ) -> Result<ObjectInfo> {
         let key = self.inner.key(path)?;
-        if options.create_new {
-            match self.inner.stat_with_retries(path).await {
-                Ok(_) => return Err(Error::already_exists(format!("object '{path}' exists already"))),
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
+        self.check_may_write(path, options).await?;
         Upload::new(Arc::clone(&self.inner), path, key, options, class).run(body).await
+    }
+
+    async fn check_may_write(&self, path: &str, options: PutOptions) -> Result<()> {
+        if !options.create_new {
+            return Ok(());
+        }
+        match self.inner.stat_with_retries(path).await {
+            Ok(_) => Err(Error::already_exists(format!("object '{path}' exists already"))),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -176,6 +183,13 @@ impl Inner {
         let (has_keys, has_role) = (self.settings.login.is_some(), self.settings.role.is_some());
         let bucket_in_host = self.settings.endpoint.is_some() && !self.settings.path_style;
         Request { doing, endpoint: self.settings.endpoint_name(), bucket, has_keys, has_role, bucket_in_host }
+    }
+
+    /// A PutObject request with the location's encryption settings.
+    async fn put_request(&self, key: &str, class: Option<StorageClass>) -> PutObjectFluentBuilder {
+        let put = self.client().await.put_object().bucket(&self.settings.bucket).key(key);
+        let put = put.set_server_side_encryption(self.settings.encryption.clone());
+        put.set_ssekms_key_id(self.settings.kms_key.clone()).set_storage_class(class)
     }
 
     async fn head(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
@@ -286,6 +300,22 @@ impl Store for S3Store {
 
     async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         self.put_in_class(path, body, options, None).await
+    }
+
+    async fn required_digests(&self) -> Result<Option<DigestKinds>> {
+        Ok(self.inner.dialect.unbuffered().map(|headers| headers.digests(&self.inner.settings)))
+    }
+
+    async fn put_unbuffered(
+        &self,
+        path: &str,
+        body: ByteStream,
+        digests: BodyDigests,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
+        let Some(headers) = self.inner.unbuffered_headers(&digests) else { return self.put(path, body, options).await };
+        self.check_may_write(path, options).await?;
+        self.inner.put_unbuffered(path, body, &digests, headers, options.create_new).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {

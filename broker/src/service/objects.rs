@@ -1,7 +1,7 @@
 //! The `Objects` service of broker.proto: zero-copy streams of object bytes.
 
-use super::{Service, info};
-use crate::limits::{READ_STREAM_BYTES, SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES};
+use super::{ActiveRequest, Service, info};
+use crate::limits::{READ_STREAM_BYTES, SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES, WRITE_WINDOW_BYTES};
 use crate::receive;
 use coffer_proto::bulk::{self, Messages};
 use coffer_proto::channel::MESSAGE_BYTES;
@@ -10,7 +10,7 @@ use coffer_proto::v1;
 use coffer_proto::v1::write_answer::Kind;
 use coffer_stdx::{Error, Result};
 use coffer_store::budget::Permit;
-use coffer_store::{ByteStream, ObjectInfo, PutOptions, rechunk};
+use coffer_store::{ByteStream, ObjectInfo, PutOptions, rechunk, s3};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
@@ -42,7 +42,7 @@ impl tonic::codegen::Service<Request<Body>> for Objects {
         async move {
             Ok(match request.uri().path() {
                 bulk::READ => bulk::answer(service.read(bulk::requests(request)).await),
-                bulk::WRITE => bulk::answer(service.write(bulk::requests(request)).await),
+                bulk::WRITE => bulk::answer(service.write(bulk::digests(&request), bulk::requests(request)).await),
                 other => Status::unimplemented(format!("{other} is not a method of this broker")).into_http(),
             })
         }
@@ -57,7 +57,7 @@ impl Service {
         };
         let running = self.begin("read", &request.storage, &request.path);
         let cost = if request.length == 0 { READ_STREAM_BYTES } else { request.length.min(READ_STREAM_BYTES) };
-        let permit = match self.reads.enter(cost, request.wait_ms, running.timeout.is_some()).await {
+        let permit = match self.admit_read(&running, cost, request.wait_ms).await {
             Ok(permit) => permit,
             Err(why) => return Err(running.refuse(&why)),
         };
@@ -77,10 +77,24 @@ impl Service {
         Ok(running.into_responses(chunks))
     }
 
-    async fn write(&self, mut messages: Messages<v1::WriteObject>) -> Result<Messages<v1::WriteAnswer>, Status> {
+    /// Reserves memory for a read. S3 limits the rate of each connection, so its reads also use idle upload memory.
+    async fn admit_read(&self, request: &ActiveRequest, bytes: u64, wait_ms: u32) -> Result<Permit, String> {
+        let is_s3 = request.location.split_once("://").is_some_and(|(scheme, _)| s3::SCHEMES.contains(&scheme));
+        if is_s3 && let Some(permit) = self.reads.try_enter_or_borrow(bytes, &self.parts) {
+            return Ok(permit);
+        }
+        self.reads.enter(bytes, wait_ms, request.timeout.is_some()).await
+    }
+
+    async fn write(
+        &self,
+        digests: Option<v1::BodyDigests>,
+        mut messages: Messages<v1::WriteObject>,
+    ) -> Result<Messages<v1::WriteAnswer>, Status> {
         let open = receive::opening(&mut messages).await.map_err(|error| to_status(&error))?;
         let running = self.begin("write", &open.storage, &open.path);
         let cost = match open.length_hint {
+            _ if digests.is_some() => WRITE_WINDOW_BYTES.into(),
             0 => WRITE_STREAM_BYTES,
             hint => hint.clamp(SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES),
         };
@@ -89,7 +103,7 @@ impl Service {
             Err(why) => return Err(running.refuse(&why)),
         };
         let (ready, asked) = oneshot::channel();
-        let put = running.run(self.clone().write_body(Incoming { open, messages, ready, permit }));
+        let put = running.run(self.clone().write_body(Incoming { open, digests, messages, ready, permit }));
         Ok(running.into_responses(put_responses(put.boxed(), asked)))
     }
 
@@ -107,19 +121,24 @@ impl Service {
     }
 
     async fn write_body(self, put: Incoming) -> Result<ObjectInfo> {
-        let Incoming { open, messages, ready, permit: _permit } = put;
+        let Incoming { open, digests, messages, ready, permit: _permit } = put;
         let store = self.store(open.storage.clone()).await?;
         let received = self.metrics.received.clone();
         let body = receive::body(messages, ready, move |bytes| received.inc_by(bytes));
         let body = self.fences.guarded(body, open.storage.as_ref());
         let length_hint = (open.length_hint > 0).then_some(open.length_hint);
-        store.put(&open.path, body, PutOptions { create_new: open.create_new, length_hint }).await
+        let options = PutOptions { create_new: open.create_new, length_hint };
+        match digests {
+            Some(digests) => store.put_unbuffered(&open.path, body, digests, options).await,
+            None => store.put(&open.path, body, options).await,
+        }
     }
 }
 
 /// An admitted put whose chunks have not been read yet.
 struct Incoming {
     open: v1::OpenWrite,
+    digests: Option<v1::BodyDigests>,
     messages: Messages<v1::WriteObject>,
     ready: oneshot::Sender<()>,
     permit: Permit,

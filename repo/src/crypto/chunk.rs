@@ -7,6 +7,8 @@ use super::master::{MasterKey, random};
 use bytes::{Buf, Bytes};
 use coffer_stdx::{Error, Result};
 use coffer_store::ByteStream;
+use coffer_store::buffers::CHUNKS;
+use coffer_store::digest::{self, BodyDigests, DigestKinds};
 use futures::{StreamExt, TryStreamExt, stream};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 
@@ -29,7 +31,7 @@ pub(super) fn stored_size(plain: u64) -> u64 {
 }
 
 /// The plaintext size for a stored size, or 0 for an impossible one. No object is empty, so 0 fails any size check.
-pub(super) fn plain_size(stored: u64) -> u64 {
+pub(crate) fn plain_size(stored: u64) -> u64 {
     (stored % STORED_BYTES).checked_sub(OVERHEAD).map_or(0, |last| stored / STORED_BYTES * PLAIN_BYTES + last)
 }
 
@@ -46,7 +48,32 @@ pub(super) fn encrypt(
     body: ByteStream,
     length_hint: Option<u64>,
 ) -> Result<ByteStream> {
+    encrypt_with_salt(master, path, body, length_hint, random()?)
+}
+
+/// Encrypts `body` like [`encrypt`], and computes the digests of the result in advance from `copy`, which has the same
+/// `length` bytes. The ciphertext of `copy` is only hashed, so no nonce is used for two stored or transmitted texts.
+pub(crate) async fn encrypt_with_digests(
+    master: &MasterKey,
+    path: &str,
+    body: ByteStream,
+    copy: ByteStream,
+    length: u64,
+    kinds: DigestKinds,
+) -> Result<(ByteStream, BodyDigests)> {
     let salt = random()?;
+    let encrypt = |plain| encrypt_with_salt(master, path, plain, Some(length), salt);
+    let digests = digest::compute(kinds, stored_size(length), encrypt(copy)?).await?;
+    Ok((encrypt(body)?, digests))
+}
+
+fn encrypt_with_salt(
+    master: &MasterKey,
+    path: &str,
+    body: ByteStream,
+    length_hint: Option<u64>,
+    salt: [u8; SALT_BYTES],
+) -> Result<ByteStream> {
     let capacity = length_hint.map_or(u64::MAX, stored_size).min(BATCH_BYTES as u64) as usize;
     let key = master.object_key(&salt, path)?;
     let writing = Encryptor { key, salt, body, input: Bytes::new(), index: 0, capacity, ended: false };
@@ -69,7 +96,7 @@ impl Encryptor {
         if self.ended {
             return Ok(None);
         }
-        let mut batch = Vec::with_capacity(self.capacity);
+        let mut batch = CHUNKS.take(self.capacity);
         while !self.ended && batch.len() < BATCH_BYTES {
             self.append_chunk(&mut batch).await?;
         }

@@ -10,7 +10,7 @@ mod reading;
 mod store;
 pub(crate) mod unlock;
 
-pub(crate) use chunk::{MAGIC, PLAIN_BYTES as CHUNK_PLAIN_BYTES};
+pub(crate) use chunk::{MAGIC, PLAIN_BYTES as CHUNK_PLAIN_BYTES, encrypt_with_digests, plain_size};
 pub use credential::{Credential, MAX_PASSPHRASE_BYTES, Passphrase};
 pub use key_object::{KeyObject, MAX_KEY_OBJECT_BYTES};
 pub use master::MasterKey;

@@ -4,6 +4,7 @@ use super::chunk::{BATCH_BYTES, HEADER_BYTES, MAGIC, PLAIN_BYTES, SALT_BYTES, ST
 use super::master::MasterKey;
 use bytes::{Buf, Bytes};
 use coffer_stdx::{Error, Result};
+use coffer_store::buffers::CHUNKS;
 use coffer_store::{ByteStream, Store};
 use futures::{StreamExt, TryStreamExt, stream};
 use ring::aead::{Aad, LessSafeKey};
@@ -52,7 +53,7 @@ impl Decryptor {
         while !self.ended {
             let at = self.index * PLAIN_BYTES;
             let capacity = (self.range.end - at).div_ceil(PLAIN_BYTES).saturating_mul(STORED_BYTES);
-            let mut batch = Vec::with_capacity(capacity.min(BATCH_BYTES as u64) as usize);
+            let mut batch = CHUNKS.take(capacity.min(BATCH_BYTES as u64) as usize);
             while !self.ended && batch.len() + STORED_BYTES as usize <= BATCH_BYTES {
                 let intact = batch.len();
                 if let Err(error) = self.append_chunk(&mut batch).await {

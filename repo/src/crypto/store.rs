@@ -234,4 +234,16 @@ mod tests {
         assert_eq!(store.put(PATH, body, PutOptions::default()).await, Err(Error::cancelled("stop")));
         assert_eq!(read(&store, 0..u64::MAX).await.unwrap(), plain(7));
     }
+
+    #[tokio::test]
+    async fn digests_computed_in_advance_match_the_ciphertext() {
+        use coffer_store::digest::{DigestKinds, compute};
+        let (store, kinds) = (holding(0).await, DigestKinds { sha256: true, ..DigestKinds::default() });
+        let (path, body) = (store.layout.encrypted_path(PATH).unwrap(), || from_bytes(plain(P + 1)));
+        let encrypted = super::super::chunk::encrypt_with_digests(&store.master, path, body(), body(), P + 1, kinds);
+        let (encrypted, digests) = encrypted.await.unwrap();
+        let stored = store.inner.put(PATH, encrypted, PutOptions::default()).await.unwrap();
+        assert_eq!(compute(kinds, stored.bytes, from_bytes(raw(&store).await)).await.unwrap(), digests);
+        assert!(read(&store, 0..u64::MAX).await.unwrap() == plain(P + 1));
+    }
 }

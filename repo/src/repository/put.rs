@@ -1,15 +1,17 @@
 //! Writes one object, and checks that the storage is mounted and stored all its bytes.
 
 use super::Repository;
+use crate::crypto::{encrypt_with_digests, plain_size};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::{ByteStream, PutOptions, from_bytes};
+use coffer_store::{ByteStream, PutOptions, digest, from_bytes};
 
 impl Repository {
-    /// Writes or replaces an object that fits in memory.
+    /// Writes or replaces a metadata object that fits in memory. Even a pack does not get the storage class of data.
     pub(crate) async fn put_small(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
         let options = PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) };
-        self.put(path, from_bytes(bytes), options, || None).await
+        let write = async { Ok(self.store.put_metadata(path, from_bytes(bytes), options).await?.bytes) };
+        self.checked_write(path, write, options.length_hint, || None).await
     }
 
     /// Writes an object. `failure` returns the error, if any, from reading the source of `body`. The returned error
@@ -21,15 +23,58 @@ impl Repository {
         options: PutOptions,
         failure: impl FnOnce() -> Option<Error>,
     ) -> Result<()> {
+        let write = async {
+            let stored = match self.layout.parse_pack(path) {
+                Some(_) => self.store.put(path, body, options).await,
+                None => self.store.put_metadata(path, body, options).await,
+            };
+            Ok(stored?.bytes)
+        };
+        self.checked_write(path, write, options.length_hint, failure).await
+    }
+
+    /// Like [`Repository::put`] for a new object of `bytes` bytes, without buffering if the store allows it. `copy` has
+    /// the same bytes as `body`, and is read first if the store needs digests.
+    pub(crate) async fn put_unbuffered(
+        &self,
+        path: &str,
+        body: ByteStream,
+        copy: ByteStream,
+        bytes: u64,
+        failure: impl FnOnce() -> Option<Error>,
+    ) -> Result<()> {
+        let options = |bytes| PutOptions { create_new: true, length_hint: Some(bytes) };
+        let write = async {
+            let Some(kinds) = self.raw.required_digests().await? else {
+                return Ok(self.store.put(path, body, options(bytes)).await?.bytes);
+            };
+            let encryption = self.master.as_ref().zip(self.layout.encrypted_path(path));
+            let (body, digests) = match encryption {
+                Some((master, bound_path)) => {
+                    encrypt_with_digests(master, bound_path, body, copy, bytes, kinds).await?
+                }
+                None => (body, digest::compute(kinds, bytes, copy).await?),
+            };
+            let options = options(digests.length);
+            let stored = self.raw.put_unbuffered(path, body, digests, options).await?.bytes;
+            Ok(if encryption.is_some() { plain_size(stored) } else { stored })
+        };
+        self.checked_write(path, write, Some(bytes), failure).await
+    }
+
+    /// Runs `write`, which returns the number of bytes stored.
+    async fn checked_write(
+        &self,
+        path: &str,
+        write: impl Future<Output = Result<u64>>,
+        expected_bytes: Option<u64>,
+        failure: impl FnOnce() -> Option<Error>,
+    ) -> Result<()> {
         // Writing to an unmounted mount point would succeed, but the object would be hidden after the remount.
         if self.raw.may_be_mount_point() {
             self.check_there().await.context(|| format!("write '{path}'"))?;
         }
-        let put = match self.layout.parse_pack(path) {
-            // Only data packs are written with `create_new`. Manifest layers must not get their storage class.
-            Some(_) if options.create_new => self.store.put(path, body, options).await,
-            _ => self.store.put_metadata(path, body, options).await,
-        };
+        let put = write.await;
         if put.as_ref().is_err_and(|error| !error.kind().is_transient())
             && let Err(away) = self.check_there().await
             && away.kind().is_transient()
@@ -39,9 +84,9 @@ impl Repository {
         let stored = match failure() {
             // Report the source error itself, since the store may have wrapped it.
             Some(cause) => return Err(cause).context(|| format!("read the bytes for '{path}'")),
-            None => put.map_err(as_storage_error).context(|| format!("write '{path}'"))?.bytes,
+            None => put.map_err(as_storage_error).context(|| format!("write '{path}'"))?,
         };
-        match options.length_hint.filter(|bytes| *bytes != stored) {
+        match expected_bytes.filter(|bytes| *bytes != stored) {
             // Return a transient error: the source bytes are intact, so another attempt may succeed.
             Some(bytes) => Err(Error::unavailable(format!(
                 "'{path}' has {stored} bytes in the storage after {bytes} were written"

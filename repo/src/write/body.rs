@@ -11,6 +11,7 @@ use bytes::Bytes;
 use coffer_stdx::error::Context as _;
 use coffer_stdx::{Error, Result};
 use coffer_store::ByteStream;
+use coffer_store::buffers::{Buffer, CHUNKS};
 use futures::{Stream, StreamExt, TryStreamExt};
 use std::fs::File;
 use std::io::Read;
@@ -23,7 +24,7 @@ use tokio::sync::mpsc;
 /// The size of a chunk, which is the payload of one network message.
 pub const CHUNK_BYTES: usize = 512 << 10;
 /// Number of chunks to read ahead of the network.
-pub const READ_AHEAD: usize = 4;
+pub const READ_AHEAD: usize = 2;
 
 /// A local file that becomes a blob.
 #[derive(Debug, Clone)]
@@ -77,29 +78,47 @@ impl Failure {
 /// A pack as a stream of chunks.
 #[derive(Debug)]
 pub struct PackBody {
+    files: Arc<[PackFile]>,
+    /// Starts the reader; taken by the first poll.
+    start: Option<mpsc::Sender<()>>,
     chunks: mpsc::Receiver<Result<Bytes>>,
     failure: Failure,
 }
 
 impl PackBody {
-    /// Starts reading `files`. `on_file_bytes` is called with the number of file bytes sent and must not block. Must be
-    /// called inside a tokio runtime.
+    /// Creates a body that starts reading `files` when it is first polled. `on_file_bytes` is called with the number of
+    /// file bytes sent and must not block. Must be called inside a tokio runtime.
     pub fn new(files: Vec<PackFile>, on_file_bytes: impl Fn(u64) + Send + 'static) -> PackBody {
+        PackBody::spawn(files.into(), true, Failure::default(), on_file_bytes)
+    }
+
+    /// The same bytes without the BLAKE3 check, for computing digests. Errors are reported to this body's [`Failure`].
+    pub(crate) fn unverified_copy(&self) -> PackBody {
+        PackBody::spawn(Arc::clone(&self.files), false, self.failure(), |_| {})
+    }
+
+    fn spawn(
+        files: Arc<[PackFile]>,
+        verifies: bool,
+        failure: Failure,
+        on_file_bytes: impl Fn(u64) + Send + 'static,
+    ) -> PackBody {
         let (sender, chunks) = mpsc::channel(READ_AHEAD);
-        let failure = Failure::default();
-        let kept = failure.clone();
+        let (start, mut started) = mpsc::channel(1);
+        let body = PackBody { files: Arc::clone(&files), start: Some(start), chunks, failure: failure.clone() };
         tokio::task::spawn_blocking(move || {
-            let mut producer = Producer { sender, on_file_bytes, chunk: Vec::with_capacity(CHUNK_BYTES) };
+            let Some(()) = started.blocking_recv() else { return };
+            let mut producer = Producer { sender, verifies, on_file_bytes, chunk: CHUNKS.take(CHUNK_BYTES) };
             match producer.run(&files) {
                 Ok(()) | Err(Stop::Abandoned) => {}
                 Err(Stop::Failed(error)) => {
-                    kept.set(&error);
+                    failure.set(&error);
                     // The receiver may already have been dropped.
                     let _ = producer.sender.blocking_send(Err(error));
                 }
             }
         });
-        PackBody { chunks, failure }
+        body
     }
 
     /// A handle to the error that ends the body, if any.
@@ -112,6 +131,10 @@ impl Stream for PackBody {
     type Item = Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        if let Some(start) = self.start.take() {
+            // The reader is gone only if the runtime is shutting down.
+            let _ = start.try_send(());
+        }
         self.chunks.poll_recv(context)
     }
 }
@@ -132,7 +155,8 @@ impl From<Error> for Stop {
 struct Producer<F> {
     sender: mpsc::Sender<Result<Bytes>>,
     on_file_bytes: F,
-    chunk: Vec<u8>,
+    verifies: bool,
+    chunk: Buffer,
 }
 
 impl<F: Fn(u64)> Producer<F> {
@@ -148,7 +172,7 @@ impl<F: Fn(u64)> Producer<F> {
     }
 
     fn flush(&mut self) -> std::result::Result<(), Stop> {
-        let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
+        let chunk = std::mem::replace(&mut self.chunk, CHUNKS.take(CHUNK_BYTES));
         self.sender.blocking_send(Ok(Bytes::from(chunk))).map_err(|_| Stop::Abandoned)
     }
 
@@ -181,7 +205,9 @@ impl<F: Fn(u64)> Producer<F> {
             if read == 0 {
                 return Err(corrupt(format!("is {left} bytes shorter than the {} recorded", file.bytes)));
             }
-            hasher.update(&self.chunk[start..]);
+            if self.verifies {
+                hasher.update(&self.chunk[start..]);
+            }
             left -= read as u64;
             (self.on_file_bytes)(read as u64);
         }
@@ -189,7 +215,7 @@ impl<F: Fn(u64)> Producer<F> {
             return Err(corrupt(format!("is longer than the {} bytes recorded", file.bytes)));
         }
         let found = Checksum::finish(&hasher);
-        if found != file.checksum {
+        if self.verifies && found != file.checksum {
             return Err(corrupt(format!("has BLAKE3 {found}, but {} was recorded: it changed on disk", file.checksum)));
         }
         Ok(())
@@ -228,7 +254,10 @@ mod tests {
         let body = PackBody::new(files.clone(), move |bytes| {
             count.fetch_add(bytes, Ordering::Relaxed);
         });
+        let copy = collect(body.unverified_copy()).await.unwrap();
+        assert_eq!(sent.load(Ordering::Relaxed), 0, "nothing is read before the first poll");
         let pack = collect(body).await.unwrap();
+        assert!(pack == copy);
         assert_eq!(pack.len() as u64, packed_bytes(&files));
         assert_eq!(sent.load(Ordering::Relaxed), 3 + large.len() as u64);
         for (entry, content) in entries(&files).iter().zip([&b"abc"[..], b"", &large]) {
@@ -256,6 +285,8 @@ mod tests {
             assert_eq!(failure.get(), Some(error));
         }
         let missing = PackFile { path: dir.path().join("missing"), ..good };
-        assert_eq!(collect(PackBody::new(vec![missing], |_| {})).await.unwrap_err().kind(), ErrorKind::NotFound);
+        let body = PackBody::new(vec![missing], |_| {});
+        assert_eq!(collect(body.unverified_copy()).await.err(), body.failure().get());
+        assert_eq!(collect(body).await.unwrap_err().kind(), ErrorKind::NotFound);
     }
 }

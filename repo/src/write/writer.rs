@@ -26,6 +26,13 @@ impl Repository {
         self.put(&path, Box::pin(body), options, || failure.get()).await
     }
 
+    /// Like [`Repository::put_pack`], but reads the files twice if that saves buffering them. It uses one connection and
+    /// does not retry; after a transient error, use `put_pack`.
+    pub async fn put_pack_unbuffered(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
+        let (failure, copy) = (body.failure(), body.unverified_copy());
+        self.put_unbuffered(&self.layout.pack(id), Box::pin(body), Box::pin(copy), bytes, || failure.get()).await
+    }
+
     /// Returns the first pack that is missing or has the wrong size. Costs one listing per folder; the packs of one
     /// upload task share a folder.
     pub async fn missing_pack(&self, packs: &[(PackId, u64)]) -> Result<Option<PackId>> {

@@ -10,11 +10,13 @@
 
 use super::failure::Failure;
 use super::settings::Settings;
+use crate::digest::DigestKinds;
 use aws_sdk_s3::config::http::HttpRequest;
 use base64::Engine as _;
 use coffer_stdx::ErrorKind;
 use md5::{Digest as _, Md5};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Write {
@@ -24,7 +26,7 @@ pub(super) enum Write {
 }
 
 /// The optional headers of one request.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Headers {
     conditional: bool,
     md5: bool,
@@ -43,6 +45,11 @@ impl Headers {
     /// Whether the signature must cover the body, because neither TLS nor `Content-MD5` protects it.
     pub(super) fn signs_payload(self) -> bool {
         !self.tls && !self.md5
+    }
+
+    /// The digests of the body that a request with these headers carries.
+    pub(super) fn digests(self, settings: &Settings) -> DigestKinds {
+        DigestKinds { sha256: self.signs_payload(), md5: self.md5, crc32: settings.checksums }
     }
 
     /// The headers to retry with, if the current headers may have caused `failure`. Each header changes at most once.
@@ -75,6 +82,8 @@ pub(super) struct Dialect {
     conditional_completions: AtomicBool,
     md5: AtomicBool,
     tls: bool,
+    /// The headers with which the service last rejected an unbuffered put.
+    rejected: Mutex<Option<Headers>>,
 }
 
 fn has_sha_instructions() -> bool {
@@ -94,7 +103,20 @@ impl Dialect {
             conditional_completions: AtomicBool::new(settings.conditional_writes),
             md5: AtomicBool::new(settings.content_md5.unwrap_or(!tls && !has_sha_instructions())),
             tls,
+            rejected: Mutex::default(),
         }
+    }
+
+    /// The headers for an unbuffered put. Such a put cannot be repeated with other headers, so after a rejection this
+    /// returns `None` until a buffered put has changed them.
+    pub(super) fn unbuffered(&self) -> Option<Headers> {
+        let (conditional, md5) = (self.conditional_puts.load(Ordering::Relaxed), self.md5.load(Ordering::Relaxed));
+        let headers = Headers { conditional, md5, tls: self.tls };
+        (*self.rejected.lock().unwrap_or_else(PoisonError::into_inner) != Some(headers)).then_some(headers)
+    }
+
+    pub(super) fn record_unbuffered_rejection(&self, headers: Headers) {
+        *self.rejected.lock().unwrap_or_else(PoisonError::into_inner) = Some(headers);
     }
 
     /// Send a request, at most three times, until the service accepts its headers.

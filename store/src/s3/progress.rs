@@ -14,12 +14,13 @@ use aws_sdk_s3::error::{BoxError, ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::SdkBody;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use std::convert::Infallible;
 use std::fmt;
+use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// Bytes passed to the connection at a time.
 const PIECE_BYTES: usize = 64 << 10;
@@ -30,21 +31,34 @@ const FULL_TIMEOUT_BYTES: usize = 1 << 20;
 /// An interceptor that tracks the progress of one request's body.
 #[derive(Clone)]
 pub(super) struct UploadProgress {
-    bytes: Bytes,
+    length: u64,
+    /// The body, until the request takes it.
+    body: Arc<Mutex<Option<Pieces>>>,
     stall_timer: Arc<StallTimer>,
 }
 
 /// Omits the bytes, because the SDK may log interceptors.
 impl fmt::Debug for UploadProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UploadProgress").field("bytes", &self.bytes.len()).finish_non_exhaustive()
+        f.debug_struct("UploadProgress").field("bytes", &self.length).finish_non_exhaustive()
     }
 }
 
 impl UploadProgress {
     /// Tracks `bytes`, which must be the request's body.
     pub(super) fn new(bytes: &Bytes) -> UploadProgress {
-        UploadProgress { bytes: bytes.clone(), stall_timer: Arc::new(StallTimer::new()) }
+        UploadProgress::with_body(bytes.len() as u64, bytes.clone(), None)
+    }
+
+    /// Makes `chunks` the request's body. The request is aborted if they end before `length` bytes.
+    pub(super) fn streaming(length: u64, chunks: mpsc::Receiver<Bytes>) -> UploadProgress {
+        UploadProgress::with_body(length, Bytes::new(), Some(chunks))
+    }
+
+    fn with_body(length: u64, chunk: Bytes, more: Option<mpsc::Receiver<Bytes>>) -> UploadProgress {
+        let stall_timer = Arc::new(StallTimer::new());
+        let body = (length > 0).then(|| Pieces { left: length, chunk, more, stall_timer: Arc::clone(&stall_timer) });
+        UploadProgress { length, body: Arc::new(Mutex::new(body)), stall_timer }
     }
 
     /// Waits for the response for as long as the body makes progress. `stall` is the stall timeout for a large body.
@@ -57,7 +71,7 @@ impl UploadProgress {
     where
         E: ProvideErrorMetadata + std::error::Error + Send + Sync + 'static,
     {
-        let limit = stall_timeout(self.bytes.len(), stall);
+        let limit = stall_timeout(self.length as usize, stall);
         tokio::select! {
             biased;
             answer = sent => answer.map_err(|error| request.failed(error)),
@@ -83,8 +97,7 @@ impl Intercept for UploadProgress {
         _: &RuntimeComponents,
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
-        if !self.bytes.is_empty() {
-            let pieces = Pieces { rest: self.bytes.clone(), stall_timer: Arc::clone(&self.stall_timer) };
+        if let Some(pieces) = self.body.lock().unwrap_or_else(PoisonError::into_inner).take() {
             *context.request_mut().body_mut() = SdkBody::from_body_1_x(pieces);
         }
         Ok(())
@@ -92,26 +105,34 @@ impl Intercept for UploadProgress {
 }
 
 struct Pieces {
-    rest: Bytes,
+    /// Bytes not yet passed to the connection.
+    left: u64,
+    chunk: Bytes,
+    more: Option<mpsc::Receiver<Bytes>>,
     stall_timer: Arc<StallTimer>,
 }
 
 impl Body for Pieces {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let length = self.rest.len().min(PIECE_BYTES);
-        let piece = Piece { bytes: self.rest.split_to(length), stall_timer: Arc::clone(&self.stall_timer) };
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        while self.chunk.is_empty() && self.left > 0 {
+            let next = ready!(self.more.as_mut().map_or(Poll::Ready(None), |more| more.poll_recv(context)));
+            self.chunk = next.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
+        }
+        let length = self.chunk.len().min(PIECE_BYTES);
+        self.left -= length as u64;
+        let piece = Piece { bytes: self.chunk.split_to(length), stall_timer: Arc::clone(&self.stall_timer) };
         Poll::Ready((length > 0).then(|| Ok(Frame::data(Bytes::from_owner(piece)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty()
+        self.left == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.rest.len() as u64)
+        SizeHint::with_exact(self.left)
     }
 }
 

@@ -1,12 +1,15 @@
 //! Splits a body into upload parts, and reserves memory for the part being filled.
 
-use super::buffers;
+use super::parts::MIN_PART_BYTES;
 use crate::budget::Permit;
+use crate::buffers::Pool;
 use crate::{Budget, ByteStream};
 use bytes::Bytes;
 use coffer_stdx::Result;
 use futures::stream::Fuse;
 use futures::{StreamExt, TryStreamExt};
+
+static BUFFERS: Pool = Pool::new(MIN_PART_BYTES, 2);
 
 /// The memory reservation for the part being filled, held until the put ends.
 pub(super) struct PartMemory {
@@ -75,17 +78,17 @@ impl PartSplitter {
 
     async fn joined(&mut self, first: &Bytes, bytes: usize, expected: usize) -> Result<Bytes> {
         let least = (first.len() + self.rest.len()).min(bytes);
-        let mut part = buffers::take(expected.clamp(least, bytes));
+        let mut part = BUFFERS.take(expected.clamp(least, bytes));
         part.extend_from_slice(first);
         loop {
             let chunk = self.rest.split_to(self.rest.len().min(bytes - part.len()));
             part.extend_from_slice(&chunk);
             if part.len() == bytes {
-                return Ok(buffers::freeze(part));
+                return Ok(part.into());
             }
             match self.body.try_next().await? {
                 Some(chunk) => self.rest = chunk,
-                None => return Ok(buffers::freeze(part)),
+                None => return Ok(part.into()),
             }
         }
     }

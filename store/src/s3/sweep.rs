@@ -1,7 +1,7 @@
 //! Aborts abandoned multipart uploads, whose parts cost money and do not appear in object listings.
 //!
-//! A crash during a put leaves one behind. A store's first successful multipart put starts a sweep of old uploads below
-//! the location. Sweep errors never affect the put.
+//! A crash during a put leaves one behind. A store's first successful multipart or unbuffered put starts a sweep of old
+//! uploads below the location. Sweep errors never affect the put.
 
 use super::{Inner, RESPONSE_TIMEOUT, S3Store, await_response};
 use coffer_stdx::Result;

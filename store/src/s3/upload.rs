@@ -125,10 +125,8 @@ impl Upload {
     }
 
     async fn put_object_once(&self, body: &Bytes, headers: Headers) -> Result<(), Failure> {
-        let (request, settings) = (self.request("put"), &self.inner.settings);
-        let put = self.inner.client().await.put_object().bucket(&settings.bucket).key(&self.key);
-        let put = put.set_server_side_encryption(settings.encryption.clone());
-        let put = put.set_ssekms_key_id(settings.kms_key.clone()).set_storage_class(self.class.clone());
+        let request = self.request("put");
+        let put = self.inner.put_request(&self.key, self.class.clone()).await;
         let put = put.set_metadata(self.options.create_new.then(|| self.id_metadata()));
         let put = put.set_if_none_match(headers.if_none_match()).set_content_md5(headers.content_md5(body));
         let put = put.body(Payload::from(body.clone())).customize();
