@@ -14,11 +14,12 @@ use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
 use crate::transfer::limits::{
-    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, PEER_STREAMS, TINY_FETCH_BYTES,
-    TINY_FETCH_SLOTS, TINY_FETCHES,
+    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS, PENDING_FETCHES,
+    TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES,
 };
 use crate::transfer::peer::{Peer, Request};
-use crate::transfer::plan::{Fetch, Want, low_waste_fetches};
+use crate::transfer::piece::{self, Piece};
+use crate::transfer::plan::{Fetch, Want, fetch_bytes, low_waste_fetches};
 use crate::transfer::receive::{Targets, receive};
 use crate::transfer::restored_meta::TargetMeta;
 use crate::transfer::stage::{FreeSpace, Staged, Staging};
@@ -30,6 +31,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::sync::{Arc, Mutex};
@@ -42,7 +44,8 @@ pub async fn run(ctx: &TaskContext, work: v1::DownloadTablets) -> Result<Output>
 async fn download(ctx: &TaskContext, mut work: v1::DownloadTablets) -> Result<v1::Downloaded> {
     let (open, mut done) = unfinished(ctx, work.job_id, std::mem::take(&mut work.tablets)).await?;
     let v1::DownloadTablets { job_id: job, same_lineage, standby, .. } = work;
-    let staging = Staging { ctx: ctx.clone(), job, run: RunId::new(), same_lineage, standby };
+    let staging =
+        Staging { ctx: ctx.clone(), job, run: RunId::new(), same_lineage, standby, converting: Arc::default() };
     let downloader = Downloader { ctx, work, staging, repository: OnceCell::new() };
     let (copied, mut left): (Vec<_>, Vec<_>) = open.into_iter().partition(|tablet| !tablet.peer.is_empty());
     left.extend(downloader.copy(copied, &mut done).await?);
@@ -338,42 +341,55 @@ impl Downloader<'_> {
     async fn begin(&self, batch: Vec<LocatedTablet>) -> Result<Vec<StagingTablet>> {
         let store = Arc::clone(&self.ctx.store);
         let room = Arc::new(Mutex::new(blocking("disk space", move || Ok(FreeSpace::new(&store))).await?));
-        let begin = |LocatedTablet { target, wanted, source }| {
-            let (staging, room) = (self.staging.clone(), Arc::clone(&room));
-            blocking("restored directory", move || {
-                let staged = staging.begin(&target, wanted, &room)?;
-                let (bytes, files) = (staged.meta.bytes(), staged.meta.files().count() as u64);
-                staging.ctx.progress.add_total(bytes, files);
-                staging.ctx.progress.add(bytes - staged.missing_bytes, files - staged.missing.len() as u64);
-                Ok(StagingTablet { target, staged, source })
-            })
+        let staging = self.staging.clone();
+        let begin = move |LocatedTablet { target, wanted, source }| {
+            let staged = staging.begin(&target, wanted, &room)?;
+            let (bytes, files) = (staged.meta.bytes(), staged.meta.files().count() as u64);
+            staging.ctx.progress.add_total(bytes, files);
+            staging.ctx.progress.add(bytes - staged.missing_bytes, files - staged.missing.len() as u64);
+            Ok(StagingTablet { target, staged, source })
         };
-        stream::iter(batch).map(begin).buffered(LOCAL_CHECKS).try_collect().await
+        map_blocking("restored directory", batch, begin).await
     }
 
     async fn read_blobs(&self, blobs: &[(PackId, Want)], targets: &Arc<Targets>) -> Result<()> {
-        let length = |fetch: &Fetch| fetch.range.end - fetch.range.start;
-        let (tiny, others): (Vec<Fetch>, Vec<Fetch>) =
-            low_waste_fetches(blobs).into_iter().partition(|fetch| length(fetch) <= TINY_FETCH_BYTES);
-        let all = |fetches: Vec<Fetch>, slots: &'static Semaphore, at_once| {
-            let reads = stream::iter(fetches).map(move |fetch| self.read_range(fetch, slots, targets));
-            reads.buffer_unordered(at_once).try_collect::<()>()
+        let piece_bytes = fetch_bytes(blobs);
+        let reads = low_waste_fetches(blobs).into_iter().flat_map(|fetch| piece::split(fetch, piece_bytes));
+        let (tiny, mut others): (Vec<_>, Vec<_>) = reads.partition(|(fetch, _)| fetch.bytes() <= TINY_FETCH_BYTES);
+        // Start the longest reads first, so that all connections finish together.
+        others.sort_by_key(|(fetch, _)| Reverse(fetch.bytes()));
+        let all = |reads: Vec<(Fetch, Option<Piece>)>, slots: &'static Semaphore, at_once, max_pending| async move {
+            let pending = &Semaphore::new(max_pending);
+            let reads =
+                stream::iter(reads).map(|(fetch, piece)| self.read_range(fetch, piece, pending, slots, targets));
+            reads.buffer_unordered(at_once).try_collect::<()>().await
         };
-        futures::try_join!(all(others, &FETCH_SLOTS, FETCHES), all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES)).map(drop)
+        let tiny = all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES, TINY_FETCHES);
+        futures::try_join!(all(others, &FETCH_SLOTS, FETCHES, PENDING_FETCHES), tiny).map(drop)
     }
 
     /// Read one range of a pack. In an encrypted pack, damage in a gap between the wanted blobs also fails the read, so
     /// a corrupt range is read again without its gaps.
-    async fn read_range(&self, fetch: Fetch, slots: &Semaphore, targets: &Arc<Targets>) -> Result<()> {
+    async fn read_range(
+        &self,
+        fetch: Fetch,
+        piece: Option<Piece>,
+        pending: &Semaphore,
+        slots: &Semaphore,
+        targets: &Arc<Targets>,
+    ) -> Result<()> {
         let repository = self.repository().await?;
-        // `acquire` fails only on a closed semaphore, and this one is never closed.
+        // `acquire` fails only on a closed semaphore, and these are never closed.
+        let pending = pending.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
         let _slot = slots.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
-        let read = |fetch| receive(repository, fetch, Arc::clone(targets), self.ctx.progress.clone());
+        let read = |fetch, pending| {
+            receive(repository, fetch, piece.clone(), pending, Arc::clone(targets), self.ctx.progress.clone())
+        };
         let runs = if repository.is_encrypted() { fetch.without_gaps() } else { Vec::new() };
-        match read(fetch).await {
+        match read(fetch, Some(pending)).await {
             Err(error) if error.kind() == ErrorKind::Corrupt && runs.len() > 1 => {
                 for run in runs {
-                    read(run).await?;
+                    read(run, None).await?;
                 }
                 Ok(())
             }
@@ -401,26 +417,38 @@ impl Downloader<'_> {
 
     /// Rename the `complete` tablets to their final names, and remove the `failed` ones.
     async fn finish(&self, complete: Vec<StagingTablet>, failed: Vec<StagingTablet>) -> Result<Vec<TabletMeta>> {
+        let remove = move || failed.iter().try_for_each(|tablet| fsx::remove(&tablet.staged.tmp));
+        blocking("failed tablets", remove).await?;
         let staging = self.staging.clone();
-        let finished = blocking("restored metas", move || {
-            failed.iter().try_for_each(|tablet| fsx::remove(&tablet.staged.tmp))?;
-            let (mut batches, mut metas) = (BTreeMap::new(), Vec::new());
-            for StagingTablet { mut staged, source, .. } in complete {
-                let (fetched, reused) = (staged.missing_bytes, staged.meta.bytes() - staged.missing_bytes);
-                let provenance = staged.meta.provenance.get_or_insert_default();
-                provenance.reused = reused;
-                (provenance.downloaded, provenance.peer_copied) = match source {
-                    Source::Repository(_) => (fetched, 0),
-                    Source::Peer(_) => (0, fetched),
-                };
-                staging.finish(&mut staged, &mut batches)?;
-                metas.push(staged.meta);
-            }
-            Ok((batches, metas))
-        });
-        let (batches, metas) = finished.await?;
-        commit(batches).await.map(|()| metas)
+        let finish = move |StagingTablet { mut staged, source, .. }| {
+            let (fetched, reused) = (staged.missing_bytes, staged.meta.bytes() - staged.missing_bytes);
+            let provenance = staged.meta.provenance.get_or_insert_default();
+            provenance.reused = reused;
+            (provenance.downloaded, provenance.peer_copied) = match source {
+                Source::Repository(_) => (fetched, 0),
+                Source::Peer(_) => (0, fetched),
+            };
+            staging.finish(&mut staged).map(|()| staged)
+        };
+        let finished = map_blocking("restored metas", complete, finish).await?;
+        commit(self.staging.renames(&finished)).await?;
+        Ok(finished.into_iter().map(|staged| staged.meta).collect())
     }
+}
+
+/// Applies `work` to each tablet on up to [`LOCAL_CHECKS`] blocking threads, and keeps the order. Many tablets are handed
+/// over in groups, because waking a thread costs about as much as the work on a small one.
+async fn map_blocking<T: Send + 'static, U: Send + 'static>(
+    what: &'static str,
+    tablets: Vec<T>,
+    work: impl Fn(T) -> Result<U> + Clone + Send + 'static,
+) -> Result<Vec<U>> {
+    let group = tablets.len().div_ceil(LOCAL_GROUPS).max(1);
+    let groups = stream::iter(tablets).chunks(group).map(move |group| {
+        let work = work.clone();
+        blocking(what, move || group.into_iter().map(work).collect::<Result<Vec<U>>>())
+    });
+    groups.buffered(LOCAL_CHECKS).try_concat().await
 }
 
 fn peer_failed(peer: &str, error: &Error) {

@@ -1,18 +1,32 @@
 //! The limits of transfers.
 //!
-//! A pack upload uses `(coffer_repo::body::READ_AHEAD + 2) * CHUNK_BYTES` = 3 MiB plus network buffers; a fetch uses
-//! [`FETCH_QUEUE`] store chunks. [`PACK_SLOTS`] and [`FETCH_SLOTS`] limit their numbers across all tasks and jobs. They
-//! are separate, so that a backup stalled on its storage does not block restores.
+//! A pack upload uses `(coffer_repo::body::READ_AHEAD + 2) * CHUNK_BYTES` = 2 MiB plus network buffers; a fetch uses
+//! [`FETCH_QUEUE`] store chunks and one block of [`BLOCK_BYTES`]. [`PACK_SLOTS`] and [`FETCH_SLOTS`] limit their numbers
+//! across all tasks and jobs. They are separate, so that a backup stalled on its storage does not block restores.
+//!
+//! Below these limits the store's memory budget decides: a task starts another request only while few are *pending*,
+//! that is, not yet admitted by the store.
 
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-pub(super) const PACKS_PER_TASK: usize = 4;
 /// Limits concurrent pack uploads across all tasks.
-pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(8);
+pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(20);
+/// Maximum concurrent pack uploads per task.
+pub(super) const PACKS: usize = 16;
+/// The same under a rate limit, where more would only delay each pack's checkpoint.
+pub(super) const RATE_LIMITED_PACKS: usize = 4;
+/// Maximum pending pack uploads per task.
+pub(super) const PENDING_PACKS: usize = 4;
+/// The smallest target size to which packs shrink so that a small upload can use [`PACKS`] connections.
+pub(super) const MIN_PACK_TARGET_BYTES: u64 = 8 << 20;
+/// Smaller packs are buffered, which takes no more memory than streaming them.
+pub(super) const MIN_UNBUFFERED_BYTES: u64 = 2 << 20;
 /// Limits concurrent fetches across all tasks.
 pub(super) static FETCH_SLOTS: Semaphore = Semaphore::const_new(FETCHES);
-pub(super) const FETCHES: usize = 8;
+pub(super) const FETCHES: usize = 24;
+/// Maximum pending fetches per task, not counting tiny ones.
+pub(super) const PENDING_FETCHES: usize = 8;
 /// Limits concurrent fetches of up to [`TINY_FETCH_BYTES`], which are latency-bound and skip [`FETCH_SLOTS`].
 pub(super) static TINY_FETCH_SLOTS: Semaphore = Semaphore::const_new(TINY_FETCHES);
 pub(super) const TINY_FETCHES: usize = 32;
@@ -25,18 +39,22 @@ pub(super) const PEER_STREAM_BYTES: u64 = 32 << 20;
 pub(super) const PEER_STREAM_FILES: usize = 512;
 /// Timeout for one 512 KiB message from a peer.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum tablets per task whose local files are hashed concurrently.
+/// Maximum tablets per task whose local files are checked concurrently.
 pub(super) const LOCAL_CHECKS: usize = 4;
-/// Bytes of a pack that may be read but not yet stored: the read-ahead plus the broker stream's window.
+/// Maximum groups into which the tablets of a batch are divided for these checks.
+pub(super) const LOCAL_GROUPS: usize = 64;
+/// Bytes of a pack that may be read but not yet stored: the read-ahead plus the broker stream's window and send buffer.
 pub(super) const IN_FLIGHT_BYTES: u64 =
-    ((coffer_repo::body::READ_AHEAD + 2) * coffer_repo::body::CHUNK_BYTES + (8 << 20)) as u64;
+    ((coffer_repo::body::READ_AHEAD + 2) * coffer_repo::body::CHUNK_BYTES + (2 << 20)) as u64;
 /// Number of files that ends a batch of tablets, so that planning memory does not grow with the task's size.
 pub(super) const FILES_PER_BATCH: usize = 16_384;
 /// Number of bytes that ends a batch of downloaded tablets. Each batch is synced, so it survives a later failure.
 pub(super) const BYTES_PER_BATCH: u64 = 8 << 30;
 /// Capacity of the queue between network and disk, in chunks per fetch.
-pub(super) const FETCH_QUEUE: usize = 4;
-/// Start write-back of a downloaded file after this many new bytes, so that the final sync has little to do.
-pub(super) const WRITE_BACK_BYTES: u64 = 4 << 20;
-/// The write-back threshold at the end of a file. Smaller tails are left to the final sync, which orders writes better.
-pub(super) const WRITE_BACK_TAIL_BYTES: u64 = 256 << 10;
+pub(super) const FETCH_QUEUE: usize = 2;
+/// Bytes of a downloaded file that are hashed and written at a time.
+pub(super) const BLOCK_BYTES: usize = 1 << 20;
+/// Maximum unused blocks that the process keeps.
+pub(super) const IDLE_BLOCKS: usize = 8;
+/// Smaller writes go to the page cache and are left to the final sync, which orders them better.
+pub(super) const MIN_DIRECT_BYTES: usize = 256 << 10;

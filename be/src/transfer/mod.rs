@@ -5,12 +5,15 @@
 
 pub mod activate;
 mod base;
+mod blob_writer;
 mod checkpoint;
 pub mod download;
 pub mod estimate;
 mod limits;
 mod local;
+mod pack_sizes;
 mod peer;
+mod piece;
 pub mod plan;
 pub mod prepare;
 mod receive;

@@ -1,9 +1,9 @@
 //! Plans the ranged reads of packs, and the file that each byte goes to. Pure.
 //!
 //! The blobs of a pack are sorted by offset and read together while the gaps between them are small. A read is split at
-//! [`MAX_FETCH_BYTES`], so that several connections share a large pack. A blob is never split, because its BLAKE3 is
-//! computed while streaming.
+//! [`MAX_FETCH_BYTES`] or less, so that several connections share a large pack. Only `piece` splits a single blob.
 
+use crate::transfer::limits::FETCHES;
 use coffer_repo::{Checksum, PackId};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,6 +12,8 @@ use std::ops::Range;
 pub const MAX_GAP_BYTES: u64 = 1 << 20;
 /// Maximum length of a read, unless it is a single blob.
 pub const MAX_FETCH_BYTES: u64 = 16 << 20;
+/// The length to which reads shrink so that a small restore can use many connections.
+const MIN_FETCH_BYTES: u64 = 4 << 20;
 
 /// To save requests, a restore may read one unwanted byte per this many wanted bytes.
 const WANTED_PER_WASTED_BYTE: u64 = 32;
@@ -40,25 +42,36 @@ pub struct Fetch {
 }
 
 impl Fetch {
+    pub(super) fn bytes(&self) -> u64 {
+        self.range.end - self.range.start
+    }
+
     /// The same blobs, in reads that cover no other bytes.
     pub(super) fn without_gaps(&self) -> Vec<Fetch> {
-        joined(self.wants.iter().map(|want| (self.pack, *want)), 0)
+        joined(self.wants.iter().map(|want| (self.pack, *want)), 0, MAX_FETCH_BYTES)
     }
 }
 
 /// All reads for `wants`, pack by pack.
 pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
-    joined(wants, MAX_GAP_BYTES)
+    joined(wants, MAX_GAP_BYTES, MAX_FETCH_BYTES)
+}
+
+/// The length of reads that gives each connection about two. A power of two.
+pub(super) fn fetch_bytes(wants: &[(PackId, Want)]) -> u64 {
+    let total = wants.iter().map(|(_, want)| want.length).fold(0, u64::saturating_add);
+    (total / (2 * FETCHES as u64)).clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES).next_power_of_two()
 }
 
 /// Like [`fetches`], but reads across only the smallest gaps, since gaps hold blobs that other backends download.
 pub(super) fn low_waste_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
-    let exact = joined(wants.iter().copied(), 0);
+    let max_bytes = fetch_bytes(wants);
+    let exact = joined(wants.iter().copied(), 0, max_bytes);
     let neighbours = exact.windows(2).filter(|pair| pair[0].pack == pair[1].pack);
     let gaps = neighbours.filter_map(|pair| pair[1].range.start.checked_sub(pair[0].range.end));
     let mut gaps: Vec<u64> = gaps.filter(|gap| (1..=MAX_GAP_BYTES).contains(gap)).collect();
     gaps.sort_unstable();
-    let wanted = exact.iter().map(|fetch| fetch.range.end - fetch.range.start).fold(0, u64::saturating_add);
+    let wanted = exact.iter().map(Fetch::bytes).fold(0, u64::saturating_add);
     let (mut max_gap, mut wasted, mut requests) = (0, 0, exact.len());
     for equal in gaps.chunk_by(|one, next| one == next) {
         wasted += equal.iter().sum::<u64>();
@@ -67,10 +80,10 @@ pub(super) fn low_waste_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
         }
         (max_gap, requests) = (equal[0], requests - equal.len());
     }
-    joined(wants.iter().copied(), max_gap)
+    joined(wants.iter().copied(), max_gap, max_bytes)
 }
 
-fn joined(wants: impl IntoIterator<Item = (PackId, Want)>, max_gap: u64) -> Vec<Fetch> {
+fn joined(wants: impl IntoIterator<Item = (PackId, Want)>, max_gap: u64, max_bytes: u64) -> Vec<Fetch> {
     let mut by_pack: BTreeMap<PackId, Vec<Want>> = BTreeMap::new();
     for (pack, want) in wants {
         by_pack.entry(pack).or_default().push(want);
@@ -82,7 +95,7 @@ fn joined(wants: impl IntoIterator<Item = (PackId, Want)>, max_gap: u64) -> Vec<
             let end = want.offset.saturating_add(want.length);
             match fetches.last_mut() {
                 Some(Fetch { pack: last, range, wants })
-                    if *last == pack && joins(range, &want, wants.last(), max_gap) =>
+                    if *last == pack && joins(range, &want, wants.last(), max_gap, max_bytes) =>
                 {
                     range.end = range.end.max(end);
                     wants.push(want);
@@ -94,13 +107,13 @@ fn joined(wants: impl IntoIterator<Item = (PackId, Want)>, max_gap: u64) -> Vec<
     fetches
 }
 
-fn joins(range: &Range<u64>, want: &Want, last: Option<&Want>, max_gap: u64) -> bool {
+fn joins(range: &Range<u64>, want: &Want, last: Option<&Want>, max_gap: u64, max_bytes: u64) -> bool {
     if last.is_some_and(|last| last.offset == want.offset && last.length == want.length) {
         return true;
     }
     let end = want.offset.saturating_add(want.length);
     // A valid pack has no partially overlapping blobs. Read such a blob separately; its hash check detects any damage.
-    want.offset >= range.end && want.offset - range.end <= max_gap && end - range.start <= MAX_FETCH_BYTES
+    want.offset >= range.end && want.offset - range.end <= max_gap && end - range.start <= max_bytes
 }
 
 #[cfg(test)]
@@ -146,6 +159,16 @@ mod tests {
         assert_eq!(requests(10, 1_000, 2_000), 10);
         assert_eq!(requests(500, 1_000, 2_000), 1);
         assert_eq!(requests(500, 1_000, REQUEST_BYTES + 1), 500);
+    }
+
+    #[test]
+    fn a_small_restore_makes_shorter_reads() {
+        let pack = PackId::random(PackPrefix::random(), 0);
+        let first_read_mib = |mib: u64| {
+            let wants: Vec<_> = (0..mib).map(|n| (pack, want(n << 20, 1 << 20, n as usize))).collect();
+            low_waste_fetches(&wants)[0].bytes() >> 20
+        };
+        assert_eq!([20, 300, 2_000].map(first_read_mib), [4, 8, 16]);
     }
 
     #[test]

@@ -5,19 +5,19 @@
 //! `.tmp` directory, which is removed.
 
 use crate::task::context::ProgressSink;
-use crate::transfer::limits::{FETCH_QUEUE, WRITE_BACK_BYTES, WRITE_BACK_TAIL_BYTES};
+use crate::transfer::blob_writer::{BlobWriter, Destination};
+use crate::transfer::limits::FETCH_QUEUE;
+use crate::transfer::piece::Piece;
 use crate::transfer::plan::{Fetch, Want};
 use bytes::Bytes;
 use coffer_repo::{Checksum, Repository};
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result, fsx};
+use coffer_stdx::{Error, Result};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::{SemaphorePermit, mpsc};
 
 #[derive(Debug, Default)]
 pub(super) struct Targets {
@@ -33,19 +33,23 @@ impl Targets {
     }
 }
 
+/// Reads `fetch` into its files. Releases `pending` once the store has admitted the request.
 pub(super) async fn receive(
     repository: &Repository,
     fetch: Fetch,
+    piece: Option<Piece>,
+    pending: Option<SemaphorePermit<'_>>,
     targets: Arc<Targets>,
     progress: ProgressSink,
 ) -> Result<()> {
     let Fetch { pack, range, wants } = fetch;
     let name = format!("pack '{}'", repository.layout().pack(&pack));
-    let sink = Sink::new(name.clone(), range.start, wants, targets, progress);
+    let sink = Sink { piece, ..Sink::new(name.clone(), range.start, wants, targets, progress) };
     if range.is_empty() {
         return sink.fill(stream::empty()).await;
     }
     let body = repository.read_pack(&pack, range).await?;
+    drop(pending);
     sink.fill(body.map(|chunk| chunk.context(|| format!("read {name}")))).await
 }
 
@@ -59,16 +63,15 @@ pub(super) struct Sink {
     at: u64,
     wants: VecDeque<Want>,
     open: Option<Blob>,
+    /// Set if the stream is only a piece of one blob.
+    piece: Option<Piece>,
 }
 
 /// A blob being written. It is written to several files if they all have the same content.
 struct Blob {
     wants: Vec<Want>,
-    files: Vec<(File, PathBuf)>,
-    hasher: blake3::Hasher,
+    writer: BlobWriter,
     left: u64,
-    /// Bytes whose write-back has been started.
-    written_back: u64,
 }
 
 impl Sink {
@@ -80,7 +83,7 @@ impl Sink {
         targets: Arc<Targets>,
         progress: ProgressSink,
     ) -> Sink {
-        Sink { source, targets, progress, at, wants: wants.into(), open: None }
+        Sink { source, targets, progress, at, wants: wants.into(), open: None, piece: None }
     }
 
     /// Write and verify all blobs. The writer thread has finished when this returns.
@@ -135,7 +138,8 @@ impl Sink {
                 continue;
             };
             let (now, later) = chunk.split_at(blob.left.min(chunk.len() as u64) as usize);
-            blob.write(now)?;
+            blob.writer.push(now)?;
+            blob.left -= now.len() as u64;
             self.at += now.len() as u64;
             self.progress.add(now.len() as u64 * blob.wants.len() as u64, 0);
             chunk = later;
@@ -155,13 +159,15 @@ impl Sink {
             while let Some(want) = self.wants.pop_front_if(|want| same(want)) {
                 wants.push(want);
             }
-            let create = |want: &Want| {
-                let path = self.targets.path(want.file);
-                let file = recreate_file(&path).context(|| format!("create {}", path.display()))?;
-                Ok((file, path))
+            let paths = wants.iter().map(|want| self.targets.path(want.file));
+            let writer = match &self.piece {
+                Some(piece) => piece.writer(paths)?,
+                None => {
+                    let files = paths.map(|path| Destination::create(path, first.length));
+                    BlobWriter::new(files.collect::<Result<_>>()?, 0..first.length)
+                }
             };
-            let files = wants.iter().map(create).collect::<Result<_>>()?;
-            self.open = Some(Blob { wants, files, hasher: blake3::Hasher::new(), left: first.length, written_back: 0 });
+            self.open = Some(Blob { wants, writer, left: first.length });
             if first.length > 0 {
                 return Ok(());
             }
@@ -171,10 +177,14 @@ impl Sink {
     }
 
     fn close(&mut self) -> Result<()> {
-        let Some(mut blob) = self.open.take() else { return Ok(()) };
-        blob.start_write_back(WRITE_BACK_TAIL_BYTES);
-        let found = Checksum::finish(&blob.hasher);
-        for want in &blob.wants {
+        let Some(blob) = self.open.take() else { return Ok(()) };
+        let hasher = blob.writer.finish()?;
+        let complete = match &self.piece {
+            Some(piece) => piece.finish(&hasher),
+            None => Some((Checksum::finish(&hasher), &*blob.wants)),
+        };
+        let Some((found, wants)) = complete else { return Ok(()) };
+        for want in wants {
             if want.checksum != found {
                 return Err(Error::corrupt(format!(
                     "{}: the blob of {} bytes at offset {} has BLAKE3 {found}, but the manifest says {}",
@@ -184,41 +194,6 @@ impl Sink {
         }
         self.progress.add(0, blob.wants.len() as u64);
         Ok(())
-    }
-}
-
-/// Create a file, unlinking any existing one. Truncating it could damage another tablet through a hard link.
-fn recreate_file(path: &Path) -> std::io::Result<File> {
-    match File::create_new(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-            std::fs::remove_file(path)?;
-            File::create_new(path)
-        }
-        created => created,
-    }
-}
-
-impl Blob {
-    fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.hasher.update(bytes);
-        self.left -= bytes.len() as u64;
-        for (file, path) in &mut self.files {
-            file.write_all(bytes).context(|| format!("write {}", path.display()))?;
-        }
-        self.start_write_back(WRITE_BACK_BYTES);
-        Ok(())
-    }
-
-    /// Start write-back once `at_least` new bytes are written. The hint to the kernel covers the whole file, so it also
-    /// evicts pages that are already on disk, and a restore does not fill the page cache.
-    fn start_write_back(&mut self, at_least: u64) {
-        let written = self.wants[0].length - self.left;
-        if written - self.written_back >= at_least {
-            for (file, _) in &self.files {
-                fsx::begin_write_back(file, 0, written);
-            }
-            self.written_back = written;
-        }
     }
 }
 
@@ -236,6 +211,34 @@ mod tests {
 
     fn bytes(offset: u64, length: u64) -> Vec<u8> {
         (offset..offset + length).map(byte).collect()
+    }
+
+    #[tokio::test]
+    async fn a_split_blob_is_verified_by_whichever_piece_finishes_last() {
+        for (length, is_damaged) in
+            [4_096, 4_097, 10_000, 14_336, 17_000].into_iter().flat_map(|n| [(n, false), (n, true)])
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let files = vec![(0, "a".into()), (0, "b".into())];
+            let targets = Arc::new(Targets { dirs: vec![dir.path().to_owned()], files });
+            let (pack, checksum) = (PackId::random(PackPrefix::random(), 0), Checksum::of(&bytes(16, length)));
+            let whole = fetches([0, 1].map(|file| (pack, Want { offset: 16, length, checksum, file }))).remove(0);
+            let (progress, mut outcomes) = (ProgressSink::default(), Vec::new());
+            for (fetch, piece) in crate::transfer::piece::split(whole, 2_048).into_iter().rev() {
+                let mut content = bytes(fetch.range.start, fetch.bytes());
+                content[0] ^= u8::from(is_damaged && outcomes.is_empty());
+                let sink = Sink::new("p".into(), fetch.range.start, fetch.wants, targets.clone(), progress.clone());
+                outcomes.push(Sink { piece, ..sink }.fill(stream::iter([Ok(content.into())])).await);
+            }
+            assert_eq!(outcomes.len() as u64, length.div_ceil(2_048));
+            let last = outcomes.pop().unwrap().err().map(|error| error.kind());
+            assert_eq!(last, is_damaged.then_some(coffer_stdx::ErrorKind::Corrupt));
+            assert!(outcomes.iter().all(Result::is_ok));
+            if !is_damaged {
+                assert!((0..2).all(|file| std::fs::read(targets.path(file)).unwrap() == bytes(16, length)));
+                assert_eq!((progress.get().files_done, progress.get().bytes_done), (2, 2 * length));
+            }
+        }
     }
 
     proptest! {

@@ -8,6 +8,7 @@ use coffer_repo::plan::PackPlan;
 use coffer_repo::{Checksum, DeleteRecord, FileRecord, PackFile, PackId, RowsetRecord, TabletRecord, reuse};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 #[derive(Debug)]
@@ -103,7 +104,8 @@ fn rowset_record(rowset: &Rowset) -> Result<RowsetRecord> {
     })
 }
 
-/// The files to upload, grouped into packs of about `target` bytes.
+/// The files to upload, grouped into packs of about `target` bytes. The largest come first, so that concurrent uploads
+/// finish together.
 pub(super) fn packs(sources: &[Source], target: u64) -> Vec<Vec<FileAt>> {
     let mut by_turn: BTreeMap<Option<u64>, Vec<FileAt>> = BTreeMap::new();
     for (tablet, source) in sources.iter().enumerate() {
@@ -113,11 +115,12 @@ pub(super) fn packs(sources: &[Source], target: u64) -> Vec<Vec<FileAt>> {
             by_turn.entry(source.turn).or_default().extend(new.map(at));
         }
     }
-    let mut packs = Vec::new();
+    let mut packs: Vec<Vec<FileAt>> = Vec::new();
     for files in by_turn.values() {
         let plan = PackPlan::new(files.iter().map(|at| record(sources, *at).length), target);
         packs.extend(plan.packs.iter().map(|pack| pack.iter().map(|index| files[*index]).collect()));
     }
+    packs.sort_by_cached_key(|pack| Reverse(pack.iter().map(|at| record(sources, *at).length).sum::<u64>()));
     packs
 }
 

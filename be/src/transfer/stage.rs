@@ -29,6 +29,8 @@ pub(super) struct Staging {
     /// This field and `standby` are copied from [`v1::DownloadTablets`].
     pub(super) same_lineage: bool,
     pub(super) standby: bool,
+    /// Held while a tablet is rewritten, so that a task needs memory for only one.
+    pub(super) converting: Arc<Mutex<()>>,
 }
 
 /// A tablet in its temporary directory.
@@ -75,11 +77,12 @@ impl Staging {
         Ok(Staged { tmp, meta, missing, missing_bytes, disk, convert_to: wanted.convert_to, _promise: promise })
     }
 
-    /// Called once all files are present. Writes the meta and adds the tablet's final rename to its disk's batch.
-    pub(super) fn finish(&self, staged: &mut Staged, batches: &mut BTreeMap<PathBuf, Batch>) -> Result<()> {
-        let Staged { tmp, meta, missing, disk, convert_to, .. } = staged;
+    /// Called once all files are present. Checks their column types and writes the meta.
+    pub(super) fn finish(&self, staged: &mut Staged) -> Result<()> {
+        let Staged { tmp, meta, missing, convert_to, .. } = staged;
         let is_wider = has_wider_file(tmp, meta).context(|| format!("check the files of tablet {}", meta.tablet_id))?;
         if let Some(schema) = convert_to.as_ref().or(is_wider.then_some(&meta.schema)) {
+            let _converting = sync::lock(&self.converting);
             let converted = convert(tmp, meta, schema, || self.ctx.check());
             *meta = converted.context(|| format!("rewrite tablet {} for its table", meta.tablet_id))?;
         } else if self.standby {
@@ -91,10 +94,17 @@ impl Staging {
         // In a standby restore, put a compaction boundary after every rowset, so nothing merges before the first load.
         meta.boundaries = meta.rowsets.iter().filter(|_| self.standby).map(|rowset| rowset.to).collect();
         let path = meta_file(tmp);
-        fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))?;
-        let dir = disk.layout().restore_tablet(self.job, meta.tablet_id);
-        batches.entry(disk.root().to_owned()).or_default().rename(tmp, &dir);
-        Ok(())
+        fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))
+    }
+
+    /// The renames that give `finished` tablets their final names, by disk.
+    pub(super) fn renames(&self, finished: &[Staged]) -> BTreeMap<PathBuf, Batch> {
+        let mut batches: BTreeMap<PathBuf, Batch> = BTreeMap::new();
+        for Staged { tmp, meta, disk, .. } in finished {
+            let dir = disk.layout().restore_tablet(self.job, meta.tablet_id);
+            batches.entry(disk.root().to_owned()).or_default().rename(tmp, &dir);
+        }
+        batches
     }
 }
 

@@ -1,6 +1,6 @@
 //! Uploads a job's snapshots: plans packs, streams several concurrently, then writes one manifest part.
 //!
-//! Each local file is read once and hashed while it is sent. A mismatch fails the upload and marks the tablet bad, as
+//! Each local file is hashed while it is sent. A mismatch fails the upload and marks the tablet bad, as
 //! in a scan or scrub. Tablets are processed in batches, so memory does not grow with the size of a task.
 //!
 //! The last step writes the result to `snapshot/<job>/part-<n>.json`, and a repeated task replies from that file. Until
@@ -13,7 +13,8 @@ use crate::sync;
 use crate::task::context::{ProgressSink, TaskContext};
 use crate::transfer::base::Bases;
 use crate::transfer::checkpoint::{self, UploadCheckpoint};
-use crate::transfer::limits::{FILES_PER_BATCH, IN_FLIGHT_BYTES, PACK_SLOTS, PACKS_PER_TASK};
+use crate::transfer::limits::{FILES_PER_BATCH, IN_FLIGHT_BYTES, PACK_SLOTS, PACKS, PENDING_PACKS, RATE_LIMITED_PACKS};
+use crate::transfer::pack_sizes::PackSizes;
 use crate::transfer::source::{self, FileAt, Source};
 use crate::transfer::{RunId, blocking, connect, or_cancelled};
 use coffer_proto::v1;
@@ -31,6 +32,7 @@ use std::fs::File;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 
 pub async fn run(ctx: &TaskContext, work: v1::UploadSnapshot) -> Result<Output> {
@@ -70,6 +72,12 @@ pub(super) async fn upload(
         } else {
             work.pack_target_bytes
         },
+        is_rate_limited: work
+            .storage
+            .iter()
+            .flat_map(|storage| &storage.limit)
+            .any(|limit| limit.upload_bytes_per_second > 0),
+        pending: Arc::new(Semaphore::new(PENDING_PACKS)),
         checkpoint: UploadCheckpoint::read(local.checkpoint.clone()).await,
     };
     let UploadedPacks { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
@@ -117,6 +125,9 @@ struct Uploader<'a> {
     part: u32,
     prefix: PackPrefix,
     target: u64,
+    is_rate_limited: bool,
+    /// Limits the packs whose body the store has not started to read.
+    pending: Arc<Semaphore>,
     checkpoint: UploadCheckpoint,
     bases: Option<Arc<Bases>>,
 }
@@ -169,11 +180,13 @@ impl Uploader<'_> {
     /// Upload the new files of these tablets and record their locations. Also returns the packs.
     async fn batch(&self, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<StoredPack>)> {
         let from = &sources;
-        let places: Vec<(StoredPack, Vec<(FileAt, u64)>)> = stream::iter(source::packs(from, self.target))
-            .map(|pack| self.pack(from, pack))
-            .buffer_unordered(PACKS_PER_TASK)
-            .try_collect()
-            .await?;
+        let sizes = PackSizes::new(from.iter().map(|source| source::new_size(&source.record).bytes).sum());
+        let places: Vec<(StoredPack, Vec<(FileAt, u64)>)> =
+            stream::iter(source::packs(from, sizes.target(self.target)))
+                .map(|pack| self.pack(from, pack, sizes))
+                .buffer_unordered(if self.is_rate_limited { RATE_LIMITED_PACKS } else { PACKS })
+                .try_collect()
+                .await?;
         let packs = places.iter().map(|(pack, _)| *pack).collect();
         for (pack, places) in places {
             for (at, offset) in places {
@@ -184,13 +197,18 @@ impl Uploader<'_> {
     }
 
     /// Upload one pack unless an earlier attempt stored it. Returns the pack and the offsets of its files.
-    async fn pack(&self, sources: &[Source], pack: Vec<FileAt>) -> Result<(StoredPack, Vec<(FileAt, u64)>)> {
+    async fn pack(
+        &self,
+        sources: &[Source],
+        pack: Vec<FileAt>,
+        sizes: PackSizes,
+    ) -> Result<(StoredPack, Vec<(FileAt, u64)>)> {
         let files = pack.iter().map(|at| source::pack_file(sources, *at)).collect::<Result<Vec<PackFile>>>()?;
         let content = checkpoint::pack_digest(&files);
         let id = match self.stored(&content, &files).await? {
             Some(id) => id,
             None => {
-                let id = self.send_pack(sources, &pack, &files).await?;
+                let id = self.send_pack(sources, &pack, &files, sizes).await?;
                 self.checkpoint.add(content, id).await;
                 id
             }
@@ -209,11 +227,21 @@ impl Uploader<'_> {
         Ok(is_there.then_some(id))
     }
 
-    /// Upload a pack. After a transient failure, retry under a new name.
-    async fn send_pack(&self, sources: &[Source], pack: &[FileAt], files: &[PackFile]) -> Result<PackId> {
-        // `acquire` fails only on a closed semaphore, and this one is never closed.
+    /// Upload a pack. After a transient failure, retry under a new name with a buffered put, which resends single parts.
+    async fn send_pack(
+        &self,
+        sources: &[Source],
+        pack: &[FileAt],
+        files: &[PackFile],
+        sizes: PackSizes,
+    ) -> Result<PackId> {
+        // `acquire` fails only on a closed semaphore, and these are never closed.
+        let pending = Arc::clone(&self.pending).acquire_owned().await.map_err(|error| Error::bug(error.to_string()))?;
+        let pending = Arc::new(Mutex::new(Some(pending)));
+        let on_read = move || drop(sync::lock(&pending).take());
         let _slot = PACK_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
-        let sent = Policy::STORE.run(|| self.try_pack(files)).await;
+        let mut unbuffered = !self.is_rate_limited && sizes.is_unbuffered(packed_bytes(files));
+        let sent = Policy::STORE.run(|| self.try_pack(files, std::mem::take(&mut unbuffered), on_read.clone())).await;
         if let Err(error) = &sent
             && matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
         {
@@ -245,12 +273,24 @@ impl Uploader<'_> {
         .await
     }
 
-    async fn try_pack(&self, files: &[PackFile]) -> Result<PackId> {
+    async fn try_pack(
+        &self,
+        files: &[PackFile],
+        unbuffered: bool,
+        on_read: impl Fn() + Send + 'static,
+    ) -> Result<PackId> {
         let id = PackId::random(self.prefix, self.part as u8);
         let attempt = Attempt::new(&self.ctx.progress);
         let sent = attempt.clone();
-        let body = PackBody::new(files.to_vec(), move |bytes| sent.add(bytes));
-        match self.repository.put_pack(&id, body, packed_bytes(files)).await {
+        let body = PackBody::new(files.to_vec(), move |bytes| {
+            on_read();
+            sent.add(bytes);
+        });
+        let stored = match unbuffered {
+            true => self.repository.put_pack_unbuffered(&id, body, packed_bytes(files)).await,
+            false => self.repository.put_pack(&id, body, packed_bytes(files)).await,
+        };
+        match stored {
             Ok(()) => {
                 attempt.done();
                 self.ctx.progress.add(0, files.len() as u64);
