@@ -3,8 +3,8 @@
 //! and each process's memory.
 //!
 //! Source files are in the page cache for all tools. A backup's time includes making its objects durable, and a
-//! restore's includes syncing and committing its files; other tools' downloads are not synced. Verification is untimed.
-//! The cluster, the run's storage folder and all files are removed however the run ends.
+//! restore's includes syncing and committing its files; other tools' downloads are timed with and without a final sync.
+//! Verification is untimed. The cluster, the run's storage folder and all files are removed however the run ends.
 
 mod big;
 mod proxy;

@@ -18,6 +18,8 @@ const LOAD_BYTES: u64 = 512 << 20;
 struct Times {
     up: Vec<Duration>,
     down: Vec<Duration>,
+    /// Downloads without the final sync. RESTORE has none.
+    down_unsynced: Vec<Duration>,
 }
 
 type TimesSelector = fn(&Times) -> &Vec<Duration>;
@@ -36,7 +38,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
         ours.down.push(stage.restore(&label, Table::LineItem.name(), "big_back", &tree).await?);
         for (peer, times) in stage.peers.iter().zip(&mut theirs) {
             let folder = format!("{}-{round}", peer.name);
-            times.down.push(stage.peer_down(peer, &tree, &folder, stage.args.streams).await?);
+            let took = stage.peer_down(peer, &tree, &folder, stage.args.streams).await?;
+            times.down.push(took.synced);
+            times.down_unsynced.push(took.unsynced);
         }
         // Compare only one column: the restore verified every file hash, and all columns take minutes in a debug build.
         stage.compare(Table::LineItem.name(), "big_back", &["l_orderkey"]).await?;
@@ -89,5 +93,12 @@ fn report(stage: &mut Stage<'_>, ours: &Times, theirs: &[Times], tree: &Tree) {
             let what = format!("{name} {way} (the fastest) / {statement} of big tablets");
             stage.report.ratio(&what, of(times), of(ours), Target::AtLeast(1.0));
         }
+    }
+    for (name, times) in names.iter().zip(theirs) {
+        stage.report.time(&format!("{name}, unsynced download"), &times.down_unsynced, size);
+    }
+    if let Some((name, times)) = names.iter().zip(theirs).min_by_key(|(_, times)| median(&times.down_unsynced)) {
+        let what = format!("best unsynced download ({name}) / synced restore, large files");
+        stage.report.ratio_without_target(&what, &times.down_unsynced, &ours.down);
     }
 }

@@ -31,10 +31,19 @@ impl Report {
     }
 
     pub(super) fn ratio(&mut self, what: &str, one: &[Duration], other: &[Duration], wanted: Target) {
-        let ratio = median(one).as_secs_f64() / median(other).as_secs_f64().max(1e-9);
+        let (ratio, shown) = self.divide(one, other);
         let verdict = if wanted.holds(ratio) { "ok" } else { "MISSED" };
-        let more = if self.is_stopped(one) { "> " } else { "" };
-        self.ratios.push(vec![what.to_owned(), format!("{more}{ratio:.2}"), wanted.shown(), verdict.to_owned()]);
+        self.ratios.push(vec![what.to_owned(), shown, wanted.shown(), verdict.to_owned()]);
+    }
+
+    pub(super) fn ratio_without_target(&mut self, what: &str, one: &[Duration], other: &[Duration]) {
+        self.ratios.push(vec![what.to_owned(), self.divide(one, other).1, String::new(), String::new()]);
+    }
+
+    /// The ratio of the medians, as a number and as text.
+    fn divide(&self, one: &[Duration], other: &[Duration]) -> (f64, String) {
+        let ratio = median(one).as_secs_f64() / median(other).as_secs_f64().max(1e-9);
+        (ratio, format!("{}{ratio:.2}", if self.is_stopped(one) { "> " } else { "" }))
     }
 
     /// Records a process's peak memory during a job with `blobs` blobs.
@@ -74,5 +83,7 @@ mod tests {
         report.time("c", &three, (3_000_000, 1));
         report.ratio("c", &three, &two, Target::AtLeast(1.5));
         assert_eq!((report.times[0][3].as_str(), report.ratios[2][1].as_str()), ("< 1.0 MB/s", "> 1.50"));
+        report.ratio_without_target("d", &two, &three);
+        assert_eq!(report.ratios[3], ["d", "0.67", "", ""]);
     }
 }

@@ -47,6 +47,7 @@ struct Times {
     many_back: Vec<Duration>,
     peer: Vec<Duration>,
     peer_back: Vec<Duration>,
+    peer_back_unsynced: Vec<Duration>,
 }
 
 pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
@@ -113,7 +114,9 @@ async fn one_round(stage: &mut Stage<'_>, round: u32, tree: &Tree, few: &Tree, t
     }
     times.many_back.push(stage.restore(&label, "many", "many_back", tree).await?);
     if let Some(rclone) = stage.peers.iter().find(|peer| peer.name == "rclone") {
-        times.peer_back.push(stage.peer_down(rclone, tree, &folder, TRANSFERS).await?);
+        let took = stage.peer_down(rclone, tree, &folder, TRANSFERS).await?;
+        times.peer_back.push(took.synced);
+        times.peer_back_unsynced.push(took.unsynced);
     }
     stage.compare("many", "many_back", &COLUMNS).await?;
     stage.drop_table("many_back").await?;
@@ -134,6 +137,7 @@ fn report(stage: &mut Stage<'_>, times: &Times, tree: &Tree, few: &Tree, shape: 
     }
     report.time(&format!("rclone copy --transfers {TRANSFERS}, up"), &times.peer, size);
     report.time(&format!("rclone copy --transfers {TRANSFERS}, down"), &times.peer_back, size);
+    report.time(&format!("rclone copy --transfers {TRANSFERS}, unsynced download"), &times.peer_back_unsynced, size);
     report.ratio(&format!("rclone up / BACKUP of {many}"), &times.peer, &times.many, Target::AtLeast(10.0));
     report.ratio(&format!("rclone down / RESTORE of {many}"), &times.peer_back, &times.many_back, Target::AtLeast(5.0));
 }

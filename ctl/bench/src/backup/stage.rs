@@ -34,6 +34,15 @@ pub(super) struct Stage<'a> {
     pub(super) report: Report,
 }
 
+/// The time of a competing tool's run.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PeerTime {
+    /// Until the tool exited.
+    pub(super) unsynced: Duration,
+    /// Until its files were durable.
+    pub(super) synced: Duration,
+}
+
 impl Stage<'_> {
     /// The directories with the tablets of all backends.
     pub(super) fn data(&self) -> Vec<PathBuf> {
@@ -147,18 +156,18 @@ impl Stage<'_> {
         // Create the parent folder, because not every tool does.
         self.root.put(&format!("{}/peers/begun", self.run), from_bytes("x"), PutOptions::default()).await?;
         peer.prepare(&folder).await?;
-        self.timed(peer, Direction::Up, tree, peer.call(Direction::Up, &tree.dir, &folder, streams)).await
+        Ok(self.timed(peer, Direction::Up, tree, peer.call(Direction::Up, &tree.dir, &folder, streams)).await?.synced)
     }
 
     /// Times a competing tool's download of `tree`, checks the result and removes both copies. A tool that exceeds
     /// `--peer-limit` is stopped, and that limit is returned as a lower bound of its time.
-    pub(super) async fn peer_down(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
+    pub(super) async fn peer_down(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<PeerTime> {
         let folder = self.folder(folder);
         let target = self.dir("down");
         std::fs::create_dir_all(&target).context(|| format!("create {}", target.display()))?;
         let took =
             self.timed(peer, Direction::Down, tree, peer.call(Direction::Down, &target, &folder, streams)).await?;
-        if took < self.peer_limit() && !tree.is_in(&target)? {
+        if took.unsynced < self.peer_limit() && !tree.is_in(&target)? {
             return Err(Error::corrupt(format!("{}: what came back is not what went up", peer.name)));
         }
         fsx::remove(&target)?;
@@ -176,20 +185,25 @@ impl Stage<'_> {
         way: Direction,
         tree: &Tree,
         call: impl Future<Output = Result<()>>,
-    ) -> Result<Duration> {
+    ) -> Result<PeerTime> {
         settle().await?;
         let said = if way == Direction::Up { "up" } else { "down" };
         let limit = self.peer_limit();
         let (cpu, begun) = (Cpu::now(self.state), Instant::now());
         match tokio::time::timeout(limit, call).await {
             Ok(called) => {
-                let took = called.map(|()| begun.elapsed().min(limit))?;
-                self.print_row(&format!("{}, {said}", peer.name), took, &cpu, tree);
-                Ok(took)
+                let unsynced = called.map(|()| begun.elapsed().min(limit))?;
+                if way == Direction::Down {
+                    // One sync of the file system, as in RESTORE, is cheaper than one per file.
+                    common::run("sync", &["-f".as_ref(), &self.dir("down")]).await?;
+                }
+                let synced = begun.elapsed().min(limit);
+                self.print_row(&format!("{}, {said}", peer.name), synced, &cpu, tree);
+                Ok(PeerTime { unsynced, synced })
             }
             Err(_) if way == Direction::Down => {
                 screen::stderr_line(&format!("{}, {said}: stopped after {} s", peer.name, limit.as_secs()));
-                Ok(limit)
+                Ok(PeerTime { unsynced: limit, synced: limit })
             }
             // An incomplete upload is an error, because it cannot be downloaded afterwards.
             Err(_) => Err(Error::timeout(format!("{}: not within {} s (--peer-limit)", peer.name, limit.as_secs()))),
