@@ -4,10 +4,11 @@
 //! memory use and records metrics. Killing it loses only the streams in progress: an incomplete object is never
 //! visible, and its sender retries on this or another broker.
 //!
-//! Modules, bottom to top: `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`, `rate_limits` |
-//! `receive` | `service`, `http`.
+//! Modules, bottom to top: `allocator`, `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`,
+//! `rate_limits` | `receive` | `service`, `http`.
 
 pub mod admission;
+mod allocator;
 pub mod callers;
 mod compat;
 pub mod config;
@@ -49,6 +50,7 @@ use tokio::net::TcpListener;
 
 /// Listen and serve until `shutdown` begins, then let running requests finish.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
+    allocator::tune();
     Bound::bind(config).await?.serve(shutdown).await
 }
 

@@ -63,7 +63,7 @@ const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// Bytes requested from a DataNode at a time when read-ahead memory cannot be reserved.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
 /// Maximum HDFS packets (64 KiB each) joined into one chunk. Copying them costs less than sending each separately.
-const PACKETS_PER_CHUNK: usize = 8;
+const PACKETS_PER_CHUNK: usize = 4;
 /// Number of joined chunks that may be queued for the consumer.
 const BATCHES_AHEAD: usize = 1;
 /// Stall timeout for a read. Long enough for hdfs-native to try every replica.

@@ -1,10 +1,11 @@
 //! The `Objects` service of broker.proto: zero-copy streams of object bytes.
 
 use super::{ActiveRequest, Service, info};
-use crate::limits::{READ_STREAM_BYTES, SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES, WRITE_WINDOW_BYTES};
+use crate::limits::{
+    READ_MESSAGE_BYTES, READ_STREAM_BYTES, SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES, WRITE_WINDOW_BYTES,
+};
 use crate::receive;
 use coffer_proto::bulk::{self, Messages};
-use coffer_proto::channel::MESSAGE_BYTES;
 use coffer_proto::status::to_status;
 use coffer_proto::v1;
 use coffer_proto::v1::write_answer::Kind;
@@ -113,7 +114,7 @@ impl Service {
             length => request.offset.saturating_add(length),
         };
         let store = self.store(request.storage).await?;
-        let mut body = rechunk(store.get(&request.path, Some(request.offset..end)).await?, MESSAGE_BYTES);
+        let mut body = rechunk(store.get(&request.path, Some(request.offset..end)).await?, READ_MESSAGE_BYTES);
         // Fetch the first chunk before responding, so that a small object fits in one packet and an early storage
         // failure is reported within the client's timeout.
         let first = body.try_next().await?;
