@@ -349,7 +349,7 @@ mod tests {
         assert_eq!(choose(&keyed(Model::Unique, &[12 * MIB, MIB, MIB, MIB, MIB], &[2, 5, 5])), None, "too few changes");
         let (mut merged, _) = settle(keyed(Model::Unique, &sizes, &[2, 5, 5]));
         merged.boundaries = vec![2];
-        assert_eq!(between_boundaries(&merged).len(), 1, "a crossed boundary is ignored");
+        assert_eq!(between_boundaries(&merged, std::iter::empty()).len(), 1, "a crossed boundary is ignored");
     }
 
     proptest! {
