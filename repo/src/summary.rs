@@ -72,6 +72,7 @@ impl Repository {
         for listed in &mut all {
             let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
             (listed.held, listed.health) = (holds.contains(&id), health.remove(&id).unwrap_or_default());
+            listed.health.data_damage = listed.health.data_damage.take().or_else(|| self.unrecorded_damage_of(&id));
         }
         Ok(all)
     }

@@ -16,6 +16,7 @@ use coffer_proto::v1::StorageSpec;
 use coffer_repo::Credential;
 use coffer_stdx::retry;
 use coffer_store::{LocalAccess, Store};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -91,6 +92,16 @@ impl<'a> Repositories<'a> {
         let open = open.with_object_lock(protection::object_lock(&record.properties)?);
         let has_folders = record.location.starts_with("hdfs:") || open.may_be_mount_point();
         let open = open.listing_by_folder(has_folders);
+        let open = self.meta.view(|state| {
+            let damage = || state.unrecorded_damage.get(&record.id).into_iter().flatten();
+            let packs = damage().filter_map(|found| found.pack.as_ref()?.parse().ok()).collect();
+            let mut labels = BTreeMap::<String, String>::new();
+            for (label, found) in damage().flat_map(|found| found.labels.iter().map(move |label| (label, found))) {
+                let last = labels.entry(label.clone()).or_default();
+                *last = found.timestamp.as_str().max(last).to_owned();
+            }
+            open.with_unrecorded_damage(packs, labels)
+        });
         if purpose.task().is_none() && !record.read_only {
             if let Err(error) = open.store_info().await {
                 tracing::warn!(repository = %record.name, %error, "cannot rewrite the missing __repo_info");

@@ -139,7 +139,7 @@ impl<'a> Job<'a> {
                 @if !own_page { small { "Repository " (text::wrap(row.get("Repository"))) " · started " (layout::time(row.optional("CreateTime"), "")) } }
                 @if self.activity() != "PAUSED" { @for (id, work) in by_backend(row) { (backend_line(backends, id, &work)) } }
                 @if let Some(errors) = row.optional("TaskErrMsg") {
-                    @if self.activity() == "RUNNING" { div.notice.warning { "Retrying after an error:" (text::message(first_error(errors))) } }
+                    @if self.activity() == "RUNNING" { div.notice.warning { "A task is slow or retrying:" (text::message(first_error(errors))) } }
                     details.note { summary { "Errors of all tasks" } (text::wrap(errors)) }
                 }
                 (text::notes(row.get("Warnings")))

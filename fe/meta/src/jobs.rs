@@ -225,6 +225,7 @@ impl State {
             restores,
             verifications,
             repository_health: _,
+            unrecorded_damage: _,
             job_conditions: _,
             backup_history: _,
             cluster_id: _,

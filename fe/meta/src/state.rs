@@ -13,7 +13,7 @@ use crate::catalog::recovery::Recovery;
 use crate::catalog::recycle_bin::BinEntry;
 use crate::catalog::schedule::Schedule;
 use crate::catalog::transaction::Transaction;
-use crate::catalog::verify::{RepositoryHealth, VerifyJob};
+use crate::catalog::verify::{RepositoryHealth, UnrecordedDamage, VerifyJob};
 use crate::requests::Requests;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -78,6 +78,9 @@ pub struct State {
     pub verifications: Map<JobId, VerifyJob>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repository_health: BTreeMap<RepositoryId, RepositoryHealth>,
+    /// Empty before feature version 11.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub unrecorded_damage: Map<RepositoryId, Vec<UnrecordedDamage>>,
     /// The recycle bin, keyed by the id of the dropped object.
     #[serde(default)]
     pub bin: Map<u64, BinEntry>,
@@ -112,6 +115,7 @@ impl Default for State {
             restores: Map::new(),
             verifications: Map::new(),
             repository_health: BTreeMap::new(),
+            unrecorded_damage: Map::new(),
             bin: Map::new(),
         }
     }

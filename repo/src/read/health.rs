@@ -120,9 +120,25 @@ impl Health {
 }
 
 impl Repository {
+    /// Adds damage that the health records lack. Backups avoid `packs`, and every verification rechecks them. `labels`
+    /// maps a label to a timestamp, up to which its snapshots are listed as damaged.
+    pub fn with_unrecorded_damage(mut self, packs: Vec<PackId>, labels: BTreeMap<String, String>) -> Repository {
+        (self.suspect_packs, self.suspect_labels) = (packs.into(), labels.into());
+        self
+    }
+
+    pub(crate) fn unrecorded_damage_of(&self, id: &SnapshotId) -> Option<String> {
+        self.suspect_labels.get(id.label()).filter(|last| id.timestamp() <= last.as_str())?;
+        Some("a restore or verification could not read all of it; run REPAIR SNAPSHOT".to_owned())
+    }
+
     pub(crate) async fn health(&self) -> Result<Health> {
         for _ in 0..READ_ATTEMPTS {
-            if let Some(health) = if_present(self.read_health().await)? {
+            if let Some(mut health) = if_present(self.read_health().await)? {
+                for &pack in self.suspect_packs.iter() {
+                    let problem = "a restore or verification could not read it".to_owned();
+                    health.packs.entry(pack).or_insert(PackDamage { pack, problem, lost: vec![(0, u64::MAX)] });
+                }
                 return Ok(health);
             }
         }

@@ -25,6 +25,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::lock::{LockMode, LockSupport};
 use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
 use futures::TryStreamExt;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use summary_cache::SummaryCache;
@@ -66,6 +67,9 @@ pub struct Repository {
     pub(crate) purges: bool,
     /// Whether the bucket supports locks and these credentials can see them; see `protect::object_lock`.
     pub(crate) lock_support: LockSupport,
+    /// See [`Repository::with_unrecorded_damage`].
+    pub(crate) suspect_packs: Arc<[PackId]>,
+    pub(crate) suspect_labels: Arc<BTreeMap<String, String>>,
 }
 
 /// What a folder's objects other than `__repo_info` reveal about its encryption.
@@ -180,6 +184,8 @@ impl Repository {
             object_lock: None,
             purges: false,
             lock_support: LockSupport::Absent,
+            suspect_packs: Arc::default(),
+            suspect_labels: Arc::default(),
         })
     }
 
@@ -358,6 +364,7 @@ fn not_found_error(name: &str, layout: &Layout) -> Error {
          rule expired it, remove the rule, then DROP REPOSITORY and CREATE REPOSITORY again, which deletes no data",
         layout.repo_info()
     ))
+    .with_lead("The repository is not at its location; check the location and the name, and that it is mounted")
 }
 
 /// Writes a key object, reads it back, and returns its path.

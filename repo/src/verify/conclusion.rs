@@ -3,7 +3,7 @@
 use super::check::PackContents;
 use super::impact::Impact;
 use super::inventory::{Inventory, Window};
-use super::report::{Finding, MAX_FINDINGS, Report};
+use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
 use super::request::Selection;
 use crate::format::layout::{PackId, SnapshotId};
 use crate::read::health::{Health, PackDamage};
@@ -62,10 +62,13 @@ impl Repository {
         stamp: Option<Stamp>,
     ) -> Result<Report> {
         suspects.extend(&inventory.suspects);
-        let examined = self.examine_suspects(&suspects, examiner).await?;
+        // Unrecorded damage outside the scope is rechecked for the health record, but not reported.
+        let all = suspects.iter().chain(self.suspect_packs.iter().filter(|_| stamp.is_some())).copied().collect();
+        let examined = self.examine_suspects(&all, examiner).await?;
         let mut health = self.health().await?;
         health.packs.retain(|pack, _| !examined.contains_key(pack));
-        let confirmed: BTreeSet<PackId> = examined.values().flatten().map(|damage| damage.pack).collect();
+        let confirmed: BTreeSet<PackId> =
+            examined.values().flatten().map(|damage| damage.pack).filter(|pack| suspects.contains(pack)).collect();
         health.packs.extend(examined.into_values().flatten().map(|damage| (damage.pack, damage)));
         if stamp.is_some() && !confirmed.is_empty() {
             // Write the health record before looking for affected snapshots. A backup commits and then reads the
@@ -113,10 +116,7 @@ impl Repository {
         if stamp.is_some()
             && let Err(error) = unless_transient(self.write_health(&mut health).await)?
         {
-            report.warnings.push(format!(
-                "The result could not be stored in the repository, so SHOW SNAPSHOT and later backups do not reflect \
-                 it: {error}"
-            ));
+            report.warnings.push(format!("{NOT_STORED}, so other clusters do not know it: {error}"));
         }
         Ok(report)
     }

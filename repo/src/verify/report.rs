@@ -29,6 +29,15 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
+pub(super) const NOT_STORED: &str = "The result could not be stored in the repository";
+
+impl Report {
+    /// Whether the repository refused the health record with this result.
+    pub fn failed_to_store(&self) -> bool {
+        self.warnings.iter().any(|warning| warning.starts_with(NOT_STORED))
+    }
+}
+
 /// A damaged or missing object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Finding {

@@ -199,3 +199,40 @@ async fn a_schedule_verifies_in_turns_and_its_next_run_replaces_what_is_damaged(
     metric(&site.cluster, "coffer_fe_last_verification_age_seconds{coverage=\"full\",repository=\"d\"}").await?;
     db.check_restore(&healthy).await
 }
+
+/// Checks that damage to `s1` is known although no health record has it, and that a quick verification then records it.
+async fn check_damage_is_remembered(db: &mut Database<'_>) -> Outcome {
+    assert!(db.files("verification").is_empty());
+    assert!(db.show_snapshot("s1").await?.get("Status").starts_with("ERROR: Damaged"));
+    let protection = db.sql().query("SHOW PROC '/protection'").await?;
+    assert!(protection.iter().any(|row| row.get("Cause").contains("DAMAGED")), "{protection:?}");
+    assert!(db.incremental("s3").await?.new > 0);
+    db.check_restore("s3").await?;
+    assert_eq!(job(db, "VERIFY SNAPSHOT s3 ON d PROPERTIES ('mode' = 'quick')").await?.get("Status"), "[OK]");
+    assert!(db.show_snapshot("s2").await?.get("Status").contains("cannot be restored"));
+    assert_eq!(job(db, "REPAIR SNAPSHOT s1 ON d").await?.get("Status"), "[OK]");
+    assert_eq!(db.show_snapshot("s1").await?.get("Status"), "OK");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_a_restore_finds_is_remembered() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    flip(&two_snapshots(&mut db).await?, 40)?;
+    assert!(db.check_restore("s1").await.is_err());
+    check_damage_is_remembered(&mut db).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_a_verification_cannot_store_is_remembered() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    flip(&two_snapshots(&mut db).await?, 40)?;
+    // A file in place of the folder refuses the record, as full storage would.
+    std::fs::write(db.root().join("verification"), "")?;
+    let found = job(&db, "VERIFY REPOSITORY d").await?;
+    assert!(found.get("Warnings").contains("could not be stored"), "{found:?}");
+    std::fs::remove_file(db.root().join("verification"))?;
+    check_damage_is_remembered(&mut db).await
+}

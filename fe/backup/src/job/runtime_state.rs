@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const RETRY: Policy = Policy { attempts: u32::MAX, first_ms: 500, max_ms: 30_000 };
 const MAX_NAMED_REPLICAS: usize = 20;
 const MAX_REASON_CHARS: usize = 400;
-const BAD_SNAPSHOT: &str =
+pub(crate) const BAD_SNAPSHOT: &str =
     "A file of the snapshot is missing or damaged; run REPAIR SNAPSHOT, or restore another snapshot";
 
 /// The state of one task, from its first start until the job discards it.

@@ -21,6 +21,8 @@ pub(crate) struct Surroundings {
     pub(crate) report_lag_ms: u64,
     /// Whether a running task reports no progress while it works.
     pub(crate) is_unmetered: bool,
+    /// Whether all its tasks wait for workers that healthy jobs are using.
+    pub(crate) is_queued: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,6 +110,9 @@ impl StallDetector {
         if let Some(fault) = &surroundings.fault {
             self.failed(fault, now_ms);
         }
+        if surroundings.is_queued && self.trouble.is_none() {
+            self.progressed(now_ms);
+        }
         let quiet_ms = now_ms.saturating_sub(self.progress_ms);
         if quiet_ms < self.stall_ms {
             return if self.is_steady { Verdict::Progressing } else { Verdict::Undecided };
@@ -164,6 +169,13 @@ mod tests {
             let expected = Verdict::Stalled { since_ms: 4_000, error: error.clone() };
             assert_eq!(verdict, if second < 33 { Verdict::Undecided } else { expected }, "{second}");
         }
+    }
+
+    #[test]
+    fn waiting_for_a_worker_is_no_stall() {
+        let (mut detector, queued) = (detector(), Surroundings { is_queued: true, ..Surroundings::default() });
+        assert!(!is_stalled(&mut detector, &queued, 600));
+        assert_eq!([640, 650].map(|at| is_stalled(&mut detector, &Surroundings::default(), at)), [false, true]);
     }
 
     #[test]

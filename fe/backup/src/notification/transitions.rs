@@ -3,7 +3,7 @@
 
 use crate::context::Context;
 use crate::status::cause::Cause;
-use crate::status::coverage::Finding;
+use crate::status::coverage::{self, Finding};
 use crate::status::health::Monitor;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::notification::{EventKind, Problems};
@@ -35,7 +35,12 @@ pub(super) async fn lead(context: &Context, monitor: &Monitor) {
             let before = reported.get(db).unwrap_or(&none);
             let findings =
                 health.findings.iter().filter_map(|Finding { cause, text, .. }| Some(((*cause)?, text.as_str())));
-            let jobs = Jobs { has_failed: failed.contains(db), is_halted: state.halted_job(*db).is_some() };
+            let schedules = || coverage::schedules(&state, &state.databases[db]);
+            let jobs = Jobs {
+                has_failed: failed.contains(db) || schedules().any(|schedule| schedule.retention_error.is_some()),
+                is_halted: state.halted_job(*db).is_some()
+                    || schedules().next().is_some() && schedules().all(|schedule| schedule.paused),
+            };
             let now = problems(&findings.collect::<Vec<_>>(), jobs, before);
             if !now.keys().eq(before.keys()) {
                 changes.push((*db, now));
@@ -71,7 +76,7 @@ fn with_failure(state: &State) -> BTreeSet<DbId> {
 #[derive(Clone, Copy, Default)]
 struct Jobs {
     has_failed: bool,
-    /// Whether the running job is stalled or paused.
+    /// Whether the running job is stalled or paused, or all schedules are paused.
     is_halted: bool,
 }
 

@@ -137,7 +137,7 @@ async fn choose(
         let candidates = by_database.remove(database).unwrap_or_default();
         let mut found = expired(&candidates, success, &policy, timing::zone_of(schedule));
         if is_late && found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
-            found = check_intact(state, schedule, open, &success.label).await.and(found);
+            found = check_intact(open, &success.label).await.and(found);
         }
         match found {
             Ok(more) => ids.extend(more),
@@ -147,22 +147,15 @@ async fn choose(
     Ok(ids)
 }
 
-/// Checks the snapshot that a late pass relies on. Its commit checked the packs, but that may be long ago, and full storage
-/// cannot record what a verification has found since.
-async fn check_intact(state: &State, schedule: &Schedule, open: &Repository, label: &str) -> Result<()> {
-    let verifications = state.verifications.values().filter(|job| job.spec.repository == schedule.spec.repository);
-    let was_reported = verifications.filter_map(|job| job.result.as_ref()).any(|result| {
-        result.damaged_objects > result.damage.len() as u64
-            || result.damage.iter().any(|object| object.snapshots.iter().any(|name| name == label))
-    });
+/// Checks the snapshot that a late pass relies on. Its commit checked the packs, but that may be long ago.
+async fn check_intact(open: &Repository, label: &str) -> Result<()> {
     let scope = Scope::Label { label: label.to_owned(), timestamp: None };
     let request = Request { scope, depth: Depth::Quick, selection: Selection::All };
-    if !was_reported && within_more(REPOSITORY, EXPIRE_TIMEOUT, open.verify(&request, &())).await?.damaged_objects == 0
-    {
+    if within_more(REPOSITORY, EXPIRE_TIMEOUT, open.verify(&request, &())).await?.damaged_objects == 0 {
         return Ok(());
     }
     Err(Error::corrupt(format!(
-        "older snapshots were kept, because the newest one, '{label}', has or had damage; free space with DROP SNAPSHOT, \
+        "older snapshots were kept, because the newest one, '{label}', is damaged; free space with DROP SNAPSHOT, \
          or use RUN BACKUP SCHEDULE"
     )))
 }

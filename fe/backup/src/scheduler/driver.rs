@@ -286,7 +286,13 @@ impl Driver {
                 JobRef::Restore(job) => {
                     let moved = matches!(job.state, RestoreState::Downloading { .. })
                         .then(|| self.memory.downloaded.values().sum());
-                    (restore::plan(job, &self.memory, facts), moved)
+                    let mut actions = restore::plan(job, &self.memory, facts);
+                    if let [Action::Propose(Command::CancelJob { error, .. })] = &actions[..]
+                        && let Some(damage) = verify::unrecorded::of_failure(state, job.id, error)
+                    {
+                        actions.insert(0, Action::Propose(damage));
+                    }
+                    (actions, moved)
                 }
                 JobRef::Verify(job) => (verify::plan(job, &self.memory, facts), None),
             };

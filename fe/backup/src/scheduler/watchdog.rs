@@ -2,8 +2,9 @@
 
 use super::runner::Runner;
 use crate::job::action::Key;
+use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::stall::{Surroundings, Verdict};
-use crate::status::progress::JobProgress;
+use crate::status::progress::{JobProgress, ProgressBoard, TaskProgress};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::{protection, rate_hours};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
@@ -22,6 +23,9 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The most bytes that one task transfers without reporting them: four packs in flight, with 11 MiB buffered for each.
 const UNREPORTED_BYTES: u64 = 44 << 20;
+
+/// A low estimate of how fast a commit rewrites manifests, which reports no progress.
+const COMMITTED_FILES_PER_MS: u64 = 20;
 
 /// Runs until it is dropped.
 pub(super) async fn run(runner: Runner, job: JobId) {
@@ -48,6 +52,7 @@ fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionCha
     let awaits_backend = dead.is_some();
     let mut surroundings = surroundings(backends, state, job, &progress)?;
     surroundings.fault = dead.or(surroundings.fault);
+    surroundings.is_queued = is_queued(&runner.board, state, job, &progress);
     let clock_ms = runner.clock.now_ms();
     let verdict = runner.stall_detector().verdict(&surroundings, clock_ms);
     // Messages name changing objects, so only another kind of stall is worth a log entry.
@@ -66,6 +71,21 @@ fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionCha
             awaits_backend,
         })),
     }
+}
+
+/// Whether every task is a transfer that has not begun, on a backend that runs a full set for jobs that are not stalled.
+fn is_queued(board: &ProgressBoard, state: &State, job: JobRef<'_>, progress: &JobProgress) -> bool {
+    let is_waiting = |(key, task): (&Key, &TaskProgress)| {
+        matches!(key, Key::Upload(_) | Key::Download(_)) && task.running && task.progress == Default::default()
+    };
+    if progress.tasks.is_empty() || !progress.tasks.iter().all(is_waiting) {
+        return false;
+    }
+    let healthy = state.active_jobs().filter(|other| other.kind() == job.kind() && state.stall(other.id()).is_none());
+    let tasks = healthy.filter_map(|other| board.job(other.id())).flat_map(|other| other.tasks.into_values());
+    let busy: Vec<_> = tasks.filter(|task| task.running && task.progress.bytes_total > 0).collect();
+    let busy_on = |backend| busy.iter().filter(|task| task.backend == backend).count();
+    progress.tasks.values().all(|task| busy_on(task.backend) >= TASKS_PER_BACKEND)
 }
 
 /// An error that names a dead backend with a task of the job, or any dead backend if the job has no task at all.
@@ -98,9 +118,14 @@ fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &
     let repositories = state.active_jobs().filter_map(|other| state.repositories.get(&other.repository()));
     let sharing = repositories.filter(|other| shares_limit(other)).count() as u64;
     let lag = |rate| unreported.saturating_mul(sharing * 1_000) / rate;
+    let manifests_ms = match job {
+        JobRef::Backup(job) if progress.tasks.contains_key(&Key::Info) => job.files / COMMITTED_FILES_PER_MS,
+        _ => 0,
+    };
     Some(Surroundings {
         fault: unreachable.map(|fault| Error::unavailable(fault.message)),
-        report_lag_ms: lowest_rate(state, repository, direction).map_or(0, lag),
+        report_lag_ms: lowest_rate(state, repository, direction).map_or(0, lag).saturating_add(manifests_ms),
+        is_queued: false,
         is_unmetered: running().any(|(key, _)| is_unmetered(key)),
     })
 }

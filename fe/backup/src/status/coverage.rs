@@ -69,6 +69,13 @@ pub struct Candidate {
     pub timestamp: String,
 }
 
+impl Candidate {
+    fn of(past: &PastBackup) -> Candidate {
+        let (label, timestamp) = (past.label.clone(), past.timestamp.clone());
+        Candidate { finished_ms: past.finished_ms, repository: past.repository, label, timestamp }
+    }
+}
+
 /// The newest backup that may still exist.
 #[derive(Debug, Clone)]
 pub struct Newest {
@@ -120,6 +127,8 @@ impl Health {
 #[derive(Debug)]
 pub(crate) struct Observed<'a> {
     pub(crate) newest: Option<Newest>,
+    /// Those of the [`supplements`] that no longer exist.
+    pub(crate) gone: Vec<Candidate>,
     /// The errors of the repositories that failed their last check.
     pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
     pub(crate) now_ms: u64,
@@ -136,14 +145,7 @@ fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = Pa
 
 /// The recent backups of a database in repositories that still exist, newest first.
 pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
-    let mut all: Vec<Candidate> = history(state, database)
-        .map(|PastBackup { finished_ms, repository, label, timestamp, .. }| Candidate {
-            finished_ms,
-            repository,
-            label,
-            timestamp,
-        })
-        .collect();
+    let mut all: Vec<Candidate> = history(state, database).map(|past| Candidate::of(&past)).collect();
     // Add the finished jobs too, because Coffer 0.1.0 recorded its backups only in the job list.
     let jobs = state.backups.values().filter(|job| job.db == database.id);
     all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| Candidate {
@@ -159,6 +161,13 @@ pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
     all
 }
 
+/// The other backups that are some partition's last, if the newest one holds only part of the database.
+pub(super) fn supplements(state: &State, database: &Database, newest: &Newest) -> Vec<Candidate> {
+    let is_partial = newest.listed.iter().flat_map(|listed| &listed.summary).any(|summary| summary.partial);
+    let last = history(state, database).filter(|past| is_partial && !past.versions.is_empty());
+    last.map(|past| Candidate::of(&past)).filter(|backup| *backup != newest.backup).collect()
+}
+
 /// The schedules that cover a database, paused ones included.
 pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = &'a Schedule> {
     state.schedules.values().filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
@@ -166,12 +175,16 @@ pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<
 
 /// The statuses and texts of a database's findings, without those that come from repository checks.
 pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now_ms: u64) -> Vec<(Status, String)> {
-    let health = assess(state, database, Observed { newest: newest.cloned(), faults: &BTreeMap::new(), now_ms });
+    let health = assess(
+        state,
+        database,
+        Observed { newest: newest.cloned(), gone: Vec::new(), faults: &BTreeMap::new(), now_ms },
+    );
     health.findings.into_iter().map(|finding| (finding.status, finding.text)).collect()
 }
 
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
-    let Observed { newest, faults, now_ms } = observed;
+    let Observed { newest, gone, faults, now_ms } = observed;
     let mut findings: Vec<Finding> = halted_job(state, database).into_iter().collect();
     findings.extend(failures(state, database));
     findings.extend(unreachable_repositories(state, database, faults));
@@ -182,10 +195,12 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         None => {
             let text = "No recent backup by this cluster is in a repository";
             findings.push(Finding::new(Status::Unprotected, Cause::Unprotected, text));
+            findings.extend(lateness_without_backup(state, database, now_ms));
         }
         Some(newest) => {
-            findings.extend(integrity(state, newest));
-            findings.extend(missing_tables(state, database));
+            findings.extend(integrity(newest));
+            findings.extend(other_damage(state, database, newest));
+            findings.extend(missing_tables(state, database, &gone));
             let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
             let former_name = summary.map(|summary| &summary.database).filter(|name| **name != database.name);
             findings.extend(
@@ -244,6 +259,10 @@ fn failures(state: &State, database: &Database) -> Vec<Finding> {
             format!("Backup {} did not finish: {}", job.label, error.message),
         ));
     }
+    found.extend(schedules(state, database).filter_map(|schedule| {
+        let (name, error) = (&schedule.spec.name, &schedule.retention_error.as_ref()?.message);
+        Some(Finding::new(Status::Warning, Cause::Failing, format!("Retention of schedule {name} failed: {error}")))
+    }));
     found
 }
 
@@ -262,7 +281,28 @@ fn unreachable_repositories(
     schedules(state, database).filter(|schedule| !schedule.paused).filter_map(finding).collect()
 }
 
-fn integrity(state: &State, newest: &Newest) -> Option<Finding> {
+/// Findings for damage in the repositories of the newest backup and of the active schedules.
+fn other_damage(state: &State, database: &Database, newest: &Newest) -> Vec<Finding> {
+    let active = schedules(state, database).filter(|schedule| !schedule.paused);
+    let mut used: BTreeSet<_> = active.map(|one| one.spec.repository).chain([newest.backup.repository]).collect();
+    if integrity(newest).is_some_and(|finding| finding.status == Status::Damaged) {
+        used.remove(&newest.backup.repository);
+    }
+    let finding = |id: &RepositoryId| {
+        let name = &state.repositories.get(id)?.name;
+        let text = match state.repository_health.get(id).map_or(0, |health| health.damaged_snapshots) {
+            0 if state.unrecorded_damage.contains_key(id) => {
+                format!("A job found damage; run VERIFY REPOSITORY `{name}`")
+            }
+            0 => return None,
+            count => format!("Damaged snapshots at the last verification of repository {name}: {count}"),
+        };
+        Some(Finding::new(Status::Warning, Cause::Damaged, text))
+    };
+    used.iter().filter_map(finding).collect()
+}
+
+fn integrity(newest: &Newest) -> Option<Finding> {
     let listed = match &newest.listed {
         Ok(listed) => listed,
         Err(error) => {
@@ -274,23 +314,20 @@ fn integrity(state: &State, newest: &Newest) -> Option<Finding> {
     if let Some(damage) = damage.as_deref().or(listed.health.damage()) {
         return Some(Finding::new(Status::Damaged, Cause::Damaged, format!("The newest backup is damaged: {damage}")));
     }
-    let others = state.repository_health.get(&newest.backup.repository).map_or(0, |health| health.damaged_snapshots);
-    if others > 0 {
-        let text = format!("Damaged snapshots at the repository's last verification: {others}");
-        return Some(Finding::new(Status::Warning, Cause::Damaged, text));
-    }
     // Warn only about a partial manual backup; `missing_tables` checks the tables that a schedule leaves out.
     listed.summary.as_ref().filter(|summary| summary.partial && summary.schedule.is_none())?;
     Some(Finding::new(Status::Warning, Cause::Incomplete, "The newest backup holds only part of the database"))
 }
 
 /// Findings for non-empty tables that have no partition in any backup.
-fn missing_tables(state: &State, database: &Database) -> Vec<Finding> {
+fn missing_tables(state: &State, database: &Database, gone: &[Candidate]) -> Vec<Finding> {
     // Without a history (Coffer 0.1.0 recorded none), it is unknown which tables were backed up.
     if history(state, database).next().is_none() {
         return Vec::new();
     }
-    let saved: BTreeSet<PartitionId> = history(state, database).flat_map(|past| past.versions.into_keys()).collect();
+    let (lost, kept): (Vec<_>, Vec<_>) = history(state, database).partition(|past| gone.contains(&Candidate::of(past)));
+    let [lost, saved]: [BTreeSet<PartitionId>; 2] =
+        [lost, kept].map(|backups| backups.into_iter().flat_map(|past| past.versions.into_keys()).collect());
     let mut missing: BTreeMap<(Status, &str), Vec<&str>> = BTreeMap::new();
     for table in database.tables.values() {
         let has_rows = table.partitions.values().any(|partition| partition.visible_version > FIRST_VERSION);
@@ -307,6 +344,8 @@ fn missing_tables(state: &State, database: &Database) -> Vec<Finding> {
             (Status::Ok, "New tables that wait for the next run")
         } else if selections().any(|selection| selection.exclude) {
             (Status::Ok, "Tables that the schedule excludes")
+        } else if table.partitions.values().any(|partition| lost.contains(&partition.id)) {
+            (Status::Warning, "Tables whose last backup was dropped")
         } else {
             (Status::Warning, "Tables not backed up since they were created, truncated or restored")
         };
@@ -319,6 +358,17 @@ fn missing_tables(state: &State, database: &Database) -> Vec<Finding> {
         Finding { status, cause, text: format!("{what}: {}{more}", tables.join(", ")) }
     };
     missing.into_iter().map(describe).collect()
+}
+
+/// A finding if an active schedule should have left a backup by now.
+fn lateness_without_backup(state: &State, database: &Database, now_ms: u64) -> Option<Finding> {
+    let name = &schedules(state, database).find(|schedule| !schedule.paused)?.spec.name;
+    if !candidates(state, database).is_empty() {
+        let text = format!("The recent backups are gone; use RUN BACKUP SCHEDULE `{name}`");
+        return Some(Finding::new(Status::Overdue, Cause::Overdue, text));
+    }
+    let first = state.backups.values().find(|job| job.db == database.id && job.schedule.is_some())?;
+    lateness(state, database, first.times.created, now_ms)
 }
 
 /// A finding if the backup is overdue: halfway between a missed scheduled run and the next, or by age if unscheduled.
@@ -453,7 +503,8 @@ mod tests {
         use coffer_fe_meta::catalog::job::JobError;
         let (state, newest) = backed_up();
         let assessed = |state: &State, faults: &BTreeMap<RepositoryId, String>| {
-            let observed = Observed { newest: Some(newest.clone()), faults, now_ms: newest.backup.finished_ms };
+            let observed =
+                Observed { newest: Some(newest.clone()), gone: Vec::new(), faults, now_ms: newest.backup.finished_ms };
             let health = assess(state, database(state), observed);
             (health.status(), health.causes().into_iter().collect::<Vec<_>>())
         };
@@ -475,6 +526,29 @@ mod tests {
         let scheduled = |paused| with_schedule(&state, &newest, "DAY", paused, Selection::default());
         assert_eq!(assessed(&scheduled(false), &faults), (Status::Warning, vec![Cause::Unwritable]));
         assert_eq!(assessed(&scheduled(true), &faults), (Status::Ok, vec![Cause::Paused]));
+    }
+
+    #[test]
+    fn a_good_newest_backup_hides_no_other_trouble() {
+        let (state, newest) = backed_up();
+        let causes = |state: &State, newest: Option<&Newest>, gone: &[Candidate]| {
+            let observed =
+                Observed { newest: newest.cloned(), gone: gone.to_vec(), faults: &BTreeMap::new(), now_ms: 0 };
+            Vec::from_iter(assess(state, database(state), observed).causes())
+        };
+        assert_eq!(causes(&state, Some(&newest), &candidates(&state, database(&state))), [Cause::Incomplete]);
+        let mut state = with_schedule(&state, &newest, "DAY", false, Selection::default());
+        assert_eq!(causes(&state, None, &[]), [Cause::Overdue, Cause::Unprotected]);
+
+        let mut second = state.repositories[&newest.backup.repository].clone();
+        second.id.0 += 9_999;
+        let schedule = state.schedules.values_mut().next().unwrap();
+        schedule.spec.repository = second.id;
+        schedule.retention_error =
+            Some(coffer_fe_meta::catalog::schedule::Failure { at_ms: 0, message: String::new() });
+        state.repository_health.entry(second.id).or_default().damaged_snapshots = 1;
+        state.repositories.insert(second.id, second);
+        assert_eq!(causes(&state, Some(&newest), &[]), [Cause::Damaged, Cause::Failing]);
     }
 
     #[test]

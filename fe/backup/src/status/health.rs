@@ -1,7 +1,7 @@
 //! Gathers the inputs of the health model for every database, and caches what it reads from repositories.
 
 use super::coverage::{self, Candidate, Health, Newest, Observed};
-use super::newest::find_newest_of;
+use super::newest::{find_newest_of, look_up_all};
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
@@ -30,15 +30,18 @@ struct Lookup {
     at: Instant,
     inputs: Inputs,
     newest: Option<Newest>,
+    gone: Vec<Candidate>,
 }
 
-/// The metadata whose change outdates a lookup: the recent backups, and the last verification of their repositories.
-type Inputs = Vec<(Candidate, Option<RepositoryHealth>)>;
+/// The metadata whose change outdates a lookup: the recent backups, and the last verification and the amount of
+/// unrecorded damage of their repositories.
+type Inputs = Vec<(Candidate, Option<RepositoryHealth>, usize)>;
 
 fn inputs(state: &State, database: &Database) -> Inputs {
     let verified = |backup: Candidate| {
         let health = state.repository_health.get(&backup.repository).copied();
-        (backup, health)
+        let unrecorded = state.unrecorded_damage.get(&backup.repository).map_or(0, Vec::len);
+        (backup, health, unrecorded)
     };
     coverage::candidates(state, database).into_iter().map(verified).collect()
 }
@@ -95,14 +98,21 @@ impl Monitor {
     async fn look_up(&self, context: &Context, state: &State, databases: Vec<&Database>) {
         let at = Instant::now();
         let mut found = find_newest_of(context, state, &databases).await;
+        let mut supplements = Vec::new();
+        for (db, newest) in &found {
+            let backups = coverage::supplements(state, &state.databases[db], newest);
+            supplements.extend(backups.into_iter().map(|backup| (*db, backup)));
+        }
+        let mut gone: BTreeMap<DbId, Vec<Candidate>> = BTreeMap::new();
+        for (db, backup, listed) in look_up_all(context, state, supplements).await {
+            gone.entry(db).or_default().extend(listed.is_none().then_some(backup));
+        }
         let mut lookups = self.lookups();
         lookups.retain(|db, lookup| state.databases.contains_key(db) || lookup.at > at);
         for database in databases {
             if lookups.get(&database.id).is_none_or(|other| other.at <= at) {
-                lookups.insert(
-                    database.id,
-                    Lookup { at, inputs: inputs(state, database), newest: found.remove(&database.id) },
-                );
+                let (newest, gone) = (found.remove(&database.id), gone.remove(&database.id).unwrap_or_default());
+                lookups.insert(database.id, Lookup { at, inputs: inputs(state, database), newest, gone });
             }
         }
     }
@@ -111,11 +121,18 @@ impl Monitor {
         let fault = |id: &RepositoryId| Some((*id, context.backends.repository_fault(*id)?.message));
         let faults: BTreeMap<RepositoryId, String> = state.repositories.keys().filter_map(fault).collect();
         let assess = |database: &Database| {
-            let newest = self.lookups().get(&database.id).map(|lookup| lookup.newest.clone()).unwrap_or_else(|| {
-                let backup = coverage::candidates(state, database).into_iter().next()?;
-                Some(Newest { backup, listed: Err("It has not answered yet".to_owned()) })
-            });
-            (database.id, coverage::assess(state, database, Observed { newest, faults: &faults, now_ms: now_ms() }))
+            // A lookup from before the first backup says nothing about that backup.
+            let is_relevant = |lookup: &&Lookup| lookup.newest.is_some() || lookup.inputs == inputs(state, database);
+            let (newest, gone) = match self.lookups().get(&database.id).filter(is_relevant) {
+                Some(lookup) => (lookup.newest.clone(), lookup.gone.clone()),
+                None => {
+                    let listed = Err("It has not answered yet".to_owned());
+                    let backup = coverage::candidates(state, database).into_iter().next();
+                    (backup.map(|backup| Newest { backup, listed }), Vec::new())
+                }
+            };
+            let observed = Observed { newest, gone, faults: &faults, now_ms: now_ms() };
+            (database.id, coverage::assess(state, database, observed))
         };
         state.databases.values().map(assess).collect()
     }

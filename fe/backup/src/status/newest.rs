@@ -30,29 +30,41 @@ pub(super) async fn find_newest_of(
         if round.is_empty() {
             return newest;
         }
-        let mut labels: BTreeMap<RepositoryId, BTreeSet<String>> = BTreeMap::new();
-        for (_, backup) in &round {
-            labels.entry(backup.repository).or_default().insert(backup.label.clone());
-        }
-        let lookups = labels.into_iter().map(async |(id, labels)| (id, look_up(context, state, id, labels).await));
-        let listings: BTreeMap<_, _> = join_all(lookups).await.into_iter().collect();
-        for (db, backup) in round {
-            let is_it = |listed: &&Listed| {
-                let entry = &listed.entry;
-                entry.label == backup.label
-                    && entry.timestamp == backup.timestamp
-                    && entry.status == SnapshotStatus::Complete
-            };
-            let listed = match &listings[&backup.repository] {
-                Ok(listing) => listing.iter().find(is_it).cloned().map(Ok),
-                Err(error) => Some(Err(error.to_string())),
-            };
+        for (db, backup, listed) in look_up_all(context, state, round).await {
             if let Some(listed) = listed {
                 open.remove(&db);
                 newest.insert(db, Newest { backup, listed });
             }
         }
     }
+}
+
+/// Each backup's entry in its repository, or the error from reading that. `None` if the backup is gone.
+pub(super) async fn look_up_all(
+    context: &Context,
+    state: &State,
+    backups: Vec<(DbId, Candidate)>,
+) -> Vec<(DbId, Candidate, Option<std::result::Result<Listed, String>>)> {
+    let mut labels: BTreeMap<RepositoryId, BTreeSet<String>> = BTreeMap::new();
+    for (_, backup) in &backups {
+        labels.entry(backup.repository).or_default().insert(backup.label.clone());
+    }
+    let lookups = labels.into_iter().map(async |(id, labels)| (id, look_up(context, state, id, labels).await));
+    let listings: BTreeMap<_, _> = join_all(lookups).await.into_iter().collect();
+    let find = |(db, backup): (DbId, Candidate)| {
+        let is_it = |listed: &&Listed| {
+            let entry = &listed.entry;
+            entry.label == backup.label
+                && entry.timestamp == backup.timestamp
+                && entry.status == SnapshotStatus::Complete
+        };
+        let listed = match &listings[&backup.repository] {
+            Ok(listing) => listing.iter().find(is_it).cloned().map(Ok),
+            Err(error) => Some(Err(error.to_string())),
+        };
+        (db, backup, listed)
+    };
+    backups.into_iter().map(find).collect()
 }
 
 async fn look_up(context: &Context, state: &State, id: RepositoryId, labels: BTreeSet<String>) -> Result<Vec<Listed>> {

@@ -5,6 +5,7 @@ mod planner;
 pub mod request;
 pub(crate) mod result;
 mod submit;
+pub(crate) mod unrecorded;
 
 pub use planner::plan;
 pub use submit::submit;

@@ -145,6 +145,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     }
     state.repositories.remove(&repository);
     state.repository_health.remove(&repository);
+    state.unrecorded_damage.remove(&repository);
     Ok(Outcome::Done)
 }
 

@@ -10,6 +10,9 @@ use crate::limits;
 use crate::state::State;
 use coffer_proto::ids::JobId;
 
+/// Per repository. The newest entries stay.
+const MAX_UNRECORDED_DAMAGE: usize = 2_000;
+
 pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> Result<Outcome> {
     let job = state.job(id).filter(|job| job.is_active());
     let job = job.ok_or_else(|| Error::conflict(format!("Job {id} has ended; see SHOW BACKUP or SHOW RESTORE")))?;
@@ -32,6 +35,16 @@ pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> 
         }
         ConditionChange::Resume => condition.pause = None,
         ConditionChange::Expire { until_ms } => drop(condition.pause.take_if(|pause| pause.until_ms == *until_ms)),
+        ConditionChange::Damage { found, recorded } => {
+            let repository = job.repository();
+            let mut known = state.unrecorded_damage.remove(&repository).unwrap_or_default();
+            known.retain(|old| !recorded.contains(old) && !found.contains(old));
+            known.splice(..0, found.iter().cloned());
+            known.truncate(MAX_UNRECORDED_DAMAGE);
+            if !known.is_empty() {
+                state.unrecorded_damage.insert(repository, known);
+            }
+        }
     }
     if condition == JobCondition::default() {
         state.job_conditions.remove(&id);

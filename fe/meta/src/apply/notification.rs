@@ -165,6 +165,21 @@ fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Eve
     Some(Event::new(kind, times.finished, &text, subject))
 }
 
+/// Announces a failed retention pass, unless the previous one failed too.
+pub(super) fn retention_failed(state: &mut State, id: &str, error: &Failure) {
+    let Some(schedule) = state.schedules.get(&id.to_owned()).filter(|one| one.retention_error.is_none()) else {
+        return;
+    };
+    let subject = Subject {
+        database: schedule.spec.database.clone(),
+        repository: state.repositories.get(&schedule.spec.repository).map(|repository| repository.name.clone()),
+        schedule: Some(schedule.spec.name.clone()),
+        ..Subject::default()
+    };
+    let text = format!("Retention of schedule {} failed: {}", schedule.spec.name, error.message);
+    publish(state, &Event::new(EventKind::Failed, error.at_ms, &text, subject));
+}
+
 /// Announces that a scheduled run could not start, once however often the run is retried.
 pub(super) fn run_not_started(state: &mut State, id: &str, database: &str, ticket: u64, error: &str, now_ms: u64) {
     let id = id.to_owned();

@@ -90,6 +90,9 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
 /// Records a retention pass. One that finds its policy changed asks for a retry, which undoes its own earlier report.
 fn record_retention(state: &mut State, id: &str, sequences: &[u64], error: Option<Failure>, retry: bool) -> Result<()> {
     let may_request = may_request_retention(state, id);
+    if let Some(error) = &error {
+        notification::retention_failed(state, id, error);
+    }
     let schedule = known(state, id)?;
     schedule.retention_error = error;
     for target in schedule.targets.values_mut() {
@@ -293,7 +296,10 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let finished_ms = job.times.finished;
     if job.state != BackupState::Finished {
         let cause = job.error.as_ref().map_or("no cause recorded", |error| error.message.as_str());
-        target.error = Some(Failure::new(&format!("backup job {id} was cancelled: {cause}"), finished_ms));
+        let has_failed =
+            job.error.as_ref().is_some_and(|error| error.kind != crate::error::ErrorKind::Cancelled.name());
+        let ended = if has_failed && state.rules >= feature_version::UNATTENDED { "failed" } else { "was cancelled" };
+        target.error = Some(Failure::new(&format!("backup job {id} {ended}: {cause}"), finished_ms));
         return;
     }
     if job.incremental {

@@ -161,6 +161,18 @@ mod tests {
     }
 
     #[test]
+    fn unrecorded_damage_stays_until_it_is_recorded() {
+        let mut sample = Sample::new();
+        let job = submit(&mut sample, VerifyMode::Full).unwrap();
+        let entry = r#"{"pack":"ab","labels":["s"],"timestamp":"2026-01-01-00-00-00"}"#;
+        for (found, recorded, left) in [(entry, "", 1), (entry, "", 1), ("", "", 1), ("", entry, 0)] {
+            let stored = format!(r#"{{"Damage":{{"found":[{found}],"recorded":[{recorded}]}}}}"#);
+            sample.ok(&Command::JobCondition { job, change: serde_json::from_str(&stored).unwrap() });
+            assert_eq!(sample.state.unrecorded_damage.values().flatten().count(), left);
+        }
+    }
+
+    #[test]
     fn a_late_driver_cannot_move_the_checkpoint_back_or_change_the_result() {
         let mut sample = Sample::new();
         let job = submit(&mut sample, VerifyMode::Full).unwrap();

@@ -1,6 +1,7 @@
 //! Stalls and pauses of backup and restore jobs. They are replicated, so a new leader and every follower know them.
 
 use crate::catalog::job::JobError;
+use crate::catalog::verify::UnrecordedDamage;
 use serde::{Deserialize, Serialize};
 
 /// What a job's state does not say. Jobs that simply run have no condition.
@@ -49,6 +50,11 @@ pub enum ConditionChange {
     /// Ends the pause only if it still ends at this time, so that it cannot undo a later PAUSE.
     Expire {
         until_ms: u64,
+    },
+    /// Updates the unrecorded damage of the job's repository.
+    Damage {
+        found: Vec<UnrecordedDamage>,
+        recorded: Vec<UnrecordedDamage>,
     },
 }
 

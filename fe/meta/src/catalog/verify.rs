@@ -140,6 +140,18 @@ pub struct DamagedObject {
     pub truncated: bool,
 }
 
+/// Damage that this cluster has seen and the repository does not record: a restore found it, or a verification could
+/// not store its result. The cluster treats it as recorded until a verification has rechecked it and stored the result.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnrecordedDamage {
+    /// The id of the damaged pack; `None` for any other object.
+    pub pack: Option<String>,
+    /// The labels of the snapshots that are known to be affected.
+    pub labels: Vec<String>,
+    /// Snapshots with a later timestamp only reuse a label.
+    pub timestamp: String,
+}
+
 /// The latest verification results for one repository. They outlive the job records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryHealth {

@@ -4,7 +4,7 @@ use super::{Runner, gone, unexpected};
 use crate::job::action::{Fact, Key};
 use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::verify_state::{Batch, Listing};
-use crate::verify::{batches, request, result};
+use crate::verify::{batches, request, result, unrecorded};
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::task::Work;
@@ -108,6 +108,7 @@ impl Runner {
         let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified });
         let inventory = Arc::clone(&*self.shared.verification.inventory.lock().await);
         let examiner = BackendExaminer { runner: self, job: &job, unavailable: Mutex::default() };
+        let if_stored = self.context.meta.view(|state| unrecorded::of_stored(state, &job));
         let repository = self.open(id, Key::Conclude, job.spec.repository).await?;
         let mut report = repository.conclude(&inventory, suspects, &examiner, stamp).await?;
         if read_only {
@@ -119,7 +120,12 @@ impl Runner {
             report.warnings.extend(unavailable.map(warn));
         }
         let repaired = self.shared.verification.repaired.lock().await.len() as u64;
-        Ok(Fact::Concluded(result::of(report, repaired)))
+        let (is_stored, result) = (!report.failed_to_store(), result::of(report, repaired));
+        let unstored = |state: &_| unrecorded::of_unstored(state, id, &result, coffer_stdx::time::now_ms());
+        if let Some(change) = if is_stored { if_stored } else { self.context.meta.view(unstored) } {
+            self.context.meta.propose(change).await?;
+        }
+        Ok(Fact::Concluded(result))
     }
 }
 
