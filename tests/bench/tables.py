@@ -22,7 +22,16 @@ def aligned_table(lines: list[str]) -> str:
     starts = {0} | {gap.end() for line in lines for gap in re.finditer(" {2,}", line)}
     columns = [[line[start:end].strip() for line in lines] for start, end in itertools.pairwise([*sorted(starts), None])]
     kept = [column for column in columns if column[0] not in TARGET_COLUMNS and not VERDICTS.issuperset(column)]
-    return markdown([list(row) for row in zip(*kept)])
+    header, *rows = [list(row) for row in zip(*kept)]
+    return markdown([header, *(highest_peaks(rows) if header[:2] == ["process", "during"] else rows)])
+
+
+def highest_peaks(rows: list[list[str]]) -> list[list[str]]:
+    """Reduces rows such as `be-2, BACKUP big_1, 64 MiB` to the highest per program and kind of job."""
+    highest = {}
+    for process, during, peak in sorted(rows, key=lambda row: float(row[2].split()[0])):
+        highest[f"coffer-{process.split('-')[0]}", re.sub(r",? \S+_\d+$", "", during)] = peak
+    return [[*key, peak] for key, peak in sorted(highest.items())]
 
 
 def figure(line: str) -> list[str]:

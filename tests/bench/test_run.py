@@ -41,6 +41,10 @@ class Runner(unittest.TestCase):
         expected = "| what | size | is |\n|---|---|---|\n| a \\| b |  | 0.9 |\n| c | 1 MB | 2 |"
         self.assertEqual(tables.convert(output, True), expected)
 
+    def test_memory_is_the_highest_of_all_rounds_and_nodes(self) -> None:
+        output = "process  during        peak\nbe-1     BACKUP big_1  100 MiB\nbe-2     BACKUP big_2  99 MiB\n"
+        self.assertEqual(tables.convert(output, True).splitlines()[2:], ["| coffer-be | BACKUP | 100 MiB |"])
+
     def test_markdown_rows_pass_through(self) -> None:
         output = "running 1 test\n| time | 3 s |\ntest result: ok. 1 passed\n"
         self.assertEqual(tables.convert(output, False), "| measure | result |\n|---|---|\n| time | 3 s |")
