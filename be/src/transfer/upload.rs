@@ -13,7 +13,9 @@ use crate::sync;
 use crate::task::context::{ProgressSink, TaskContext};
 use crate::transfer::base::Bases;
 use crate::transfer::checkpoint::{self, UploadCheckpoint};
-use crate::transfer::limits::{FILES_PER_BATCH, IN_FLIGHT_BYTES, PACK_SLOTS, PACKS, PENDING_PACKS, RATE_LIMITED_PACKS};
+use crate::transfer::limits::{
+    FILES_PER_BATCH, IN_FLIGHT_BYTES, MIN_UNBUFFERED_BYTES, PACK_SLOTS, PACKS, PENDING_PACKS, RATE_LIMITED_PACKS,
+};
 use crate::transfer::pack_sizes::PackSizes;
 use crate::transfer::source::{self, FileAt, Source};
 use crate::transfer::{RunId, blocking, connect, or_cancelled};
@@ -286,9 +288,11 @@ impl Uploader<'_> {
             on_read();
             sent.add(bytes);
         });
-        let stored = match unbuffered {
-            true => self.repository.put_pack_unbuffered(&id, body, packed_bytes(files)).await,
-            false => self.repository.put_pack(&id, body, packed_bytes(files)).await,
+        let stored = match packed_bytes(files) {
+            bytes if unbuffered => self.repository.put_pack_unbuffered(&id, body, bytes).await,
+            // For a small pack, checking the name would take as long as the upload.
+            bytes @ ..MIN_UNBUFFERED_BYTES => self.repository.put_pack_unchecked(&id, body, bytes).await,
+            bytes => self.repository.put_pack(&id, body, bytes).await,
         };
         match stored {
             Ok(()) => {

@@ -26,6 +26,12 @@ impl Repository {
         self.put(&path, Box::pin(body), options, || failure.get()).await
     }
 
+    /// Like [`Repository::put_pack`] for an id fresh from [`PackId::random`]. Saves the request that checks it is unused.
+    pub async fn put_pack_unchecked(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
+        let (failure, options) = (body.failure(), PutOptions { create_new: false, length_hint: Some(bytes) });
+        self.put(&self.layout.pack(id), Box::pin(body), options, || failure.get()).await
+    }
+
     /// Like [`Repository::put_pack`], but reads the files twice if that saves buffering them. It uses one connection and
     /// does not retry; after a transient error, use `put_pack`.
     pub async fn put_pack_unbuffered(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
