@@ -14,8 +14,8 @@ use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
 use crate::transfer::limits::{
-    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS, PENDING_FETCHES,
-    TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES,
+    FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS, PENDING_FETCHES, TINY_FETCH_BYTES,
+    TINY_FETCH_SLOTS, TINY_FETCHES, download_batch_bytes,
 };
 use crate::transfer::peer::{Peer, Request};
 use crate::transfer::piece::{self, Piece};
@@ -155,11 +155,11 @@ struct StagingTablet {
 }
 
 /// Split tablets into batches, to limit both the work lost on a failure and the size of each plan.
-fn batches(found: Vec<LocatedTablet>) -> Vec<Vec<LocatedTablet>> {
+fn batches(found: Vec<LocatedTablet>, batch_bytes: u64) -> Vec<Vec<LocatedTablet>> {
     let mut batches: Vec<Vec<LocatedTablet>> = Vec::new();
     let (mut bytes, mut files) = (0, 0);
     for tablet in found {
-        if batches.is_empty() || bytes >= BYTES_PER_BATCH || files >= FILES_PER_BATCH {
+        if batches.is_empty() || bytes >= batch_bytes || files >= FILES_PER_BATCH {
             batches.push(Vec::new());
             (bytes, files) = (0, 0);
         }
@@ -320,7 +320,8 @@ impl Downloader<'_> {
         done: &mut v1::Downloaded,
     ) -> Result<Vec<v1::RestoreTablet>> {
         let mut left = Vec::new();
-        for batch in batches(found) {
+        let limit = self.work.storage.as_ref().and_then(|storage| storage.limit.as_ref());
+        for batch in batches(found, download_batch_bytes(limit.map_or(0, |limit| limit.download_bytes_per_second))) {
             let begun = self.begin(batch).await?;
             let mut reads = Reads::default();
             begun.iter().try_for_each(|tablet| reads.add(tablet))?;

@@ -49,7 +49,9 @@ pub(super) const IN_FLIGHT_BYTES: u64 =
 /// Number of files that ends a batch of tablets, so that planning memory does not grow with the task's size.
 pub(super) const FILES_PER_BATCH: usize = 16_384;
 /// Number of bytes that ends a batch of downloaded tablets. Each batch is synced, so it survives a later failure.
-pub(super) const BYTES_PER_BATCH: u64 = 8 << 30;
+const BYTES_PER_BATCH: u64 = 8 << 30;
+/// Under a rate limit a batch ends after this long, so that a pause or failover does not cost hours.
+const SECONDS_PER_BATCH: u64 = 5;
 /// Capacity of the queue between network and disk, in chunks per fetch.
 pub(super) const FETCH_QUEUE: usize = 2;
 /// Bytes of a downloaded file that are hashed and written at a time.
@@ -58,3 +60,11 @@ pub(super) const BLOCK_BYTES: usize = 1 << 20;
 pub(super) const IDLE_BLOCKS: usize = 8;
 /// Smaller writes go to the page cache and are left to the final sync, which orders them better.
 pub(super) const MIN_DIRECT_BYTES: usize = 256 << 10;
+
+/// The size of a batch of downloaded tablets. A rate of 0 means no limit.
+pub(super) fn download_batch_bytes(bytes_per_second: u64) -> u64 {
+    match bytes_per_second {
+        0 => BYTES_PER_BATCH,
+        rate => rate.saturating_mul(SECONDS_PER_BATCH).min(BYTES_PER_BATCH),
+    }
+}

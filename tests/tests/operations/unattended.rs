@@ -97,7 +97,16 @@ async fn paused_jobs_survive_a_restart_and_a_pause_expires() -> Outcome {
         let show = format!("SHOW {kind} FROM d");
         sql.run("ALTER REPOSITORY far SET PROPERTIES ('max_bytes_per_second' = '20K')").await?;
         sql.run(statement).await?;
-        until(&cluster, &show, "State", state).await?;
+        let job = until(&cluster, &show, "State", state).await?;
+        if kind == "RESTORE" {
+            let staged = cluster.of("be-").next().unwrap().data.join("restore").join(job.get("JobId"));
+            eventually("a tablet is complete before the task ends, so that the pause keeps it", LIMIT, || async {
+                let mut names = std::fs::read_dir(&staged)?.flatten().map(|entry| entry.file_name());
+                anyhow::ensure!(names.any(|name| name.to_string_lossy().parse::<u64>().is_ok()), "none yet");
+                Ok(())
+            })
+            .await?;
+        }
         sql.run(&format!("PAUSE {kind} FROM d")).await?;
         let before = until(&cluster, &show, "Activity", "PAUSED").await?;
         sql.run(&format!("ALTER REPOSITORY far {UNLIMITED}")).await?;
