@@ -42,7 +42,7 @@ pub(crate) struct Layer {
 #[derive(Debug)]
 pub(crate) struct Expanded {
     pub(crate) part: LayeredPart,
-    /// The layers' bytes, up to the first one that had to be read from its mirror.
+    /// The layers' bytes, up to the first one with a copy that could not be read.
     pub(crate) intact: Vec<Bytes>,
     pub(crate) content: Result<Bytes>,
 }

@@ -36,6 +36,20 @@ impl PackDamage {
         let next = self.lost.partition_point(|(_, end)| *end <= blob.offset);
         self.lost.get(next).is_some_and(|(start, _)| *start < blob.offset.saturating_add(blob.length))
     }
+
+    /// The damage outside `blobs`, which are in offset order; `None` if there is none.
+    pub(crate) fn outside(&self, blobs: &[BlobEntry]) -> Option<PackDamage> {
+        let mut lost = Vec::new();
+        for &(mut start, end) in &self.lost {
+            let first = blobs.partition_point(|blob| blob.offset.saturating_add(blob.length) <= start);
+            for blob in blobs[first..].iter().take_while(|blob| blob.offset < end) {
+                lost.extend((start < blob.offset).then_some((start, blob.offset)));
+                start = blob.offset.saturating_add(blob.length);
+            }
+            lost.extend((start < end).then_some((start, end)));
+        }
+        (!lost.is_empty()).then(|| PackDamage { pack: self.pack, problem: self.problem.clone(), lost })
+    }
 }
 
 /// The verification results of one snapshot. Times are milliseconds since 1970 UTC, or 0 for never.
@@ -127,9 +141,16 @@ impl Repository {
         self
     }
 
+    /// Records that a snapshot's meta or manifest cannot be read, until a verification of the snapshot finds otherwise.
+    pub async fn record_metadata_damage(&self, id: &SnapshotId, problem: &str) -> Result<()> {
+        let mut health = self.health().await?;
+        let known = &mut health.snapshots.entry(id.clone()).or_default().metadata_damage;
+        if known.replace(problem.to_owned()).is_some() { Ok(()) } else { self.write_health(&mut health).await }
+    }
+
     pub(crate) fn unrecorded_damage_of(&self, id: &SnapshotId) -> Option<String> {
         self.suspect_labels.get(id.label()).filter(|last| id.timestamp() <= last.as_str())?;
-        Some("a restore or verification could not read all of it; run REPAIR SNAPSHOT".to_owned())
+        Some("a job could not read all of it; run REPAIR SNAPSHOT".to_owned())
     }
 
     pub(crate) async fn health(&self) -> Result<Health> {

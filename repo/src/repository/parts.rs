@@ -19,16 +19,28 @@ pub(crate) fn is_catalog(name: &str) -> bool {
     SnapshotObject::parse(name).is_some_and(|object| object.kind == ObjectKind::Manifest(CATALOG_PART))
 }
 
+/// Which copies of each layer to read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Copies {
+    FirstIntact,
+    /// For a snapshot that is going to rely on the layers.
+    Both,
+}
+
 impl Repository {
     /// Read a manifest part.
     pub async fn manifest(&self, snapshot: &SnapshotId, name: &str) -> Result<ManifestReader> {
+        self.open_part(snapshot, name, Copies::FirstIntact).await
+    }
+
+    pub(crate) async fn open_part(&self, snapshot: &SnapshotId, name: &str, copies: Copies) -> Result<ManifestReader> {
         let path = self.layout.snapshot_object(snapshot.label(), name);
         // The name is checked before it becomes part of a request.
         checksum_in(name, "a manifest part")?;
         let body = self.store.get(&path, None).await.context(|| format!("read manifest '{path}'"))?;
         let mut reader = ManifestReader::new(body, snapshot, name, path.clone())?;
         if let Some(part) = reader.read_if_layered().await? {
-            reader.continue_with(self.expand(part, &path).boxed().await?);
+            reader.continue_with(self.expand(part, &path, copies).boxed().await?);
         }
         Ok(reader)
     }
@@ -44,8 +56,8 @@ impl Repository {
     }
 
     /// Reads the layers. Only a transient error fails; callers need to know a part's job and layers even if it is lost.
-    async fn expand(&self, part: LayeredPart, path: &str) -> Result<Expanded> {
-        let reads: Vec<_> = part.layers.iter().map(|layer| self.read_layer(*layer)).collect();
+    async fn expand(&self, part: LayeredPart, path: &str, copies: Copies) -> Result<Expanded> {
+        let reads: Vec<_> = part.layers.iter().map(|layer| self.read_layer(*layer, copies)).collect();
         let mut intact = Vec::new();
         let content = try_join_all(reads).await.and_then(|layers| {
             intact.extend(layers.iter().take_while(|(_, is_intact)| *is_intact).map(|(bytes, _)| bytes.clone()));
@@ -54,21 +66,25 @@ impl Repository {
         Ok(Expanded { part, intact, content: unless_transient(content.context(|| format!("read manifest '{path}'")))? })
     }
 
-    /// The layer's bytes, and whether its first copy is intact.
-    async fn read_layer(&self, Layer { pack, blob }: Layer) -> Result<(Bytes, bool)> {
-        let first = match self.read_blob(pack, blob).await {
-            Ok(bytes) => return Ok((bytes, true)),
-            Err(error) => error,
+    /// The layer's bytes, and whether every copy that was read is intact.
+    async fn read_layer(&self, Layer { pack, blob }: Layer, copies: Copies) -> Result<(Bytes, bool)> {
+        let (first, second) = (self.read_blob(pack, blob), self.read_blob(pack.mirror(), blob));
+        let both = match copies {
+            Copies::Both => futures::join!(first, second),
+            Copies::FirstIntact => match first.await {
+                Ok(bytes) => return Ok((bytes, true)),
+                failed => (failed, second.await),
+            },
         };
         let is_damage = |error: &Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt);
-        match self.read_blob(pack.mirror(), blob).await {
-            Ok(bytes) => {
-                tracing::warn!(%pack, error = %first, "read shared metadata from its mirror");
+        match both {
+            (Ok(bytes), Ok(_)) => Ok((bytes, true)),
+            (Ok(bytes), Err(error)) | (Err(error), Ok(bytes)) => {
+                tracing::warn!(%error, "one copy of shared metadata is unreadable; run VERIFY REPOSITORY");
                 Ok((bytes, false))
             }
-            Err(_) if !is_damage(&first) => Err(first),
-            Err(second) if !is_damage(&second) => Err(second),
-            Err(_) => Err(Error::corrupt(format!("its metadata pack {pack} and the mirror are missing or damaged"))),
+            (Err(error), _) | (_, Err(error)) if !is_damage(&error) => Err(error),
+            _ => Err(Error::corrupt(format!("its metadata pack {pack} and the mirror are missing or damaged"))),
         }
     }
 

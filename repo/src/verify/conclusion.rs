@@ -122,7 +122,7 @@ impl Repository {
     }
 
     /// Rechecks each pack in `suspects` against the blobs that any snapshot expects in it. Skips packs that no readable
-    /// manifest references.
+    /// manifest references. Known damage to other blobs stays while a snapshot that may need them is unreadable.
     async fn examine_suspects(
         &self,
         suspects: &BTreeSet<PackId>,
@@ -134,15 +134,23 @@ impl Repository {
         let (mut first, mut damage) = ((!heads.is_empty()).then_some(0), BTreeMap::new());
         while let Some(from) = first {
             let (mut window, mut parts) = (Window::new(from, u64::MAX), self.parts(&heads));
+            let mut is_complete = heads.iter().all(|head| head.damage.is_empty());
             while let Some((_, _, part)) = parts.try_next().await? {
+                is_complete &= part.as_ref().is_ok_and(|part| part.lost.is_none());
                 for file in part.unwrap_or_default().files {
                     positions.get(&file.pack).into_iter().for_each(|position| window.add(*position, &file));
                 }
             }
             first = window.last.checked_add(1);
             let packs: Vec<PackContents> = window.into_packs().map(|pack| pack.contents).collect();
-            damage.extend(packs.iter().map(|pack| (pack.id, None)));
-            damage.extend(examiner.examine(packs).await?.into_iter().map(|found| (found.pack, Some(found))));
+            let known = if is_complete { BTreeMap::new() } else { self.health().await?.packs };
+            let unchecked = |pack: &PackContents| known.get(&pack.id)?.outside(&pack.blobs);
+            damage.extend(packs.iter().map(|pack| (pack.id, unchecked(pack))));
+            for mut found in examiner.examine(packs).await? {
+                found.lost.extend(damage.remove(&found.pack).flatten().into_iter().flat_map(|kept| kept.lost));
+                found.lost.sort_unstable();
+                damage.insert(found.pack, Some(found));
+            }
         }
         Ok(damage)
     }

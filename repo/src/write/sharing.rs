@@ -10,7 +10,7 @@ use crate::format::manifest::TabletRecord;
 use crate::format::meta::SnapshotMeta;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
-use crate::repository::parts::is_catalog;
+use crate::repository::parts::{Copies, is_catalog};
 use crate::write::base::{BaseContents, BasePart};
 use crate::write::layers::LayerWriter;
 use crate::write::references::References;
@@ -257,7 +257,7 @@ impl Repository {
     fn read_parts(&self, parts: Vec<(SnapshotId, String)>) -> BoxStream<'_, Result<ReadPart>> {
         let read = move |(snapshot, name): (SnapshotId, String)| {
             async move {
-                let (mut reader, mut tablets) = (self.manifest(&snapshot, &name).await?, Vec::new());
+                let (mut reader, mut tablets) = (self.open_part(&snapshot, &name, Copies::Both).await?, Vec::new());
                 while let Some(tablet) = reader.next().await? {
                     tablets.push(tablet);
                 }

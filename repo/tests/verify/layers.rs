@@ -169,11 +169,10 @@ async fn one_damaged_copy_loses_nothing_is_not_reused_and_is_repaired() {
             objects.extend(flipped.map(|bytes| (path.clone(), bytes.into())));
             let (store, repository) = open(&objects).await;
             restore(&repository, 2).await.unwrap();
+            back_up(&store, 3, true).await.unwrap();
             let findings = run_job(&repository, &everything(), &repository).await.unwrap().findings;
             assert_eq!((findings.len(), &findings[0].object, findings[0].partitions.len()), (1, path, 0));
-
-            back_up(&store, 3, true).await.unwrap();
-            let snapshots = repository.verify(&everything(), &()).await.unwrap().findings.remove(0).snapshots;
+            let snapshots = &findings[0].snapshots;
             assert!(snapshots.contains("s2") && !snapshots.contains("s3"), "{snapshots:?}");
             let repair = Replica { repository: &repository, sources: &HashMap::new() };
             assert_eq!(run_job(&repository, &everything(), &repair).await.unwrap().damaged_snapshots, 0);

@@ -216,6 +216,18 @@ async fn known_damage_is_kept_while_references_are_unreadable() {
 }
 
 #[tokio::test]
+async fn a_repair_does_not_clear_damage_to_blobs_of_unreadable_parts() {
+    let fixture = Fixture::new(false).await;
+    let store = store_of(&flipped(&fixture, 0, &[20])).await;
+    let repository = fixture.open(store.clone()).await.unwrap();
+    run_job(&repository, &everything(), &repository).await.unwrap();
+    hide(&*store, &fixture, "-00.0.", true).await;
+    run_job(&repository, &everything(), &Replica { repository: &repository, sources: &HashMap::new() }).await.unwrap();
+    hide(&*store, &fixture, "-00.0.", false).await;
+    assert_eq!(fixture.reuse_all(&repository).await.unwrap_err().kind(), ErrorKind::Conflict);
+}
+
+#[tokio::test]
 async fn a_lost_key_marks_the_snapshots_and_lost_results_are_reported_until_a_full_verification() {
     let fixture = Fixture::new(true).await;
     let store = store_of(&fixture.objects).await;

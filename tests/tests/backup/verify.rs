@@ -236,3 +236,17 @@ async fn damage_that_a_verification_cannot_store_is_remembered() -> Outcome {
     std::fs::remove_file(db.root().join("verification"))?;
     check_damage_is_remembered(&mut db).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_manifest_that_a_restore_or_backup_finds_is_remembered() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    two_snapshots(&mut db).await?;
+    db.files("").iter().filter(|path| name(path).starts_with("__manifest_")).try_for_each(std::fs::remove_file)?;
+    assert!(db.check_restore("s1").await.is_err());
+    assert_eq!(db.incremental("s3").await?.reused, 0);
+    for label in ["s1", "s2"] {
+        assert!(db.show_snapshot(label).await?.get("Status").starts_with("ERROR: Damaged"), "{label}");
+    }
+    db.check_restore("s3").await
+}

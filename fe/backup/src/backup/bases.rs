@@ -235,6 +235,12 @@ impl Bases {
         self.chosen.iter().filter(|base| base.same_lineage).map(|base| base.id.clone()).collect()
     }
 
+    /// The bases with a manifest part that could not be read.
+    pub(crate) fn damaged(&self) -> impl Iterator<Item = &SnapshotId> {
+        let readable = |base: &Base| self.contents.index().parts.iter().filter(|part| part.snapshot == base.id).count();
+        self.chosen.iter().filter(move |base| readable(base) < base.info.manifests.len()).map(|base| &base.id)
+    }
+
     pub(super) fn is_fresh(&self) -> bool {
         self.read_at.is_some_and(|at| at.elapsed() < FRESH_FOR)
     }

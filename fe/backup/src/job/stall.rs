@@ -199,12 +199,16 @@ mod tests {
         assert_eq!(first_stall(Surroundings { report_lag_ms: 100_000, ..Surroundings::default() }), 145);
         assert_eq!(first_stall(Surroundings { is_unmetered: true, ..Surroundings::default() }), 600);
         let fault = Some(Error::unavailable("down"));
-        assert_eq!(first_stall(Surroundings { fault, report_lag_ms: 100_000, is_unmetered: true }), 30);
+        assert_eq!(
+            first_stall(Surroundings { fault, report_lag_ms: 100_000, is_unmetered: true, is_queued: false }),
+            30
+        );
     }
 
     #[test]
     fn a_throttled_job_is_stalled_only_by_a_lasting_fault_and_recovers_without_a_report() {
         let throttled = |fault: bool| Surroundings {
+            is_queued: false,
             fault: fault.then(|| Error::unavailable("no broker")),
             report_lag_ms: 900_000,
             is_unmetered: false,

@@ -1,4 +1,4 @@
-//! Decides how a restore or verification changes the cluster's list of [`UnrecordedDamage`]. Pure.
+//! Decides how a job changes the cluster's list of [`UnrecordedDamage`]. Pure.
 
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::job_condition::ConditionChange;
@@ -7,8 +7,8 @@ use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
-use coffer_repo::PackId;
 use coffer_repo::layout::timestamp_text;
+use coffer_repo::{PackId, SnapshotId};
 
 /// The pack that a path or an error names. Errors from backends carry it only as text.
 fn pack_in(text: &str) -> Option<String> {
@@ -28,6 +28,16 @@ pub(crate) fn of_failure(state: &State, id: JobId, error: &JobError) -> Option<C
     let job = state.restores.get(&id).filter(|_| error.message.starts_with(crate::job::runtime_state::BAD_SNAPSHOT))?;
     let (labels, timestamp) = (vec![job.label.clone()], job.timestamp.clone());
     change(state, id, vec![UnrecordedDamage { pack: pack_in(&error.message), labels, timestamp }], Vec::new())
+}
+
+/// What to record after a backup could not read the manifests of these bases.
+pub(crate) fn of_bases<'a>(state: &State, id: JobId, bases: impl Iterator<Item = &'a SnapshotId>) -> Option<Command> {
+    let entry = |base: &SnapshotId| UnrecordedDamage {
+        pack: None,
+        labels: vec![base.label().to_owned()],
+        timestamp: base.timestamp().to_owned(),
+    };
+    change(state, id, bases.map(entry).collect(), Vec::new())
 }
 
 /// What to record after a verification could not store its result.

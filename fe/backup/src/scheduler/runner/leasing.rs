@@ -8,6 +8,7 @@ use super::{Runner, SharedByTasks, gone};
 use crate::backup::bases::{Bases, Candidates};
 use crate::job::carried::Carried;
 use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
+use crate::verify::unrecorded;
 use coffer_fe_meta::catalog::job::BackupState;
 use coffer_proto::ids::{JobId, RepositoryId};
 use coffer_repo::{Repository, SnapshotId};
@@ -110,10 +111,15 @@ impl Runner {
         };
         let index = async { candidates.index(&repository, &job, choosing.clone().await?).await };
         let (fewer, index): (Result<_>, _) = futures::join!(claims, index);
-        match fewer? {
-            Some(usable) => candidates.index(&repository, &job, usable).await,
-            None => index,
+        let bases = match fewer? {
+            Some(usable) => candidates.index(&repository, &job, usable).await?,
+            None => index?,
+        };
+        if let Some(damage) = self.context.meta.view(|state| unrecorded::of_bases(state, id, bases.damaged())) {
+            repository.check_there().await?;
+            self.context.meta.propose(damage).await?;
         }
+        Ok(bases)
     }
 
     /// Writes the lease for these bases, and returns those that are not being dropped.

@@ -72,7 +72,8 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let objects = describe(&info, &selected, &selected_views)?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
-    let listing = sizes::list(&open, &info, &selected, timeout).await.map_err(numbered)?;
+    let listing = sizes::list(&open, &info, &selected, timeout).await;
+    let listing = record_if_damaged(&repository, &open, &snapshot, listing).await.map_err(numbered)?;
     let sizes = listing.as_ref().map(sizes::by_tablet);
     let mut catalog = context.meta.view(State::clone);
     let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
@@ -276,6 +277,21 @@ fn view_warnings(
     warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 
+/// Passes on the result of reading a snapshot's metadata. Damage is recorded, so that the snapshot is not listed as OK.
+async fn record_if_damaged<T>(
+    repository: &Repository,
+    open: &coffer_repo::Repository,
+    snapshot: &SnapshotId,
+    read: Result<T>,
+) -> Result<T> {
+    if let Some(damage) = read.as_ref().err().filter(|error| sizes::is_damage(error) && !repository.read_only)
+        && let Err(error) = within("the repository", open.record_metadata_damage(snapshot, damage.message())).await
+    {
+        tracing::warn!(%snapshot, %error, "cannot record that the snapshot is damaged");
+    }
+    read
+}
+
 struct SnapshotMetadata {
     open: coffer_repo::Repository,
     info: SnapshotInfo,
@@ -295,7 +311,7 @@ async fn read(
             None => context.open(repository).await?,
         };
         let info = open.read_info(snapshot).await?;
-        let meta = open.read_meta(&info).await?;
+        let meta = record_if_damaged(repository, &open, snapshot, open.read_meta(&info).await).await?;
         let of_label = open.summaries(vec![info.label.clone()]).await?;
         let listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
         Ok::<_, Error>(SnapshotMetadata { open, info, meta, listed })

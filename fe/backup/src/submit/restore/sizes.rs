@@ -94,7 +94,7 @@ async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u6
     damage.filter(|_| by_tablet(&listing).len() < tablets.len()).map_or(Ok(listing), Err)
 }
 
-fn is_damage(error: &Error) -> bool {
+pub(super) fn is_damage(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
 }
 
