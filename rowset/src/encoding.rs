@@ -16,13 +16,18 @@ const TINY_STATISTICS_BYTES: usize = 8;
 const MIN_COMPRESSED_BYTES: usize = 64;
 /// A column whose sampled values occur this often on average gets a dictionary, even if it is sorted.
 const FREQUENT_OCCURRENCES: usize = 32;
+/// The zstd level of mostly distinct strings, the only columns where a level above 1 saves much.
+const STRING_LEVEL: i32 = 3;
+
+fn zstd(level: i32) -> Compression {
+    // The levels are valid, so the default is never used.
+    Compression::ZSTD(ZstdLevel::try_new(level).unwrap_or_default())
+}
 
 /// Dictionary and plain encoding only, which every Parquet reader supports.
 pub(crate) fn portable() -> WriterPropertiesBuilder {
-    // Level 1 is valid, so the default is never used.
-    let level = ZstdLevel::try_new(1).unwrap_or_default();
     WriterProperties::builder()
-        .set_compression(Compression::ZSTD(level))
+        .set_compression(zstd(1))
         .set_max_row_group_row_count(Some(ROW_GROUP_ROWS))
         .set_data_page_size_limit(PAGE_BYTES)
         .set_statistics_enabled(EnabledStatistics::Chunk)
@@ -51,6 +56,9 @@ pub(crate) fn choose(schema: &Schema, first: &[RecordBatch], rows: usize) -> Wri
         } else {
             without_dictionary(kind, delta_columns < MAX_DELTA_COLUMNS)
         };
+        if encoding == Encoding::DELTA_LENGTH_BYTE_ARRAY {
+            properties = properties.set_column_compression(path.clone(), zstd(STRING_LEVEL));
+        }
         delta_columns +=
             usize::from(matches!(encoding, Encoding::DELTA_BINARY_PACKED | Encoding::DELTA_LENGTH_BYTE_ARRAY));
         properties = properties.set_column_dictionary_enabled(path.clone(), false).set_column_encoding(path, encoding);

@@ -1,5 +1,4 @@
-//! Writes rows to immutable Parquet files: sorted by key, compressed with zstd level 1, and hashed with BLAKE3 while
-//! writing.
+//! Writes rows to immutable Parquet files: sorted by key, compressed with zstd, and hashed with BLAKE3 while writing.
 //!
 //! A file is written once under a random name and never modified. It is live only when a meta or staging manifest lists
 //! it; the writer of that list must make the data file durable first.
