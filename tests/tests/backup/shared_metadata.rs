@@ -3,7 +3,7 @@
 use crate::incremental_support::{Database, INCREMENTAL, Site, Sizes, TIMEOUT};
 use crate::verify::job;
 use anyhow::{Context, Result, ensure};
-use coffer_tests::{Cluster, Outcome, eventually};
+use coffer_tests::{Outcome, eventually};
 use tokio::process::Command;
 
 /// Adds a table of 300 tablets, with enough partitions for a shared meta.
@@ -59,7 +59,7 @@ async fn shared_metadata_survives_ddl_damage_and_dropped_bases() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn carried_partitions_survive_a_new_leader_and_need_no_backend() -> Outcome {
-    let site = Site::start(Cluster::builder().brokers(0)).await?;
+    let site = Site::small().await?;
     let (mut db, frontend) = (site.database("d").await?, site.cluster.frontend());
     add_large_table(&db).await?;
     back_up(&mut db, "first").await?;
@@ -82,7 +82,12 @@ async fn carried_partitions_survive_a_new_leader_and_need_no_backend() -> Outcom
     backend.kill();
     site.resume()?;
     assert_eq!(db.finish_backup().await?.new, 0);
+    eventually("the leader knows that the backend is down", TIMEOUT, || async {
+        ensure!(db.sql().query("SHOW BACKENDS").await?[0].get("Alive") == "false");
+        Ok(())
+    })
+    .await?;
     backend.start()?;
-    eventually("the backend serves again", TIMEOUT, || db.run("SELECT * FROM t")).await?;
+    site.cluster.until_alive().await?;
     db.check_restore("last").await
 }

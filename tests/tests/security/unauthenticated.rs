@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 12] = [
+const SERVED_BY: [(&str, &[&str]); 13] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
     ("Files", &["be-1"]),
@@ -29,6 +29,7 @@ const SERVED_BY: [(&str, &[&str]); 12] = [
     ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
     ("Tablets", &["be-1"]),
+    ("Uploads", &["broker-1"]),
 ];
 const WRONG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 

@@ -11,7 +11,7 @@ use coffer_stdx::{Result, fsx};
 use std::time::Duration;
 
 /// Approximate size of the tablet files at scale factor 1.
-const BYTES_PER_SCALE_FACTOR: f64 = 190_000_000.0;
+const BYTES_PER_SCALE_FACTOR: f64 = 136_000_000.0;
 const LOAD_BYTES: u64 = 512 << 20;
 
 #[derive(Debug, Default)]

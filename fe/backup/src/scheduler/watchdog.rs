@@ -21,8 +21,8 @@ use coffer_stdx::time::now_ms;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The most bytes that one task transfers without reporting them: four packs in flight, with 11 MiB buffered for each.
-const UNREPORTED_BYTES: u64 = 44 << 20;
+/// The most bytes that one task transfers without reporting them: 16 packs in flight, with 4 MiB buffered for each.
+const UNREPORTED_BYTES: u64 = 64 << 20;
 
 /// A low estimate of how fast a commit rewrites manifests, which reports no progress.
 const COMMITTED_FILES_PER_MS: u64 = 20;
