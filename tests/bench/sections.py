@@ -17,6 +17,7 @@ class Section:
 BENCH = "cofferctl bench"
 SCENARIOS = f"{BENCH} incremental --scenarios"
 BIG = f"{BENCH} backup --tablets 0 --links 0 --rounds 3 --big"
+STORE = f"{BENCH} store --files 8"
 
 CORE = [
     Section("unchanged", f"{SCENARIOS} unchanged --tablet-files 4", "local"),
@@ -32,20 +33,20 @@ CORE = [
 ALL = [
     *CORE,
     Section("one-percent", f"{SCENARIOS} one-percent --peers restic", "s3"),
-    Section("protection", f"{BENCH} protection --peers restic", "s3"),
-    Section("growth", f"{SCENARIOS} growth --peers restic", "s3"),
+    Section("protection", f"{BENCH} protection --size 256MiB --peers restic", "s3"),
+    Section("growth", f"{SCENARIOS} growth --growth-size 128MiB --peers restic", "s3"),
     Section("restore", f"{SCENARIOS} restore --peers restic", "s3"),
     Section("local", f"{BENCH} --scale 1", only_tables=True),
     Section("ddl", f"{BENCH} ddl --frontends 3"),
     Section("failover", f"{BENCH} failover", only_tables=True),
     Section("catalog", f"{BENCH} catalog --tablets 1000000"),
-    Section("cutover", f"{BENCH} cutover", "s3"),
-    Section("broker-load", f"{BENCH} broker-load"),
-    Section("import", f"{BENCH} import"),
+    Section("cutover", f"{BENCH} cutover --rounds 1", "s3"),
+    Section("broker-load", f"{BENCH} broker-load --scale 0.5"),
+    Section("import", f"{BENCH} import --rows 500000"),
     Section("tablets", f"{BENCH} tablets"),
     Section("many", f"{SCENARIOS} many", "local"),
-    Section("overwrite", f"{SCENARIOS} overwrite --peers restic", "local"),
-    Section("small-files", f"{BENCH} backup --big 0 --peers rclone", "s3", True),
-    Section("store-s3", f"{BENCH} store --files 16 --small 2000 --peers s5cmd,rclone", "s3", True),
-    Section("store-hdfs", f"{BENCH} store --files 16 --small 0 --many-streams 0 --peers rclone", "hdfs", True),
+    Section("overwrite", f"{SCENARIOS} overwrite --overwrite-size 32MiB --peers restic", "local"),
+    Section("small-files", f"{BENCH} backup --big 0 --tablets 2500 --links 25000 --peers rclone", "s3", True),
+    Section("store-s3", f"{STORE} --size 32MiB --small 500 --many-streams 50 --peers s5cmd,rclone", "s3", True),
+    Section("store-hdfs", f"{STORE} --small 0 --many-streams 0 --peers rclone", "hdfs", True),
 ]
