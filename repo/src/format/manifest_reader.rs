@@ -9,6 +9,7 @@ use crate::format::checksum::Checksum;
 use crate::format::layered::{self, CATALOG_PART, Expanded, Layer, LayeredPart};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::manifest::{End, HEADER_BYTES, Head, MAGIC, MAX_RECORD_BYTES, Record, RecordKind, TabletRecord};
+use crate::format::outline::Outline;
 use bytes::{Buf, Bytes, BytesMut};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -69,9 +70,8 @@ impl ManifestReader {
 
     /// The next tablet; `None` once the whole part has been read and verified.
     pub async fn next(&mut self) -> Result<Option<TabletRecord>> {
-        if let Some(expanded) = &self.expanded {
-            expanded.content.as_ref().map_err(Error::clone)?;
-            return self.next_layered();
+        if self.expanded.is_some() {
+            return Ok(self.next_layered(TabletRecord::decode)?.inspect(|tablet| self.counts.add(tablet)));
         }
         if self.state == State::Start {
             self.start().await?;
@@ -92,6 +92,14 @@ impl ManifestReader {
     /// Like [`ManifestReader::next`], but returns the tablet's id and its protobuf-encoded record, for forwarding.
     pub async fn next_encoded(&mut self) -> Result<Option<(u64, Vec<u8>)>> {
         Ok(self.next().await?.map(|tablet| (tablet.tablet_id, tablet.encode_to_vec())))
+    }
+
+    /// Like [`ManifestReader::next`], but faster for a layered part, whose [`ManifestReader::counts`] it does not update.
+    pub(crate) async fn next_outline(&mut self) -> Result<Option<Outline>> {
+        if self.expanded.is_some() {
+            return self.next_layered(Outline::parse);
+        }
+        self.next().await?.as_ref().map(Outline::of).transpose()
     }
 
     /// Totals over the records read so far; complete once [`ManifestReader::next`] has returned `None`.
@@ -138,7 +146,10 @@ impl ManifestReader {
         (self.job, self.expanded) = (Some(expanded.part.job), Some(expanded));
     }
 
-    fn next_layered(&mut self) -> Result<Option<TabletRecord>> {
+    fn next_layered<T, E: std::fmt::Display>(&mut self, decode: fn(Bytes) -> Result<T, E>) -> Result<Option<T>> {
+        if let Some(Expanded { content: Err(error), .. }) = &self.expanded {
+            return Err(error.clone());
+        }
         if self.records.is_empty() {
             return Ok(None);
         }
@@ -146,10 +157,8 @@ impl ManifestReader {
         if length > self.records.len().min(MAX_RECORD_BYTES) {
             return Err(self.corrupt("has a record with an invalid length"));
         }
-        let tablet = TabletRecord::decode(self.records.split_to(length));
-        let tablet = tablet.map_err(|error| self.corrupt(&format!("has a broken record: {error}")))?;
-        self.counts.add(&tablet);
-        Ok(Some(tablet))
+        let tablet = decode(self.records.split_to(length));
+        tablet.map(Some).map_err(|error| self.corrupt(&format!("has a broken record: {error}")))
     }
 
     async fn start(&mut self) -> Result<()> {

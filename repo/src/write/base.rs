@@ -2,14 +2,13 @@
 
 use crate::format::info::{SnapshotInfo, Totals};
 use crate::format::layout::{ObjectKind, PackId, SnapshotId};
-use crate::format::manifest::TabletRecord;
+use crate::format::outline::Outline;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently, unless_transient};
-use crate::write::references::{Listing, References, totals_of};
+use crate::write::references::{Listing, References};
 use bytes::Bytes;
 use coffer_stdx::{ErrorKind, Result};
 use futures::{FutureExt, StreamExt, stream};
-use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -141,12 +140,13 @@ impl Repository {
         let read = |(snapshot, name): (SnapshotId, String)| {
             async move {
                 let mut part = PartContents::default();
-                let visit = |tablet: &TabletRecord| {
+                let visit = |tablet: &Outline| {
                     part.tablets.push(tablet.tablet_id);
-                    if unchanged.contains(&tablet.partition_id) && tablet.deletes.is_empty() {
-                        part.partitions.push((tablet.partition_id, totals_of(tablet)));
-                    } else if kept.fetch_add(tablet.encoded_len(), Ordering::Relaxed) < KEPT_RECORD_BYTES {
-                        part.records.insert(tablet.tablet_id, tablet.encode_to_vec().into());
+                    if unchanged.contains(&tablet.partition_id) && !tablet.has_deletes {
+                        part.partitions.push((tablet.partition_id, tablet.totals()));
+                    } else if kept.fetch_add(tablet.encoded.len(), Ordering::Relaxed) < KEPT_RECORD_BYTES {
+                        // A slice would keep the whole part in memory.
+                        part.records.insert(tablet.tablet_id, Bytes::copy_from_slice(&tablet.encoded));
                     }
                 };
                 let references = self.references_of(&snapshot, &name, visit).await;
@@ -181,8 +181,8 @@ impl Repository {
         let affected = |at: usize| {
             async move {
                 let mut found = BTreeSet::new();
-                let visit = |tablet: &TabletRecord| {
-                    if tablet.files().any(|file| file.pack_id().is_ok_and(|pack| avoided.contains(&pack))) {
+                let visit = |tablet: &Outline| {
+                    if tablet.files.iter().any(|file| avoided.contains(&file.pack)) {
                         found.insert(tablet.partition_id);
                     }
                 };

@@ -3,7 +3,7 @@
 use crate::format::info::Totals;
 use crate::format::layered::Layer;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
-use crate::format::manifest::TabletRecord;
+use crate::format::outline::Outline;
 use crate::format::pack::FOOTER_BYTES;
 use crate::protect::intent::Intent;
 use crate::read::health::Health;
@@ -42,23 +42,18 @@ pub(crate) struct Unusable {
     health: Health,
 }
 
-pub(crate) fn totals_of(tablet: &TabletRecord) -> Totals {
-    Totals { bytes: tablet.bytes(), files: tablet.files().count() as u64, rows: tablet.rows, tablets: 1 }
-}
-
 impl References {
     fn add(&mut self, pack: PackId, more: Usage) {
         let usage = self.packs.entry(pack).or_default();
         *usage = Usage { bytes: usage.bytes.saturating_add(more.bytes), end: usage.end.max(more.end), ..more };
     }
 
-    pub(crate) fn add_tablet(&mut self, tablet: &TabletRecord) -> Result<()> {
-        for file in tablet.files() {
+    pub(crate) fn add_tablet(&mut self, tablet: &Outline) {
+        for file in &tablet.files {
             let end = file.offset.saturating_add(file.length);
-            self.add(file.pack_id()?, Usage { bytes: file.length, is_metadata: false, end });
+            self.add(file.pack, Usage { bytes: file.length, is_metadata: false, end });
         }
-        self.totals += totals_of(tablet);
-        Ok(())
+        self.totals += tablet.totals();
     }
 
     pub(crate) fn add_layers(&mut self, layers: &[Layer]) {
@@ -107,12 +102,12 @@ impl Repository {
         &self,
         snapshot: &SnapshotId,
         part: &str,
-        mut visit: impl FnMut(&TabletRecord) + Send,
+        mut visit: impl FnMut(&Outline) + Send,
     ) -> Result<References> {
         let (mut reader, mut found) = (self.manifest(snapshot, part).await?, References::default());
         found.add_layers(reader.layers());
-        while let Some(tablet) = reader.next().await? {
-            found.add_tablet(&tablet)?;
+        while let Some(tablet) = reader.next_outline().await? {
+            found.add_tablet(&tablet);
             visit(&tablet);
         }
         Ok(found)

@@ -6,18 +6,18 @@
 use crate::format::info::{Content, ManifestRef, SnapshotInfo};
 use crate::format::layered::{CATALOG_PART, Expanded, MAX_OBJECT_BYTES};
 use crate::format::layout::SnapshotId;
-use crate::format::manifest::TabletRecord;
 use crate::format::meta::SnapshotMeta;
+use crate::format::outline::Outline;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
 use crate::repository::parts::{Copies, is_catalog};
 use crate::write::base::{BaseContents, BasePart};
 use crate::write::layers::LayerWriter;
 use crate::write::references::References;
+use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use prost::Message;
 use std::collections::HashMap;
 use std::pin::Pin;
 
@@ -67,7 +67,7 @@ impl<'a> Sharing<'a> {
 }
 
 struct ReadPart {
-    tablets: Vec<TabletRecord>,
+    tablets: Vec<Outline>,
     layered: Option<Expanded>,
 }
 
@@ -80,9 +80,9 @@ struct Group {
 }
 
 impl Group {
-    fn push(&mut self, tablet: &TabletRecord) {
-        self.content.extend_from_slice(&(tablet.encoded_len() as u32).to_le_bytes());
-        tablet.encode_raw(&mut self.content);
+    fn push(&mut self, tablet: &Outline) {
+        self.content.extend_from_slice(&(tablet.encoded.len() as u32).to_le_bytes());
+        self.content.extend_from_slice(&tablet.encoded);
         self.tablets += 1;
     }
 
@@ -93,11 +93,7 @@ impl Group {
 }
 
 /// Uploaded records by tablet id: their position in upload order, which is also pack order, and their encoding.
-type Changed = HashMap<u64, (usize, Vec<u8>)>;
-
-fn decode(record: &[u8]) -> Result<TabletRecord> {
-    TabletRecord::decode(record).map_err(|error| Error::bug(format!("decode a buffered manifest record: {error}")))
-}
+type Changed = HashMap<u64, (usize, Bytes)>;
 
 struct Merger<'a> {
     writer: LayerWriter<'a>,
@@ -110,16 +106,17 @@ struct Merger<'a> {
 }
 
 impl Merger<'_> {
-    fn count(&mut self, tablet: &TabletRecord) -> Result<()> {
-        let TabletRecord { tablet_id, version, .. } = tablet;
+    fn count(&mut self, tablet: &Outline) -> Result<()> {
+        let Outline { tablet_id, version, .. } = tablet;
         if self.missing.remove(tablet_id) != Some(*version) {
             return Err(Error::bug(format!("version {version} of tablet {tablet_id} is unexpected or listed twice")));
         }
-        self.references.add_tablet(tablet)
+        self.references.add_tablet(tablet);
+        Ok(())
     }
 
     /// Adds a tablet to the last part.
-    async fn append(&mut self, tablet: &TabletRecord) -> Result<()> {
+    async fn append(&mut self, tablet: &Outline) -> Result<()> {
         self.count(tablet)?;
         self.last.push(tablet);
         self.write_last_if_full().await
@@ -130,7 +127,7 @@ impl Merger<'_> {
         let mut group = Group { base: base.layered, ..Group::default() };
         for old in base.tablets {
             let tablet = match self.changed.remove(&old.tablet_id) {
-                Some((_, record)) => decode(&record)?,
+                Some((_, record)) => Outline::parse(record)?,
                 None if is_ancestor && self.missing.get(&old.tablet_id) == Some(&old.version) => old,
                 None => continue,
             };
@@ -166,7 +163,7 @@ impl Merger<'_> {
         let mut new: Vec<_> = std::mem::take(&mut self.changed).into_values().collect();
         new.sort_unstable();
         for (_, record) in new {
-            self.append(&decode(&record)?).await?;
+            self.append(&Outline::parse(record)?).await?;
         }
         if let Some(tablet) = self.missing.keys().min() {
             self.writer.repository.check_there().await?;
@@ -246,7 +243,7 @@ impl Repository {
         let (mut parts, mut changed) = (self.read_parts(parts), Changed::new());
         while let Some(part) = parts.try_next().await? {
             for tablet in part.tablets {
-                changed.insert(tablet.tablet_id, (changed.len(), tablet.encode_to_vec()));
+                changed.insert(tablet.tablet_id, (changed.len(), tablet.encoded));
             }
         }
         Ok(changed)
@@ -258,7 +255,7 @@ impl Repository {
         let read = move |(snapshot, name): (SnapshotId, String)| {
             async move {
                 let (mut reader, mut tablets) = (self.open_part(&snapshot, &name, Copies::Both).await?, Vec::new());
-                while let Some(tablet) = reader.next().await? {
+                while let Some(tablet) = reader.next_outline().await? {
                     tablets.push(tablet);
                 }
                 Ok(ReadPart { tablets, layered: reader.into_expanded() })

@@ -1,0 +1,141 @@
+//! Reads from an encoded [`TabletRecord`] only what a commit needs. An incremental backup passes most records of its base
+//! on unchanged, and decoding them would allocate for every rowset and file.
+
+use crate::format::info::Totals;
+use crate::format::layout::PackId;
+use crate::format::manifest::TabletRecord;
+use bytes::Bytes;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::{DecodeError, Message};
+
+#[derive(Debug, Default)]
+pub(crate) struct Outline {
+    /// The complete record.
+    pub(crate) encoded: Bytes,
+    pub(crate) tablet_id: u64,
+    pub(crate) partition_id: u64,
+    pub(crate) version: u64,
+    rows: u64,
+    pub(crate) has_deletes: bool,
+    pub(crate) files: Vec<Extent>,
+}
+
+/// Where a file is stored.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub(crate) pack: PackId,
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+}
+
+impl Outline {
+    pub(crate) fn of(tablet: &TabletRecord) -> Result<Outline> {
+        Outline::parse(tablet.encode_to_vec().into())
+    }
+
+    pub(crate) fn parse(encoded: Bytes) -> Result<Outline> {
+        let mut outline = Outline::default();
+        for_each_field(&encoded, |field| {
+            match field {
+                Field::Number(1, id) => outline.tablet_id = id,
+                Field::Number(3, id) => outline.partition_id = id,
+                Field::Number(4, version) => outline.version = version,
+                Field::Number(5, rows) => outline.rows = rows,
+                Field::Bytes(6, rowset) => outline.add_rowset(rowset)?,
+                Field::Bytes(7, _) => outline.has_deletes = true,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(Outline { encoded, ..outline })
+    }
+
+    fn add_rowset(&mut self, rowset: &[u8]) -> Result<()> {
+        for_each_field(rowset, |field| match field {
+            Field::Bytes(4, file) => self.add_file(file),
+            _ => Ok(()),
+        })
+    }
+
+    fn add_file(&mut self, file: &[u8]) -> Result<()> {
+        let (mut pack, mut offset, mut length) = (&[][..], 0, 0);
+        for_each_field(file, |field| {
+            match field {
+                Field::Bytes(3, value) => pack = value,
+                Field::Number(4, value) => offset = value,
+                Field::Number(5, value) => length = value,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        let pack =
+            PackId::from_slice(pack).context(|| format!("a file of tablet {} in the manifest", self.tablet_id))?;
+        self.files.push(Extent { pack, offset, length });
+        Ok(())
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        let bytes = self.files.iter().map(|file| file.length).fold(0, u64::saturating_add);
+        Totals { bytes, files: self.files.len() as u64, rows: self.rows, tablets: 1 }
+    }
+}
+
+/// A protobuf field's tag and value.
+enum Field<'a> {
+    Number(u32, u64),
+    Bytes(u32, &'a [u8]),
+}
+
+fn for_each_field<'a>(mut message: &'a [u8], mut visit: impl FnMut(Field<'a>) -> Result<()>) -> Result<()> {
+    let broken = |error: DecodeError| Error::corrupt(error.to_string());
+    while !message.is_empty() {
+        match decode_key(&mut message).map_err(broken)? {
+            (tag, WireType::Varint) => visit(Field::Number(tag, decode_varint(&mut message).map_err(broken)?))?,
+            (tag, WireType::LengthDelimited) => {
+                let length = prost::decode_length_delimiter(&mut message).map_err(broken)?;
+                let value = message.split_off(..length).ok_or_else(|| Error::corrupt("a field is truncated"))?;
+                visit(Field::Bytes(tag, value))?;
+            }
+            (tag, other) => skip_field(other, tag, &mut message, DecodeContext::default()).map_err(broken)?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::layout::PackPrefix;
+    use crate::format::manifest::{DeleteRecord, FileRecord, RowsetRecord};
+
+    #[test]
+    fn an_outline_agrees_with_the_decoded_record_at_every_truncation() {
+        let file = |offset| FileRecord {
+            name: "f".to_owned(),
+            blake3: vec![7; 32].into(),
+            pack: PackId::random(PackPrefix::random(), 0).as_bytes().to_vec().into(),
+            offset,
+            length: offset + 300,
+            rows: 9,
+        };
+        let rowset = |files| RowsetRecord { start_version: 2, end_version: 3, rows: 8, files };
+        let rowsets = vec![rowset(vec![file(0), file(1 << 40)]), rowset(Vec::new()), rowset(vec![file(16)])];
+        let deletes = vec![DeleteRecord::default()];
+        let record = TabletRecord { tablet_id: 1, table_id: 2, partition_id: 3, version: 4, rows: 5, rowsets, deletes };
+        let unknown_fixed32 = vec![(15 << 3) | 5, 1, 2, 3, 4];
+        let encoded = Bytes::from([unknown_fixed32, record.encode_to_vec()].concat());
+        for length in 0..=encoded.len() {
+            let (found, record) = (Outline::parse(encoded.slice(..length)), TabletRecord::decode(&encoded[..length]));
+            assert_eq!(found.is_ok(), record.is_ok(), "{length}");
+            let (Ok(found), Ok(record)) = (found, record) else { continue };
+            assert_eq!((found.tablet_id, found.partition_id), (record.tablet_id, record.partition_id));
+            assert_eq!((found.version, found.has_deletes), (record.version, !record.deletes.is_empty()));
+            assert_eq!((found.totals().rows, found.totals().bytes), (record.rows, record.bytes()));
+            let extent =
+                |file: &FileRecord| Extent { pack: file.pack_id().unwrap(), offset: file.offset, length: file.length };
+            assert_eq!(found.files, record.files().map(extent).collect::<Vec<_>>());
+        }
+    }
+}
