@@ -70,6 +70,7 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     }
     let mut actions = match &job.state {
         BackupState::Pending => advance(job, facts, BackupState::Snapshoting, None),
+        BackupState::Snapshoting if awaits_last_snapshots(job, memory, facts) => Vec::new(),
         BackupState::Snapshoting => make_snapshots(job, memory, facts),
         BackupState::UploadSnapshot { holders } => advance(job, facts, after_snapshots(job, holders, memory), None),
         BackupState::Uploading { parts } => upload(job, parts, memory, facts),
@@ -151,6 +152,16 @@ fn start_snapshots(
         let task = Task { key: Key::Snapshot(backend), backend: Some(backend), tablets };
         common::start(memory, facts, task, actions);
     }
+}
+
+/// Whether running tasks on live backends cover all missing snapshots. Counting is much cheaper than looking up each
+/// tablet in [`make_snapshots`], which still decides once the last task has ended.
+fn awaits_last_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> bool {
+    let is_live = |key: &Key| matches!(key, Key::Snapshot(backend) if facts.up(*backend));
+    let running = memory.tasks.iter().filter(|(key, task)| task.running && is_live(key));
+    let requested: usize = running.map(|(_, task)| task.tablets.len()).sum();
+    let needed = tablets_to_upload(job, memory).map(|(tablet, _)| tablet.replicas.len().min(LINKS));
+    requested > 0 && memory.bad.is_empty() && memory.links.count() + requested == needed.sum::<usize>()
 }
 
 /// Snapshots (hard-links) each tablet on up to [`LINKS`] usable replicas. The first snapshot is required; the job waits
