@@ -23,7 +23,7 @@ use crate::transfer::plan::{Fetch, Want, fetch_bytes, low_waste_fetches};
 use crate::transfer::receive::{Targets, receive};
 use crate::transfer::restored_meta::TargetMeta;
 use crate::transfer::stage::{FreeSpace, Staged, Staging};
-use crate::transfer::{RunId, blocking, open, or_cancelled, parse_tmp};
+use crate::transfer::{RunId, blocking, flush, open, or_cancelled, parse_tmp};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_repo::{Checksum, FileRecord, PackId, Repository, SnapshotId, TabletRecord};
@@ -32,7 +32,7 @@ use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OnceCell, Semaphore};
@@ -326,7 +326,9 @@ impl Downloader<'_> {
             let mut reads = Reads::default();
             begun.iter().try_for_each(|tablet| reads.add(tablet))?;
             let targets = Arc::new(reads.targets);
-            self.read_blobs(&reads.blobs, &targets).await?;
+            let disks: BTreeSet<_> = begun.iter().map(|tablet| tablet.staged.disk.root().to_owned()).collect();
+            let bytes = begun.iter().map(|tablet| tablet.staged.missing_bytes).sum();
+            flush::during(self.read_blobs(&reads.blobs, &targets), &self.ctx.progress, bytes, &disks).await?;
             let failed = self.read_streams(reads.streams.into_values().collect(), &targets).await;
             let (failed, complete): (Vec<StagingTablet>, Vec<StagingTablet>) =
                 begun.into_iter().partition(|tablet| failed.contains(&tablet.target.tablet_id));

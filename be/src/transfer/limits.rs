@@ -60,6 +60,10 @@ pub(super) const BLOCK_BYTES: usize = 1 << 20;
 pub(super) const IDLE_BLOCKS: usize = 8;
 /// Smaller writes go to the page cache and are left to the final sync, which orders them better.
 pub(super) const MIN_DIRECT_BYTES: usize = 256 << 10;
+/// Minimum downloaded bytes between two early flushes of the disks.
+pub(super) const MIN_FLUSH_BYTES: u64 = 4 << 20;
+/// How often a download checks whether a flush is due.
+pub(super) const FLUSH_POLL: Duration = Duration::from_millis(10);
 
 /// The size of a batch of downloaded tablets. A rate of 0 means no limit.
 pub(super) fn download_batch_bytes(bytes_per_second: u64) -> u64 {

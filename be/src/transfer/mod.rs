@@ -9,6 +9,7 @@ mod blob_writer;
 mod checkpoint;
 pub mod download;
 pub mod estimate;
+mod flush;
 mod limits;
 mod local;
 mod pack_sizes;

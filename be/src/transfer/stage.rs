@@ -40,7 +40,7 @@ pub(super) struct Staged {
     /// The files that are still to be fetched.
     pub(super) missing: Vec<DataFile>,
     pub(super) missing_bytes: u64,
-    disk: Arc<Disk>,
+    pub(super) disk: Arc<Disk>,
     convert_to: Option<Schema>,
     /// Reserves the tablet's space on its disk, as a hint to other batches.
     _promise: SpaceReservation,
