@@ -4,9 +4,11 @@
 //! which apply even to running tasks. The cluster id and term are persisted before a Hello takes effect, so even across
 //! restarts a backend never serves two clusters or obeys an older leader.
 
+use crate::limits::FRONTEND_CALL_TIMEOUT;
 use crate::sync;
 use crate::tablet::TabletStore;
-use coffer_proto::{channel, v1};
+use coffer_proto::v1::history_client::HistoryClient;
+use coffer_proto::{channel, status, v1};
 use coffer_stdx::active::Active;
 use coffer_stdx::{Error, Result};
 use coffer_store::rate::Limits;
@@ -129,6 +131,29 @@ impl Cluster {
                 "the leader has not contacted this backend yet; was it added with ALTER SYSTEM ADD BACKEND?",
             )
         })
+    }
+
+    /// Asks the leader for the oldest version of each partition that must stay readable.
+    pub(crate) async fn floors(&self, request: v1::FloorsRequest) -> Result<HashMap<u64, u64>> {
+        let mut request = tonic::Request::new(request);
+        request.set_timeout(FRONTEND_CALL_TIMEOUT);
+        match self.history()?.floors(request).await {
+            Ok(reply) => Ok(reply.into_inner().floors),
+            // A leader of an earlier release keeps no history.
+            Err(error) if error.code() == tonic::Code::Unimplemented => Ok(HashMap::new()),
+            Err(error) => Err(status::from_status(&error, "the leader")),
+        }
+    }
+
+    /// Asks the leader where a tablet of an attached snapshot is.
+    pub(crate) async fn locate_attached(&self, request: v1::AttachedTablet) -> Result<v1::DownloadTablets> {
+        let reply = self.history()?.locate_attached(request).await;
+        Ok(reply.map_err(|error| status::from_status(&error, "the leader"))?.into_inner())
+    }
+
+    fn history(&self) -> Result<HistoryClient<Channel>> {
+        Ok(HistoryClient::new(self.channel(&self.leader()?.frontend)?)
+            .max_decoding_message_size(channel::MAX_MESSAGE_BYTES))
     }
 
     /// The channel to an address, opened on first use.

@@ -97,6 +97,8 @@ pub struct Config {
     pub compaction_mib_s: Live,
     /// Seconds that files replaced by a merge stay readable for backups and queries of older versions. Default: 600.
     pub replaced_keep_s: Live,
+    /// Disk space for files of attached snapshots, in MiB. Default: 4096.
+    pub snapshot_cache_mb: Live,
     /// Maximum read rate of the background file check (scrub), in MiB per second; 0 disables it. Default: 8.
     pub scrub_mib_s: Live,
     /// Seconds from the start of one scrub of all files to the next. Default: 604800.
@@ -131,6 +133,7 @@ impl Default for Config {
             compaction_workers: 1,
             compaction_mib_s: Live::new(32),
             replaced_keep_s: Live::new(600),
+            snapshot_cache_mb: Live::new(4_096),
             scrub_mib_s: Live::new(8),
             scrub_every_s: Live::new(604_800),
             trash_keep_s: Live::new(86_400),
@@ -150,6 +153,7 @@ impl Options for Config {
             ("replaced_keep_s", Slot::Number(&self.replaced_keep_s)),
             ("scrub_every_s", Slot::Number(&self.scrub_every_s)),
             ("scrub_mib_s", Slot::Number(&self.scrub_mib_s)),
+            ("snapshot_cache_mb", Slot::Number(&self.snapshot_cache_mb)),
             ("stop_wait_s", Slot::Number(&self.stop_wait_s)),
             ("stream_load_max_mib", Slot::Number(&self.stream_load_max_mib)),
             ("trash_keep_s", Slot::Number(&self.trash_keep_s)),
@@ -179,6 +183,7 @@ impl Config {
         for (key, most, value) in [
             ("compaction_mib_s", MAX_MIB, &self.compaction_mib_s),
             ("scrub_mib_s", MAX_MIB, &self.scrub_mib_s),
+            ("snapshot_cache_mb", MAX_MIB, &self.snapshot_cache_mb),
             ("stream_load_max_mib", MAX_MIB, &self.stream_load_max_mib),
             ("replaced_keep_s", MAX_SECONDS, &self.replaced_keep_s),
             ("scrub_every_s", MAX_SECONDS, &self.scrub_every_s),

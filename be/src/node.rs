@@ -4,7 +4,7 @@ use crate::agent::AgentService;
 use crate::agent::queue::Deps;
 use crate::agent::report::Process;
 use crate::cluster::Cluster;
-use crate::compact::Compaction;
+use crate::compact::{Compaction, expiry};
 use crate::config::Config;
 use crate::http;
 use crate::limits::{DISK_CHECK_INTERVAL, SWEEP_INTERVAL};
@@ -17,6 +17,9 @@ use crate::repair::{ReplicasService, scrub};
 use crate::scan::ScanService;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
+use crate::transfer::archive::VersionsService;
+use crate::transfer::attached::Attached;
+use crate::transfer::cache::Cache;
 use arrow_flight::flight_service_server::FlightServiceServer;
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
@@ -25,6 +28,7 @@ use coffer_proto::v1::options_server::OptionsServer;
 use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
 use coffer_proto::v1::tablets_server::TabletsServer;
+use coffer_proto::v1::versions_server::VersionsServer;
 use coffer_proto::{options, tls};
 use coffer_stdx::error::Context;
 use coffer_stdx::options::Changes;
@@ -73,28 +77,19 @@ impl Node {
     pub async fn serve(self, shutdown: Shutdown) -> Result<()> {
         let http_port = self.addresses()?.1.port();
         let Node { config, grpc, http, start_time_ms } = self;
-        let dirs = config.directories()?;
-        let (store, cluster) = blocking(move || {
-            let store = TabletStore::open_dirs(&dirs)?;
-            for disk in store.disks().iter().filter(|disk| !disk.usable()) {
-                let (path, fault) = (disk.root().display(), disk.fault().unwrap_or_default());
-                tracing::error!(%path, fault, "data directory is unusable; continuing without it and its replicas");
-            }
-            let cluster = Cluster::new(store.clone())?;
-            Ok((store, cluster))
-        })
-        .await?;
         let (config, metrics) = (Arc::new(config), Arc::new(Metrics::new()));
+        let (store, cluster, cache) = open_disks(config.clone()).await?;
         let load = LoadDeps::new(store.clone(), cluster.clone(), metrics.clone(), &config);
         let deps = Deps {
             store: store.clone(),
-            cluster,
+            cluster: cluster.clone(),
             config: config.clone(),
             metrics: metrics.clone(),
             shutdown: shutdown.clone(),
         };
         let agent = AgentService::new(deps, Process { start_time_ms, http_port });
-        let scans = ScanService::new(store.clone(), metrics.clone());
+        let attached = Attached { cluster: cluster.clone(), config: config.clone(), cache: cache.clone() };
+        let scans = ScanService::new(store.clone(), metrics.clone()).with_attached(attached);
         let compaction = Compaction {
             store: store.clone(),
             config: config.clone(),
@@ -117,13 +112,15 @@ impl Node {
         );
         notify::ready(&shutdown);
         let replicas = ReplicasService::new(store.clone());
+        let versions = VersionsService::new(store.clone(), config.clone());
         let options = options::service(config.clone(), apply_changed_options);
         let routes = http::routes(streams.clone(), config.metrics_public);
         let scrubber = shutdown.spawn(scrub::run(store.clone(), config.clone(), shutdown.clone()));
+        shutdown.spawn(expiry::run(compaction.clone(), cluster));
         let compactor = shutdown.spawn(compaction.run());
-        let sweeper = shutdown.spawn(sweep(store, config.clone(), shutdown.clone()));
+        let sweeper = shutdown.spawn(sweep(store, cache, config.clone(), shutdown.clone()));
         let grpc_services =
-            GrpcServices { agent, tablets: TabletsService::new(load), replicas, options, scans, streams };
+            GrpcServices { agent, tablets: TabletsService::new(load), replicas, versions, options, scans, streams };
         // Shutdown also waits for the servers: their open connections keep the store alive, and with it the data
         // directory locks, which must be released before a backend can restart in this process.
         let services = [
@@ -140,6 +137,18 @@ impl Node {
         tracing::info!("backend stopped");
         ended
     }
+}
+
+async fn open_disks(config: Arc<Config>) -> Result<(Arc<TabletStore>, Arc<Cluster>, Arc<Cache>)> {
+    blocking(move || {
+        let store = TabletStore::open_dirs(&config.directories()?)?;
+        for disk in store.disks().iter().filter(|disk| !disk.usable()) {
+            let (path, fault) = (disk.root().display(), disk.fault().unwrap_or_default());
+            tracing::error!(%path, fault, "data directory is unusable; continuing without it and its replicas");
+        }
+        Ok((store.clone(), Cluster::new(store.clone())?, Arc::new(Cache::new(store, config))))
+    })
+    .await
 }
 
 type Service = tokio::task::JoinHandle<Result<()>>;
@@ -166,13 +175,14 @@ struct GrpcServices {
     agent: AgentService,
     tablets: TabletsService,
     replicas: ReplicasService,
+    versions: VersionsService,
     options: OptionsServer<options::Service<Config>>,
     scans: ScanService,
     streams: StreamDeps,
 }
 
 async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
-    let GrpcServices { agent, tablets, replicas, options, scans, streams } = services;
+    let GrpcServices { agent, tablets, replicas, versions, options, scans, streams } = services;
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
         .layer(secret::guard())
@@ -180,6 +190,7 @@ async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shu
         .add_service(AgentServer::new(agent).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(TabletsServer::new(tablets).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(ReplicasServer::new(replicas).max_encoding_message_size(limit))
+        .add_service(VersionsServer::new(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(options)
         .add_service(broker::service(streams))
         .add_service(FlightServiceServer::new(scans).max_decoding_message_size(limit).max_encoding_message_size(limit))
@@ -198,8 +209,8 @@ fn apply_changed_options(config: &Config, changed: &Changes) -> Result<()> {
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }
 }
 
-/// Probe the disks and sweep the trash periodically until shutdown.
-async fn sweep(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown) {
+/// Probe the disks and sweep the trash and the cache periodically until shutdown.
+async fn sweep(store: Arc<TabletStore>, cache: Arc<Cache>, config: Arc<Config>, shutdown: Shutdown) {
     let (mut looks, mut ticks) = (tokio::time::interval(DISK_CHECK_INTERVAL), tokio::time::interval(SWEEP_INTERVAL));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -210,8 +221,10 @@ async fn sweep(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown)
             () = shutdown.begun() => return,
         };
         let (store, keep) = (store.clone(), Duration::from_secs(config.trash_keep_s.get()));
+        let cache = cache.clone();
         let done = blocking(move || {
             work(&store, keep);
+            cache.evict(0);
             Ok(())
         });
         if let Err(error) = done.await {

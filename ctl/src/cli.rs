@@ -36,7 +36,7 @@ pub(crate) enum Command {
     /// Manage a local cluster: frontends, backends and brokers on this machine's loopback address.
     #[command(subcommand, after_help = examples::CLUSTER)]
     Cluster(ClusterCommand),
-    /// Load TPC-H data, take a full and an incremental backup, drop the data, restore it, and compare every column.
+    /// Load TPC-H data, take a full and an incremental backup, drop and restore it, undo a DELETE, and compare.
     Tour(TourArgs),
     /// Benchmark backup and restore against `cp -r` of the same files, on a temporary cluster.
     #[command(disable_help_flag = true, disable_version_flag = true, after_help = examples::BENCH)]

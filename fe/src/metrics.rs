@@ -160,7 +160,10 @@ impl Metrics {
                 &["repository", "coverage"],
             )?,
             damaged_snapshots: IntGaugeVec::new(
-                opts("damaged_snapshots", "Snapshots with known damage after the last verification of a repository."),
+                opts(
+                    "damaged_snapshots",
+                    "Snapshots and archive segments with known damage after the last verification.",
+                ),
                 &["repository"],
             )?,
         };

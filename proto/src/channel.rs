@@ -33,6 +33,8 @@ pub const MESSAGE_BYTES: usize = 512 << 10;
 pub const SMALL_OBJECT_BYTES: usize = 32 << 10;
 /// The maximum accepted message size.
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
+/// Maximum size of a message that lists the files of many versions.
+pub const MAX_FILE_LIST_BYTES: usize = 128 << 20;
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Stream window for scans: the bytes that a scan may send before they are consumed.

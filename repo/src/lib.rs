@@ -16,11 +16,12 @@
 //! Every byte read back is checked against a BLAKE3: for blobs it is in the manifest; for parts, meta and info in their
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
-//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `delete` |
-//! `verify`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are
+//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `archive` |
+//! `delete` | `verify`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are
 //! exported here.
 #![warn(missing_docs)]
 
+pub mod archive;
 pub mod crypto;
 mod delete;
 mod format;

@@ -52,6 +52,7 @@ pub(crate) struct Run {
     condition: Option<Arc<Condition>>,
     bounds: Bounds,
     open: Option<OpenFile>,
+    rows_read: u64,
     ended: bool,
 }
 
@@ -121,6 +122,7 @@ impl Run {
             condition: None,
             bounds,
             open: None,
+            rows_read: 0,
             ended: false,
         }
     }
@@ -154,6 +156,7 @@ impl Run {
         let next =
             open.next_batch().map_err(|error| Error::unavailable(format!("file {}: {error}", self.file.name)))?;
         let Some(batch) = next else { return Ok(None) };
+        self.rows_read += batch.num_rows() as u64;
         let told = open.deferred.iter().flat_map(|late| &late.fields);
         let fields = self.schema.fields().iter().chain(told);
         let columns = open.sources.iter().zip(fields).map(|(source, field)| source.read(&batch, field));
@@ -184,7 +187,8 @@ impl Iterator for Run {
             return None;
         }
         let next = self.read().map_err(|error| self.origin.failed(&self.file, error)).transpose();
-        if !matches!(next, Some(Ok(_))) {
+        // Close the file with its last row, because a merge may hold the batches of thousands of small files.
+        if !matches!(next, Some(Ok(_))) || self.rows_read == self.file.rows {
             self.ended = true;
             self.open = None;
         }

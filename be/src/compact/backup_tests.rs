@@ -68,7 +68,7 @@ impl World {
         let replica = self.replicas.choose(rng).unwrap();
         if rng.random_bool(0.6) {
             // Remove the replaced rowsets, so that the next merge drops the DELETE predicates that only they needed.
-            replica.store.tablet(TABLET).unwrap().forget_replaced(Duration::ZERO).unwrap();
+            replica.store.tablet(TABLET).unwrap().forget_replaced(Duration::ZERO, u64::MAX).unwrap();
         }
         if rng.random_bool(0.3) && merge_once(replica, TABLET).unwrap() {
             return;

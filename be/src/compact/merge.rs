@@ -59,19 +59,66 @@ pub(super) fn chosen_by(
     merging.push((id, from, to));
     drop(merging);
     let _until_the_end = Claim { compaction, claimed: (id, from, to) };
-    let bytes: u64 = inputs.iter().flat_map(|rowset| &rowset.files).map(|file| file.bytes).sum();
-    if tablet.disk().space().1 <= bytes {
-        let (disk, mib) = (tablet.disk().root().display(), bytes >> 20);
-        return Err(Error::no_space(format!("a merge needs {mib} MiB in data directory {disk}: free or add space")));
-    }
+    let bytes = check_space(&tablet, &inputs)?;
     let origin = Pinned::origin(&compaction.store, pin);
     let output = write(compaction, &tablet, &meta, origin, &inputs)?;
     let rowsets = inputs.len();
-    install(compaction, &tablet, inputs, from, to, output)?;
+    install(compaction, &tablet, inputs, output)?;
     compaction.metrics.compactions.inc();
     compaction.metrics.compaction_bytes.inc_by(bytes);
     tracing::debug!(tablet = id, from, to, rowsets, bytes, "rowsets merged");
     Ok(true)
+}
+
+/// Runs one merge among the replaced rowsets that make up version `floor`, and returns whether there was one. Blocking.
+pub(super) fn of_history(compaction: &Compaction, tablet: &Arc<Tablet>, floor: u64) -> Result<bool> {
+    let Ok((past, pin)) = tablet.pinned(floor, |_| true) else { return Ok(false) };
+    let range = |rowset: &Rowset| (rowset.from, rowset.to);
+    let replaced: BTreeSet<(u64, u64)> = tablet.replaced_rowsets().iter().map(range).collect();
+    // An empty rowset at the floor may go on beyond it.
+    let must_stay = |rowset: &&Rowset| !replaced.contains(&range(rowset)) || rowset.is_vacant() && rowset.to == floor;
+    let busy: Vec<(u64, u64)> = past.rowsets.iter().filter(must_stay).map(range).collect();
+    let choose = |segment: &TabletMeta| {
+        [Size::Small, Size::Large].into_iter().find_map(|size| policy::choose(segment, &busy, size))
+    };
+    let segments = segment::split(tablet, TabletMeta { boundaries: Vec::new(), ..past })?;
+    let Some((window, meta)) = segments.into_iter().find_map(|segment| Some((choose(&segment)?, segment))) else {
+        return Ok(false);
+    };
+    let inputs = &meta.rowsets[window];
+    compaction.metrics.compaction_bytes.inc_by(check_space(tablet, inputs)?);
+    // The inputs stay pinned to the end, which keeps the DELETEs that apply to the output.
+    let origin = Pinned::origin(&compaction.store, pin);
+    let output = write(compaction, tablet, &meta, Arc::clone(&origin), inputs)?;
+    let _no_publish = sync::lock(compaction.store.publishing());
+    check_active(compaction, tablet)?;
+    tablet.add_replaced(merged(inputs, output.as_ref()))?;
+    output.into_iter().for_each(PendingOutput::keep);
+    Ok(true)
+}
+
+/// Returns the size of `inputs`, if the disk has that much space.
+fn check_space(tablet: &Tablet, inputs: &[Rowset]) -> Result<u64> {
+    let bytes: u64 = inputs.iter().flat_map(|rowset| &rowset.files).map(|file| file.bytes).sum();
+    if tablet.disk().space().1 > bytes {
+        return Ok(bytes);
+    }
+    let (disk, mib) = (tablet.disk().root().display(), bytes >> 20);
+    Err(Error::no_space(format!("a merge needs {mib} MiB in data directory {disk}: free or add space")))
+}
+
+fn check_active(compaction: &Compaction, tablet: &Arc<Tablet>) -> Result<()> {
+    if compaction.store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet)) {
+        return Ok(());
+    }
+    Err(Error::cancelled(format!("tablet {} was dropped or replaced meanwhile", tablet.id())))
+}
+
+fn merged(inputs: &[Rowset], output: Option<&PendingOutput>) -> Rowset {
+    let files = Vec::from_iter(output.map(|output| output.file.clone()));
+    let emptied = files.is_empty() && !inputs.iter().all(Rowset::is_vacant);
+    let rows = files.iter().map(|file| file.rows).sum();
+    Rowset { from: inputs[0].from, to: inputs[inputs.len() - 1].to, rows, emptied, files }
 }
 
 /// The inclusive version ranges of tablet `id` that are being merged.
@@ -169,19 +216,12 @@ fn install(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
     inputs: Vec<Rowset>,
-    from: u64,
-    to: u64,
     output: Option<PendingOutput>,
 ) -> Result<()> {
-    let files: Vec<DataFile> = output.iter().map(|output| output.file.clone()).collect();
-    let had_rows = inputs.iter().any(|rowset| !rowset.files.is_empty() || rowset.emptied);
-    let rows = files.iter().map(|file| file.rows).sum();
-    let merged = Rowset { from, to, rows, emptied: files.is_empty() && had_rows, files };
+    let merged = merged(&inputs, output.as_ref());
     let store = &compaction.store;
     let _no_publish = sync::lock(store.publishing());
-    if !store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet)) {
-        return Err(Error::cancelled(format!("tablet {} was dropped or replaced meanwhile", tablet.id())));
-    }
+    check_active(compaction, tablet)?;
     let mut meta = (*tablet.meta()).clone();
     let place = meta.rowsets.iter().position(|rowset| rowset.from == merged.from).unwrap_or(meta.rowsets.len());
     if meta.rowsets.get(place..place + inputs.len()) != Some(inputs.as_slice()) {

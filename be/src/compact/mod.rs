@@ -10,6 +10,7 @@
 //!
 //! A crash leaves either the old rowsets and an unreferenced file, or the merged rowset; see [`merge`].
 
+pub(crate) mod expiry;
 mod merge;
 pub(crate) mod policy;
 mod queues;
@@ -21,12 +22,12 @@ use crate::metrics::Metrics;
 use crate::sync;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
-use coffer_stdx::Result;
+
 use coffer_stdx::shutdown::Shutdown;
 use policy::Size;
 use queues::MergeQueues;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
@@ -64,10 +65,7 @@ impl Compaction {
                     if well { vec![tablet] } else { Vec::new() }
                 }
                 grown = self.store.wait_for_new_versions() => grown.into_iter().collect(),
-                _ = looks.tick() => {
-                    self.forget_replaced().await;
-                    self.store.tablets().into_iter().map(|tablet| tablet.id()).collect()
-                }
+                _ = looks.tick() => self.store.tablets().into_iter().map(|tablet| tablet.id()).collect(),
             };
             for tablet in found {
                 self.needed_merges(tablet).for_each(|size| lines.add(tablet, size));
@@ -92,23 +90,6 @@ impl Compaction {
             tracing::warn!(tablet = id, %error, "compaction failed");
         }
         (id, size, done.unwrap_or(false))
-    }
-
-    /// Deletes the rowsets that merges replaced more than `replaced_keep_s` ago.
-    async fn forget_replaced(&self) {
-        let (store, keep) = (self.store.clone(), Duration::from_secs(self.config.replaced_keep_s.get()));
-        let forget = move || -> Result<()> {
-            for tablet in store.tablets().into_iter().filter(|tablet| tablet.has_replaced()) {
-                let _nobody_replaces = sync::lock(store.publishing());
-                if let Err(error) = tablet.forget_replaced(keep) {
-                    tracing::warn!(tablet = tablet.id(), %error, "replaced rowsets stay");
-                }
-            }
-            Ok(())
-        };
-        if let Err(error) = blocking(forget).await {
-            tracing::warn!(%error, "replaced rowsets stay");
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 use super::tests::{compaction, merge_once};
 use crate::scan::read::Scan;
 use crate::tablet::testing::{delete, load_replacing};
-use crate::tablet::{TabletMeta, TabletStore};
+use crate::tablet::{TabletMeta, TabletStore, past};
 use arrow::util::display::array_value_to_string;
 use coffer_proto::v1;
 use coffer_table::{Aggregate, BatchBuilder, Column, ColumnType, Comparison, Condition, Model, Predicate, Schema};
@@ -55,6 +55,8 @@ enum Step {
     Restart,
     /// Replaced rowsets are removed.
     Forget,
+    /// Versions more than this far back expire.
+    Floor(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -68,6 +70,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Merge),
         1 => Just(Step::Restart),
         1 => Just(Step::Forget),
+        3 => (0_u64..12).prop_map(Step::Floor),
     ]
 }
 
@@ -165,6 +168,16 @@ fn rowsets(store: &Arc<TabletStore>) -> usize {
     meta.rowsets.len()
 }
 
+fn raise_floor(backend: &super::Compaction, floor: u64) {
+    let tablet = backend.store.tablet(TABLET).unwrap();
+    loop {
+        tablet.forget_replaced(Duration::ZERO, floor).unwrap();
+        if !super::merge::of_history(backend, &tablet, floor).unwrap() {
+            return;
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
@@ -218,8 +231,18 @@ proptest! {
                     prop_assert!(backend.store.bad_tablets().is_empty());
                 }
                 Step::Forget => {
-                    backend.store.tablet(TABLET).unwrap().forget_replaced(Duration::ZERO).unwrap();
+                    backend.store.tablet(TABLET).unwrap().forget_replaced(Duration::ZERO, u64::MAX).unwrap();
                     kept.clear();
+                }
+                Step::Floor(back) => {
+                    kept.retain(|kept, _| kept + back >= version);
+                    let floor = *kept.keys().next().unwrap();
+                    raise_floor(&backend, floor);
+                    let tablet = backend.store.tablet(TABLET).unwrap();
+                    past::commits(&tablet.meta(), &tablet.replaced_rowsets(), floor, version, true).unwrap();
+                    for (version, then) in &kept {
+                        prop_assert_eq!(read(&backend.store, *version), then.sorted(), "version {}", version);
+                    }
                 }
             }
             kept.insert(version, plain.clone());
@@ -232,4 +255,35 @@ proptest! {
         while merge_once(&backend, TABLET).unwrap() {}
         prop_assert_eq!(read(&backend.store, version), plain.sorted());
     }
+}
+
+#[test]
+fn history_costs_the_commits_of_its_window_and_one_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (schema, backend) = (schema(Model::Duplicate), compaction(dir.path()));
+    for version in 2..200 {
+        write(&backend.store, &schema, version, &[(1, 1, None)], None);
+        while merge_once(&backend, TABLET).unwrap() {}
+        raise_floor(&backend, version.saturating_sub(30).max(1));
+        let replaced = backend.store.tablet(TABLET).unwrap().replaced_rowsets();
+        assert!(replaced.iter().map(|rowset| rowset.rows).sum::<u64>() < version, "version {version}");
+        assert!(replaced.len() < 70, "version {version}: {} rowsets", replaced.len());
+    }
+    assert_eq!(count(&backend.store, 169), 168);
+}
+
+#[test]
+fn a_torn_append_to_the_list_of_replaced_rowsets_loses_no_version() {
+    let (dir, schema) = (tempfile::tempdir().unwrap(), schema(Model::Duplicate));
+    for versions in [2..6, 6..10] {
+        let backend = compaction(dir.path());
+        for version in versions {
+            write(&backend.store, &schema, version, &[(1, version as i64, None)], Some(Predicate::ALL));
+        }
+        let list = backend.store.tablet(TABLET).unwrap().file_path("replaced");
+        let bytes = std::fs::read(&list).unwrap();
+        std::fs::write(list, [&bytes[..], &bytes[..30]].concat()).unwrap();
+    }
+    let backend = compaction(dir.path());
+    (2..10).for_each(|version| assert_eq!(read(&backend.store, version), [(1, version as i64, None)]));
 }

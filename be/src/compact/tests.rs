@@ -113,13 +113,13 @@ fn versions_that_were_merged_are_read_until_the_grace_is_over() {
     assert_eq!(read(store, 7, "").unwrap(), before);
     let tablet = store.tablet(7).unwrap();
     let files = || std::fs::read_dir(tablet.dir()).unwrap().count();
-    assert_eq!(tablet.forget_replaced(Duration::from_secs(3_600)).unwrap(), 0);
+    assert_eq!(tablet.forget_replaced(Duration::from_secs(3_600), u64::MAX).unwrap(), 0);
     let held = tablet.pinned(7, |_| true).unwrap();
     // The files of version 7 are pinned; the other replaced ones are deleted.
-    assert!(tablet.forget_replaced(Duration::ZERO).unwrap() > 0);
+    assert!(tablet.forget_replaced(Duration::ZERO, u64::MAX).unwrap() > 0);
     assert_eq!(read(store, 7, "").unwrap(), before);
     drop(held);
-    assert!(tablet.forget_replaced(Duration::ZERO).unwrap() > 0);
+    assert!(tablet.forget_replaced(Duration::ZERO, u64::MAX).unwrap() > 0);
     assert_eq!(read(store, 7, "").unwrap_err().kind(), ErrorKind::Conflict);
     // Only the meta and the current data files remain.
     assert_eq!(files(), 1 + tablet.meta().files().count());
@@ -145,7 +145,7 @@ fn a_scan_resumes_on_a_replica_that_was_merged_differently() {
     assert_eq!(read(&replicas[1].store, 14, &layout).unwrap(), (rows, layout));
     assert_eq!(read(&replicas[0].store, 14, &as_there).unwrap(), (other, as_there.clone()));
     // Once the replaced rowsets are deleted, the other layout can no longer be read.
-    replicas[0].store.tablet(7).unwrap().forget_replaced(Duration::ZERO).unwrap();
+    replicas[0].store.tablet(7).unwrap().forget_replaced(Duration::ZERO, u64::MAX).unwrap();
     assert_eq!(read(&replicas[0].store, 14, &as_there).unwrap_err().kind(), ErrorKind::Conflict);
 }
 
@@ -162,7 +162,7 @@ fn a_restart_cleans_up_an_interrupted_merge() {
     drop((tablet, first));
     let second = compaction(dir.path());
     let tablet = second.store.tablet(7).unwrap();
-    assert!(!tablet.dir().join("0.parquet").exists() && !tablet.has_replaced());
+    assert!(!tablet.dir().join("0.parquet").exists() && tablet.replaced_rowsets().is_empty());
     assert_eq!((read(&second.store, 9, "").unwrap(), (*tablet.meta()).clone()), (rows.clone(), old));
     merge_all(&second);
     // A corrupt list of replaced rowsets loses no current rows; the replaced rowsets are merely removed early.
@@ -171,7 +171,7 @@ fn a_restart_cleans_up_an_interrupted_merge() {
     let third = compaction(dir.path());
     let tablet = third.store.tablet(7).unwrap();
     assert_eq!(read(&third.store, 9, "").unwrap(), rows);
-    assert!(third.store.bad_tablets().is_empty() && !tablet.has_replaced());
+    assert!(third.store.bad_tablets().is_empty() && tablet.replaced_rowsets().is_empty());
 }
 
 #[test]

@@ -5,14 +5,15 @@
 //! `tablet::replace`). If a source fails, the next one is tried.
 
 use crate::tablet::replace::{Replacement, check_ids_and_version};
-use crate::tablet::{DataFile, TabletMeta, checksum_mismatch};
+use crate::tablet::{DataFile, Rowset, TabletMeta, checksum_mismatch, meta};
 use crate::task::{TaskContext, blocking, changed_tablets, stat};
-use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
+use coffer_proto::channel::{self, MAX_FILE_LIST_BYTES, MAX_MESSAGE_BYTES};
 use coffer_proto::v1::replicas_client::ReplicasClient;
 use coffer_proto::v1::task_result::Output;
+use coffer_proto::v1::versions_client::VersionsClient;
 use coffer_proto::{status, v1};
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use std::sync::Arc;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
@@ -46,10 +47,9 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
         return Ok(());
     }
     let peer = format!("backend {source}");
-    let mut client = ReplicasClient::new(channel::connect(source)?).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let described = client.describe(v1::DescribeTablet { tablet_id: work.tablet_id }).await;
-    let described = described.map_err(|error| status::from_status(&error, &peer))?.into_inner();
-    let meta = TabletMeta::decode(&described.meta).context(|| format!("{peer}: description of the tablet"))?;
+    let channel = channel::connect(source)?;
+    let mut client = ReplicasClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let (meta, replaced) = describe(channel, &mut client, work.tablet_id, &peer).await?;
     check_ids_and_version(&meta, work.tablet_id, work.table_id, work.partition_id, work.version)
         .context(|| peer.clone())?;
     let files: Vec<DataFile> = meta.files().cloned().collect();
@@ -58,15 +58,64 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
     let copy = blocking(move || Replacement::begin(&store, meta, &run)).await?;
     let copy = Arc::new(copy);
     for file in files {
-        ctx.check()?;
-        let (old, wanted) = (copy.clone(), file.clone());
-        if !blocking(move || old.reuse(&wanted)).await? {
-            fetch(ctx, &mut client, work.tablet_id, &peer, &file, &copy).await?;
-        }
+        fetch(ctx, &mut client, work.tablet_id, &peer, &file, &copy).await?;
         ctx.progress.add(file.bytes, 1);
     }
+    let replaced = copy_replaced(ctx, &mut client, work.tablet_id, &peer, replaced, &copy).await?;
     let copy = Arc::into_inner(copy).ok_or_else(|| Error::bug("a copy of a tablet is still being written"))?;
-    blocking(move || copy.commit()).await
+    blocking(move || copy.keep_replaced(replaced).and_then(|()| copy.commit())).await
+}
+
+/// The source's meta and replaced rowsets. An older backend, or one with too long a list, gives only the meta.
+async fn describe(
+    channel: Channel,
+    client: &mut ReplicasClient<Channel>,
+    tablet_id: u64,
+    peer: &str,
+) -> Result<(TabletMeta, Vec<Rowset>)> {
+    let request = v1::DescribeTablet { tablet_id };
+    let mut versions = VersionsClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES);
+    let (meta, replaced) = match versions.describe(request).await.map(tonic::Response::into_inner) {
+        Ok(found) => (found.meta, meta::decode(&found.replaced)?),
+        Err(error) if matches!(error.code(), tonic::Code::Unimplemented | tonic::Code::OutOfRange) => (
+            client.describe(request).await.map_err(|error| status::from_status(&error, peer))?.into_inner().meta,
+            Vec::new(),
+        ),
+        Err(error) => return Err(status::from_status(&error, peer)),
+    };
+    Ok((TabletMeta::decode(&meta).context(|| format!("{peer}: description of the tablet"))?, replaced))
+}
+
+/// Copies the replaced rowsets, and returns those that arrived. History that is lost or too large must not stop a repair.
+async fn copy_replaced(
+    ctx: &TaskContext,
+    client: &mut ReplicasClient<Channel>,
+    tablet_id: u64,
+    peer: &str,
+    replaced: Vec<Rowset>,
+    copy: &Arc<Replacement>,
+) -> Result<Vec<Rowset>> {
+    let (bytes, target) =
+        (replaced.iter().flat_map(|rowset| &rowset.files).map(|file| file.bytes).sum::<u64>(), Arc::clone(copy));
+    if blocking(move || Ok(target.room())).await? / 2 < bytes {
+        tracing::warn!(tablet = tablet_id, bytes, "no room for the history of a copied replica");
+        return Ok(Vec::new());
+    }
+    let mut copied = Vec::new();
+    'rowsets: for rowset in replaced {
+        for file in &rowset.files {
+            match fetch(ctx, client, tablet_id, peer, file, copy).await {
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => {
+                    tracing::info!(tablet = tablet_id, %error, "a replaced rowset is not copied");
+                    rowset.files.iter().try_for_each(|file| fsx::remove(&copy.path(&file.name)))?;
+                    continue 'rowsets;
+                }
+                fetched => fetched?,
+            }
+        }
+        copied.push(rowset);
+    }
+    Ok(copied)
 }
 
 async fn fetch(
@@ -75,8 +124,13 @@ async fn fetch(
     tablet_id: u64,
     peer: &str,
     file: &DataFile,
-    copy: &Replacement,
+    copy: &Arc<Replacement>,
 ) -> Result<()> {
+    ctx.check()?;
+    let (old, wanted) = (Arc::clone(copy), file.clone());
+    if blocking(move || old.reuse(&wanted)).await? {
+        return Ok(());
+    }
     let failed = |error: &tonic::Status| status::from_status(error, peer);
     let request = v1::ReadTabletFile { tablet_id, name: file.name.clone() };
     let mut stream = client.read(request).await.map_err(|error| failed(&error))?.into_inner();

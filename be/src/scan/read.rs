@@ -5,7 +5,7 @@ use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::pinned::Pinned;
 use crate::tablet::rows::{counts_are_exact, ranges, within};
 use crate::tablet::rowset::from_arrow;
-use crate::tablet::{TabletMeta, TabletStore};
+use crate::tablet::{Rowset, TabletMeta, TabletStore};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DECIMAL64_MAX_PRECISION, DataType, Field, Schema as ArrowSchema, SchemaRef};
 use coffer_proto::scan::{AFTER_VERSION, CONDITION, LAYOUT, format_layout, parse_layout};
@@ -34,6 +34,8 @@ pub struct Scan {
     layout: Option<Vec<(u64, u64)>>,
 }
 
+type Readable = (TabletMeta, Arc<dyn Origin>);
+
 /// A tablet to read. Its files stay pinned until the scan has finished reading it.
 #[derive(Debug)]
 struct PinnedTablet {
@@ -48,6 +50,21 @@ impl Scan {
     /// Open a scan. Fails with `NotFound`, `Conflict` or `Corrupt` if a tablet is missing, stale or bad; another
     /// replica may have it.
     pub fn open(store: &Arc<TabletStore>, ticket: &v1::ScanTicket) -> Result<Scan> {
+        Scan::over(ticket, |wanted, may| {
+            // A tablet that was never loaded does not exist on any backend.
+            if wanted.version <= FIRST_VERSION && store.tablet(wanted.tablet_id).is_none() {
+                return Ok(None);
+            }
+            let (meta, pin) = store.find(wanted.tablet_id)?.pinned(wanted.version, may)?;
+            Ok(Some((meta, Pinned::origin(store, pin))))
+        })
+    }
+
+    /// Opens a scan of the tablets that `find` provides, each built from rowsets that the given predicate accepts.
+    pub(super) fn over(
+        ticket: &v1::ScanTicket,
+        find: impl Fn(&v1::TabletVersion, &dyn Fn(&Rowset) -> bool) -> Result<Option<Readable>>,
+    ) -> Result<Scan> {
         let layout = if ticket.layout.is_empty() { None } else { Some(parse_layout(&ticket.layout)?) };
         if layout.is_some() && ticket.tablets.len() != 1 {
             return Err(Error::invalid("a layout is that of one tablet"));
@@ -56,16 +73,12 @@ impl Scan {
         let mut tablets = VecDeque::with_capacity(ticket.tablets.len());
         let mut schema = None;
         for wanted in &ticket.tablets {
-            // A tablet that was never loaded does not exist on any backend.
-            if wanted.version <= FIRST_VERSION && store.tablet(wanted.tablet_id).is_none() {
-                continue;
-            }
-            let tablet = store.find(wanted.tablet_id)?;
             let after = ticket.after_version;
-            let (mut meta, pin) = tablet.pinned(wanted.version, |rowset| {
+            let may = |rowset: &Rowset| {
                 rowset.to <= after
                     || (rowset.from > after && layout.as_ref().is_none_or(|layout| within(layout, rowset)))
-            })?;
+            };
+            let Some((mut meta, origin)) = find(wanted, &may)? else { continue };
             if after > FIRST_VERSION {
                 keep_after(&mut meta, after)?;
             }
@@ -90,7 +103,7 @@ impl Scan {
                 schema = Some(projected(&meta, &columns, ticket.narrow && !is_changed));
             }
             let condition = ticket.condition.as_ref().map(|wanted| Condition::new(wanted, &meta.schema).map(Arc::new));
-            let origin = Pinned::origin(store, pin);
+
             tablets.push_back(PinnedTablet { origin, meta, columns, condition: condition.transpose()? });
         }
         let mut schema = schema.unwrap_or_else(ArrowSchema::empty);

@@ -6,6 +6,7 @@ use crate::scan::facts::facts;
 use crate::scan::read::Scan;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
+use crate::transfer::attached::Attached;
 use arrow::array::RecordBatch;
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use arrow_flight::error::FlightError;
@@ -27,25 +28,39 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Number of batches read per blocking call.
 const READ_AHEAD: usize = 4;
+/// Maximum scans of attached snapshots that read at once.
+const ATTACHED_SCANS: usize = 8;
 
 #[derive(Debug, Clone)]
 pub struct ScanService {
     store: Arc<TabletStore>,
     metrics: Arc<Metrics>,
     permits: Arc<Semaphore>,
+    /// With its own permits, so that a slow repository delays no other scan.
+    attached: Option<(Attached, Arc<Semaphore>)>,
 }
 
 impl ScanService {
     pub fn new(store: Arc<TabletStore>, metrics: Arc<Metrics>) -> ScanService {
-        ScanService { store, metrics, permits: Arc::new(Semaphore::new(SCANS)) }
+        ScanService { store, metrics, permits: Arc::new(Semaphore::new(SCANS)), attached: None }
+    }
+
+    pub(crate) fn with_attached(self, attached: Attached) -> ScanService {
+        ScanService { attached: Some((attached, Arc::new(Semaphore::new(ATTACHED_SCANS)))), ..self }
     }
 
     async fn scan(&self, wanted: Ticket) -> Result<BoxStream<'static, Result<FlightData, Status>>> {
         let ticket = ticket(wanted.ticket)?;
-        let scan = Scan::open(&self.store, &ticket)?;
+        let (scan, permits) = match &self.attached {
+            Some((attached, permits)) if ticket.attached_database != 0 => {
+                let tablet = attached.open(&ticket).await?;
+                (Scan::over(&ticket, |_, _| Ok(Some(tablet.clone())))?, permits)
+            }
+            _ => (Scan::open(&self.store, &ticket)?, &self.permits),
+        };
         self.metrics.scans.inc();
         let (schema, (batches, receiver)) = (scan.schema(), mpsc::channel(SCAN_QUEUE));
-        tokio::spawn(self.clone().pump(scan, batches));
+        tokio::spawn(self.clone().pump(scan, Arc::clone(permits), batches));
         let encoded = FlightDataEncoderBuilder::new()
             .with_schema(schema)
             .with_max_flight_data_size(MESSAGE_BYTES)
@@ -64,10 +79,10 @@ type Batches = mpsc::Sender<Result<RecordBatch, FlightError>>;
 impl ScanService {
     /// Read a few batches at a time and send them. A slow client holds neither a thread nor a permit, so scans that
     /// wait for each other at the frontend cannot deadlock here.
-    async fn pump(self, mut scan: Scan, batches: Batches) {
+    async fn pump(self, mut scan: Scan, permits: Arc<Semaphore>, batches: Batches) {
         loop {
             // `acquire_owned` fails only on a closed semaphore, and this one is never closed.
-            let Ok(place) = self.permits.clone().acquire_owned().await else { return };
+            let Ok(place) = permits.clone().acquire_owned().await else { return };
             let read = blocking(move || {
                 let some: Vec<_> = std::iter::from_fn(|| scan.next_batch().transpose()).take(READ_AHEAD).collect();
                 Ok((scan, some))

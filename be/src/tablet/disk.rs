@@ -131,6 +131,12 @@ impl Disk {
         available.saturating_sub(reserve(total))
     }
 
+    /// Like [`Disk::room`], but also counts `history_bytes` against a configured capacity.
+    pub(crate) fn room_beside(&self, history_bytes: u64) -> u64 {
+        let used = self.data_bytes() + self.trash_bytes() + history_bytes;
+        self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used)).min(self.room())
+    }
+
     pub(crate) fn check_room(&self) -> Result<()> {
         if !self.usable() || self.room() > 0 {
             return Ok(());

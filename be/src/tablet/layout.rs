@@ -16,6 +16,7 @@
 //!   clone/<tablet>/                   a complete copy of another backend's replica, not yet moved to data/
 //!   set_aside/<epoch>/<tablet>/       tablets with data that recovered metadata lacks; only the operator deletes them
 //!   trash/<milliseconds>-<tablet>/    dropped tablets, kept for a while; the time is that of `trash_clock`
+//!   cache/                            files of attached snapshots; emptied at start-up
 //!   trash_clock                       milliseconds for which a process has had the directory open
 //! ```
 
@@ -140,6 +141,10 @@ impl DirLayout {
 
     pub fn clone_tablet(&self, tablet: u64) -> PathBuf {
         self.clones().join(tablet.to_string())
+    }
+
+    pub(crate) fn cache(&self) -> PathBuf {
+        self.root.join("cache")
     }
 
     pub fn trash(&self) -> PathBuf {

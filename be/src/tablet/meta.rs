@@ -218,6 +218,14 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Splits the concatenated results of [`encode`]. A truncated one is left out.
+pub(crate) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = u32::from_le_bytes(*bytes.get(12..)?.first_chunk()?) as usize;
+        bytes.split_off(..HEADER_BYTES + length)
+    })
+}
+
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let word = |from: usize| bytes.get(from..from + 4).and_then(|word| word.try_into().ok()).map(u32::from_le_bytes);
     let (Some(format), Some(length), Some(sum)) = (word(8), word(12), word(16)) else {

@@ -48,6 +48,15 @@ pub(crate) struct Histories {
     pub(crate) boundaries: BTreeMap<u64, Vec<u64>>,
     /// See [`TabletMeta::lineage`].
     pub(crate) lineages: BTreeMap<u64, Vec<(u64, u64)>>,
+    /// For an overwrite, by tablet id.
+    pub(crate) recycled: BTreeMap<u64, RecycledCopy>,
+}
+
+/// The new tablet that keeps an overwritten version for the recycle bin.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RecycledCopy {
+    pub(crate) tablet_id: u64,
+    pub(crate) partition_id: u64,
 }
 
 /// A tablet whose new meta is ready to be written.
@@ -73,13 +82,14 @@ impl TabletStore {
 
     /// Like [`TabletStore::publish`], but sets the tablets' compaction boundaries and lineages from `histories`.
     pub(crate) fn publish_with(&self, publish: &Publish, histories: &Histories) -> Vec<(u64, Error)> {
-        let Histories { boundaries, lineages } = histories;
+        let Histories { boundaries, lineages, recycled } = histories;
         let _one_at_a_time = sync::lock(self.publishing());
         let mut failures = Vec::new();
         let mut done = Vec::new();
         let mut disks: BTreeMap<PathBuf, (Arc<Disk>, Vec<TabletUpdate>)> = BTreeMap::new();
+        let mut uncopied = self.make_recycled_copies(publish, recycled);
         for tablet in &publish.tablets {
-            match self.plan(publish, tablet) {
+            match uncopied.remove(&tablet.tablet_id).map_or_else(|| self.plan(publish, tablet), Err) {
                 Ok(Planned::Done) => done.push(tablet.tablet_id),
                 Ok(Planned::Step(disk, mut step)) => {
                     let of_backups = boundaries.get(&tablet.partition_id).filter(|versions| !versions.is_empty());
@@ -100,6 +110,40 @@ impl TabletStore {
         self.notify_new_versions(done.iter().copied());
         self.staging().forget(publish.transaction_id, done);
         self.changed();
+        failures
+    }
+
+    /// Makes the copies durable. Returns the tablets that must not be overwritten, because theirs failed.
+    fn make_recycled_copies(&self, publish: &Publish, recycled: &BTreeMap<u64, RecycledCopy>) -> BTreeMap<u64, Error> {
+        let mut failures = BTreeMap::new();
+        for disk in self.disks().iter().filter(|_| !recycled.is_empty()) {
+            let (mut sources, mut copies) = (Vec::new(), Vec::new());
+            for wanted in &publish.tablets {
+                let is_missing = |copy: &&RecycledCopy| {
+                    self.find(copy.tablet_id).is_err_and(|error| error.kind() == coffer_stdx::ErrorKind::NotFound)
+                };
+                let source = self.tablet(wanted.tablet_id).filter(|tablet| Arc::ptr_eq(tablet.disk(), disk));
+                let Some((source, copy)) = source.zip(recycled.get(&wanted.tablet_id).filter(is_missing)) else {
+                    continue;
+                };
+                // A replica that is behind fails in `plan`. One that was cloned after the overwrite may lack the version.
+                let Ok((meta, _pin)) = source.pinned(wanted.version - 1, |_| true) else { continue };
+                match link_copy(&source, meta, *copy) {
+                    Ok(update) => {
+                        sources.push(source.id());
+                        copies.push(update);
+                    }
+                    // A lost file must not block the overwrite, which makes the tablet whole again.
+                    Err(error) if error.kind() == coffer_stdx::ErrorKind::NotFound => {
+                        tracing::error!(tablet = source.id(), %error, "cannot keep the overwritten rows");
+                    }
+                    Err(error) => drop(failures.insert(source.id(), error)),
+                }
+            }
+            if let Err(error) = self.publish_on(disk, copies) {
+                failures.extend(sources.into_iter().map(|id| (id, error.clone())));
+            }
+        }
         failures
     }
 
@@ -173,6 +217,21 @@ impl TabletStore {
         }
         Ok(())
     }
+}
+
+/// Hard-links the files of `meta` into the copy's directory. The copy is a new tablet, so it has no lineage.
+fn link_copy(source: &Tablet, meta: TabletMeta, copy: RecycledCopy) -> Result<TabletUpdate> {
+    let dir = source.disk().layout().tablet(copy.tablet_id);
+    std::fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
+    meta.files().try_for_each(|file| fsx::link(&source.file_path(&file.name), &dir.join(&file.name)))?;
+    let TabletMeta { table_id, schema, version, rowsets, deletes, .. } = meta;
+    let meta = TabletMeta {
+        version,
+        rowsets,
+        deletes,
+        ..TabletMeta::empty(copy.tablet_id, table_id, copy.partition_id, schema)
+    };
+    Ok(TabletUpdate { tablet_id: copy.tablet_id, tablet: None, meta, replaced: Vec::new() })
 }
 
 /// The compaction boundaries of a restored tablet until its first backup. One is at the restored version, so that

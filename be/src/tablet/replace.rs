@@ -7,8 +7,9 @@
 
 use crate::sync;
 use crate::tablet::disk::Disk;
+use crate::tablet::history::{self, Replaced};
 use crate::tablet::layout::meta_file;
-use crate::tablet::meta::TabletMeta;
+use crate::tablet::meta::{Rowset, TabletMeta};
 use crate::tablet::store::TabletStore;
 use crate::tablet::tablet::{Tablet, hash_file};
 use coffer_stdx::error::Context;
@@ -16,7 +17,7 @@ use coffer_stdx::{Error, Result, fsx};
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// A copy of another backend's replica, in progress. Dropping it before [`Replacement::commit`] removes its files.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub(crate) struct Replacement {
     dir: PathBuf,
     /// The old replica's files by size, as candidates for [`Replacement::reuse`].
     old: HashMap<u64, Vec<PathBuf>>,
+    /// The hashes of the candidates that were read. Small commits leave thousands of files of one size.
+    hashes: Mutex<HashMap<PathBuf, Option<String>>>,
 }
 
 impl Replacement {
@@ -42,7 +45,7 @@ impl Replacement {
         let dir = disk.layout().clones().join(format!("{id}-{run}.{}", fsx::TMP_SUFFIX));
         fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
         let old = files_by_length(&disk.layout().tablet(id));
-        Ok(Replacement { store: store.clone(), disk, meta, dir, old })
+        Ok(Replacement { store: store.clone(), disk, meta, dir, old, hashes: Mutex::default() })
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -52,12 +55,25 @@ impl Replacement {
     /// Hard-link the old replica's file with the same hash as `file`, if any. Returns whether one was found. Blocking.
     pub(crate) fn reuse(&self, file: &crate::tablet::DataFile) -> Result<bool> {
         for candidate in self.old.get(&file.bytes).into_iter().flatten() {
-            if hash_file(candidate).is_ok_and(|hash| hash == file.blake3) {
+            let mut hashes = sync::lock(&self.hashes);
+            if hashes.entry(candidate.clone()).or_insert_with(|| hash_file(candidate).ok()).as_ref()
+                == Some(&file.blake3)
+            {
                 fsx::link(candidate, &self.path(&file.name))?;
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// The free space that remains for replaced rowsets. Blocking.
+    pub(crate) fn room(&self) -> u64 {
+        self.disk.room()
+    }
+
+    /// Lists the replaced rowsets whose files have been copied. Blocking.
+    pub(crate) fn keep_replaced(&self, rowsets: Vec<Rowset>) -> Result<()> {
+        history::write(&self.dir, &rowsets.into_iter().map(Replaced::without_grace).collect::<Vec<_>>())
     }
 
     /// Activate the copy once all its files are present. Blocking.
@@ -87,7 +103,7 @@ impl Replacement {
             return Err(error);
         }
         fsx::rename(&whole, &layout.tablet(id))?;
-        store.register(Tablet::new(self.disk.clone(), self.meta.clone()));
+        store.register(Tablet::reopened(self.disk.clone(), self.meta.clone()));
         store.changed();
         fsx::sync_filesystem(self.disk.root())
     }

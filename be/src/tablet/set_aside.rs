@@ -257,7 +257,7 @@ mod tests {
             let store = ahead(dir.path());
             load_replacing(&store, TABLET, 5, &schema(), &[batch(&[9])], Some(Predicate::ALL));
             if expired {
-                store.find(TABLET).unwrap().forget_replaced(std::time::Duration::ZERO).unwrap();
+                store.find(TABLET).unwrap().forget_replaced(std::time::Duration::ZERO, u64::MAX).unwrap();
             }
             let copy = set_aside(&store);
             assert_eq!(copy.meta_at(3, &schema()).map(|meta| meta.rows()), (!expired).then_some(2));

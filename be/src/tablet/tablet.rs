@@ -4,6 +4,7 @@ use crate::sync;
 use crate::tablet::disk::Disk;
 use crate::tablet::history::{self, History, Replaced};
 use crate::tablet::meta::{DataFile, Rowset, TabletMeta};
+use crate::tablet::past;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use std::collections::HashMap;
@@ -164,9 +165,25 @@ impl Tablet {
     /// with `Conflict` if the tablet has not reached `version` or compaction merged that version away.
     pub(crate) fn pinned(self: &Arc<Self>, version: u64, may: impl Fn(&Rowset) -> bool) -> Result<(TabletMeta, Pin)> {
         let mut history = sync::lock(&self.history);
-        let meta = self.meta().at_with(version, &history.rowsets(), may)?;
+        let current = self.meta();
+        let meta =
+            current.at_with(version, &[], &may).or_else(|_| current.at_with(version, &history.rowsets(), &may))?;
         let files = history.pin(&meta);
         Ok((meta, Pin { tablet: Arc::clone(self), files }))
+    }
+
+    /// The result of [`past::commits`], with its files pinned.
+    pub(crate) fn pin_commits(self: &Arc<Self>, first: u64, last: u64, is_whole: bool) -> Result<(TabletMeta, Pin)> {
+        let mut history = sync::lock(&self.history);
+        let meta = past::commits(&self.meta(), &history.rowsets(), first, last, is_whole)?;
+        let files = history.pin(&meta);
+        Ok((meta, Pin { tablet: Arc::clone(self), files }))
+    }
+
+    /// The meta and the replaced rowsets at one moment, so that the meta has every DELETE that applies to them.
+    pub(crate) fn with_replaced(&self) -> (Arc<TabletMeta>, Vec<Rowset>) {
+        let history = sync::lock(&self.history);
+        (self.meta(), history.rowsets())
     }
 
     /// The current meta, with its files pinned.
@@ -204,10 +221,33 @@ impl Tablet {
 
     /// Record on disk that these rowsets are being replaced. Call this before writing the new meta.
     pub(crate) fn begin_replacing(&self, rowsets: &[Rowset]) -> Result<()> {
-        let mut all = sync::lock(&self.history).replaced.clone();
         let since_ms = self.disk().trash_now();
-        all.extend(rowsets.iter().map(|rowset| Replaced { rowset: rowset.clone(), since_ms }));
-        history::write(&self.dir(), &all)
+        self.store_replaced(
+            &rowsets.iter().map(|rowset| Replaced { rowset: rowset.clone(), since_ms }).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Adds entries to the list on disk. The caller must prevent concurrent rowset replacement.
+    fn store_replaced(&self, more: &[Replaced]) -> Result<()> {
+        let stored = sync::lock(&self.history).stored.take();
+        let count = if let Some(count) = stored {
+            history::append(&self.dir(), more)?;
+            count + more.len()
+        } else {
+            let all = [&sync::lock(&self.history).replaced, more].concat();
+            history::write(&self.dir(), &all)?;
+            all.len()
+        };
+        sync::lock(&self.history).stored = Some(count);
+        Ok(())
+    }
+
+    /// Adds the merge of some replaced rowsets. The caller must prevent concurrent rowset replacement.
+    pub(crate) fn add_replaced(&self, rowset: Rowset) -> Result<()> {
+        let entry = Replaced::without_grace(rowset);
+        self.store_replaced(std::slice::from_ref(&entry))?;
+        sync::lock(&self.history).replaced.push(entry);
+        Ok(())
     }
 
     /// Switch to the durable `meta` and move the `rowsets` that it replaces to the history.
@@ -218,31 +258,37 @@ impl Tablet {
         self.replace(meta);
     }
 
-    /// Remove unpinned rowsets that were replaced at least `keep` ago, and return their number. The caller must prevent
-    /// concurrent rowset replacement.
-    pub(crate) fn forget_replaced(&self, keep: Duration) -> Result<usize> {
-        let now = self.disk().trash_now();
+    /// Removes the unpinned rowsets that were replaced at least `keep` ago and that no version from `floor` on needs.
+    /// Returns their number. The caller must prevent concurrent rowset replacement.
+    pub(crate) fn forget_replaced(&self, keep: Duration, floor: u64) -> Result<usize> {
+        let now_ms = self.disk().trash_now();
         let mut history = sync::lock(&self.history);
-        let held = |replaced: &Replaced| {
-            // A timestamp in the future means that the disk's `trash_clock` file was lost; treat the entry as expired.
-            let young = replaced.since_ms <= now && now - replaced.since_ms < keep.as_millis() as u64;
-            young || history.is_pinned(&replaced.rowset)
-        };
-        let (kept, gone): (Vec<Replaced>, Vec<Replaced>) = history.replaced.iter().cloned().partition(held);
+        let is_needed = past::needed(&self.meta(), &history.rowsets(), floor);
+        let all = std::mem::take(&mut history.replaced).into_iter();
+        let (kept, gone): (Vec<_>, Vec<_>) = all
+            .partition(|one| one.is_in_grace(keep, now_ms) || history.is_pinned(&one.rowset) || is_needed(&one.rowset));
+        history.replaced = kept;
         if gone.is_empty() {
             return Ok(0);
         }
-        history::write(&self.dir(), &kept)?;
-        history.replaced = kept;
+        // If a file cannot be removed, its entry must leave the list before the meta forgets its DELETEs.
+        let stored = history.stored.take().filter(|count| *count <= 2 * history.replaced.len());
         drop(history);
         for file in gone.iter().flat_map(|replaced| &replaced.rowset.files) {
             sync::lock(&self.verified).remove(&file.name);
             fsx::remove(&self.file_path(&file.name))?;
         }
+        match stored {
+            Some(_) => sync::lock(&self.history).stored = stored,
+            None => self.store_replaced(&[])?,
+        }
         Ok(gone.len())
     }
 
-    pub(crate) fn has_replaced(&self) -> bool {
-        !sync::lock(&self.history).replaced.is_empty()
+    /// The size of the rowsets that were replaced at least `keep` ago; `None` if there are none.
+    pub(crate) fn history_bytes(&self, keep: Duration) -> Option<u64> {
+        let (now_ms, history) = (self.disk().trash_now(), sync::lock(&self.history));
+        let old = history.replaced.iter().filter(|one| !one.is_in_grace(keep, now_ms));
+        old.map(|one| one.rowset.files.iter().map(|file| file.bytes).sum()).reduce(|sum, bytes| sum + bytes)
     }
 }

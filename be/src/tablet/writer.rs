@@ -40,11 +40,16 @@ impl LoadWriter {
         Ok(disk.layout().staged_tablet(self.transaction, tablet))
     }
 
-    /// Fail if the tablet has too many rowsets, as loads that outpace compaction slow down every read. One rowset per
-    /// compaction boundary is exempt, because a tablet restored as a standby cannot compact before its first load.
+    /// Fail if the tablet has too many rowsets, as loads that outpace compaction slow down every read. Restored rowsets
+    /// are exempt: a standby cannot compact before its first load, and the archive gives one for each commit.
     fn check_rowsets(&self, tablet: u64) -> Result<()> {
         let meta = self.store.tablet(tablet).map(|tablet| tablet.meta());
-        let count = meta.map_or(0, |meta| meta.rowsets.len().saturating_sub(meta.boundaries.len()));
+        let count = meta.map_or(0, |meta| {
+            let restored = meta.provenance.as_ref().map_or(0, |provenance| provenance.version);
+            meta.rowsets
+                .len()
+                .saturating_sub(meta.rowsets.partition_point(|rowset| rowset.to <= restored).max(meta.boundaries.len()))
+        });
         if count < MAX_ROWSETS {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 use super::{blocking, changed_tablets, stat};
 use crate::limits::REPORT_TABLETS;
-use crate::tablet::{Histories, Publish, PublishTablet};
+use crate::tablet::{Histories, Publish, PublishTablet, RecycledCopy};
 use crate::task::TaskContext;
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
@@ -37,9 +37,12 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
     let boundaries = work.boundaries.into_iter().map(|(partition, found)| (partition, found.versions)).collect();
     let pairs = |found: v1::Lineage| found.branches.iter().map(|branch| (branch.epoch, branch.first_version)).collect();
     let lineages = work.lineages.into_iter().map(|(partition, found)| (partition, pairs(found))).collect();
+    let copy = |copy: v1::RecycledTablet| RecycledCopy { tablet_id: copy.tablet_id, partition_id: copy.partition_id };
+    let recycled = work.recycled.into_iter().map(|(tablet, found)| (tablet, copy(found))).collect();
+    let histories = Histories { boundaries, lineages, recycled };
     let store = ctx.store.clone();
     let (failures, stats) = blocking(move || {
-        let failures = store.publish_with(&publish, &Histories { boundaries, lineages });
+        let failures = store.publish_with(&publish, &histories);
         if work.missed_transaction != 0
             && let Err(error) = store.discard(&[work.missed_transaction])
         {
@@ -49,7 +52,9 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
                  that continued without this backend");
         }
         // Send at most one report message's worth of statistics; the next tablet report covers the rest.
-        let published = publish.tablets.iter().filter_map(|tablet| store.tablet(tablet.tablet_id));
+        let copies = histories.recycled.values().map(|copy| copy.tablet_id);
+        let published =
+            publish.tablets.iter().map(|tablet| tablet.tablet_id).chain(copies).filter_map(|id| store.tablet(id));
         let stats = published.take(REPORT_TABLETS).map(|tablet| stat(&tablet)).collect();
         Ok((failures, stats))
     })

@@ -465,7 +465,7 @@ async fn read_part(
     name: &str,
     wanted: &HashMap<u64, Vec<v1::RestoreTablet>>,
 ) -> Result<Vec<Arc<TabletRecord>>> {
-    let mut reader = repository.manifest(snapshot, name).await?;
+    let mut reader = repository.tablets(snapshot, name).await?;
     let mut records = Vec::new();
     while let Some(record) = reader.next().await? {
         if wanted.contains_key(&record.tablet_id) {

@@ -4,8 +4,11 @@
 //! idempotent. None modifies an active tablet; `activate` only adds new ones.
 
 pub mod activate;
+pub(crate) mod archive;
+pub(crate) mod attached;
 mod base;
 mod blob_writer;
+pub(crate) mod cache;
 mod checkpoint;
 pub mod download;
 pub mod estimate;
@@ -30,6 +33,7 @@ pub mod upload;
 mod verified;
 pub mod verify;
 
+use crate::config::Config;
 use crate::snapshot::RunId;
 use crate::task::context::TaskContext;
 use coffer_proto::v1;
@@ -47,7 +51,21 @@ async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) 
 
 async fn connect(ctx: &TaskContext, storage: Option<&v1::StorageSpec>) -> Result<(Arc<dyn Store>, Credential)> {
     let storage = storage.ok_or_else(|| Error::bug(format!("task {} has no storage", ctx.id)))?;
-    let access = LocalAccess { roots: ctx.config.local_roots.clone(), conf_dir: ctx.config.conf_dir.clone() };
+    connect_to(&ctx.config, storage).await
+}
+
+/// Opens a repository that the leader has just used, without a request where that is possible.
+async fn open_known(config: &Config, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
+    let (store, credential) =
+        connect_to(config, storage.ok_or_else(|| Error::invalid("the request names no storage"))?).await?;
+    match Repository::unchecked(Arc::clone(&store), name, &credential)? {
+        Some(repository) => Ok(repository),
+        None => Repository::reopen_with(store, name, &credential).await,
+    }
+}
+
+async fn connect_to(config: &Config, storage: &v1::StorageSpec) -> Result<(Arc<dyn Store>, Credential)> {
+    let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
     let (storage, key) = coffer_store::keyed::split(storage);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
     Ok((coffer_store::open_nonblocking(&storage, &access).await?, credential))

@@ -3,11 +3,11 @@
 use crate::tablet::TabletStore;
 use crate::task::context::TaskContext;
 use crate::transfer::{blocking, open, or_cancelled};
-use bytes::Bytes;
+
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::v1::{self, PackCheck};
 use coffer_repo::verify::{Depth, Examiner, PackContents, PackDamage};
-use coffer_repo::{Checksum, Repository};
+use coffer_repo::{Checksum, PackId, Repository};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ async fn find_failing_packs(
 ) -> Result<v1::PacksChecked> {
     ctx.progress.set_total(packs.iter().map(|pack| pack.bytes).sum(), 0);
     let suspects = repository.check_packs(packs, depth, &|bytes| ctx.progress.add(bytes, 0)).await?;
-    let suspects = suspects.iter().map(|pack| Bytes::copy_from_slice(pack.as_bytes())).collect();
+    let suspects = suspects.iter().map(PackId::encode).collect();
     Ok(v1::PacksChecked { suspects, damage: String::new() })
 }
 
@@ -80,8 +80,8 @@ async fn repair(
 fn local_files(store: &TabletStore, wanted: &HashSet<Checksum>) -> HashMap<Checksum, Vec<PathBuf>> {
     let mut found: HashMap<Checksum, Vec<PathBuf>> = HashMap::new();
     for tablet in store.tablets() {
-        let meta = tablet.meta();
-        for file in meta.files() {
+        let (meta, replaced) = tablet.with_replaced();
+        for file in meta.files().chain(replaced.iter().flat_map(|rowset| &rowset.files)) {
             if let Some(checksum) = file.blake3.parse().ok().filter(|checksum| wanted.contains(checksum)) {
                 found.entry(checksum).or_default().push(tablet.file_path(&file.name));
             }

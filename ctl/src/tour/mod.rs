@@ -1,4 +1,5 @@
-//! `cofferctl tour`: loads two TPC-H tables, backs them up fully and incrementally, drops, restores and compares them.
+//! `cofferctl tour`: loads two TPC-H tables, backs them up fully and incrementally, drops and restores them, undoes a
+//! wrong DELETE, and compares them.
 //!
 //! Every step is a statement or an HTTP request that a user could send, and is printed. The tour can be repeated; each
 //! run uses a new label and new tables.
@@ -102,6 +103,9 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
 
     progress::chapter("restore the incremental backup");
     restore(&mut session, &place, &label).await?;
+
+    progress::chapter("undo a wrong DELETE");
+    delete_and_undo(&mut session, &place.database).await?;
 
     progress::chapter("compare");
     let after = fingerprints(&mut session, &place.database).await?;
@@ -217,6 +221,32 @@ async fn restore(session: &mut Session, place: &TourConfig, label: &str) -> Resu
     session.query(&statement).await?;
     let ended = job::follow(session, &client::show_restore(database, label), "restore").await?;
     show_job(&ended, &["State", "DownloadedBytes", "PeerCopiedBytes"]);
+    Ok(())
+}
+
+/// Delete some orders, and insert them again from the table's history.
+async fn delete_and_undo(session: &mut Session, database: &str) -> Result<()> {
+    let (table, condition) = (format!("{database}.{}", Table::Orders.name()), "o_orderkey < 100");
+    show_count(session, &table).await?;
+    print_and_run(session, &format!("DELETE FROM {table} WHERE {condition}")).await?;
+    show_count(session, &table).await?;
+
+    let show = format!("SHOW HISTORY FROM {table}");
+    screen::line(&format!("{show};"));
+    let history = session.query(&show).await?;
+    let missing = || Error::not_found(format!("{show} lists no DELETE; check the database's history_retention"));
+    let delete = history.iter().find(|row| row.get("Kind") == "DELETE").ok_or_else(missing)?;
+    screen::line(&format!("  {}", delete.summary(&["Kind", "User", "Before"])));
+
+    let past = format!("{table} FOR TIME AS OF \"{}\"", delete.get("Before"));
+    print_and_run(session, &format!("INSERT INTO {table} SELECT * FROM {past} WHERE {condition}")).await?;
+    show_count(session, &table).await
+}
+
+async fn show_count(session: &mut Session, table: &str) -> Result<()> {
+    let rows = session.query(&format!("SELECT count(*) AS total FROM {table}")).await?;
+    let row = rows.first().ok_or_else(|| Error::bug("a count without a row"))?;
+    screen::line(&format!("  {table} has {} rows", row.get("total")));
     Ok(())
 }
 

@@ -21,6 +21,8 @@ pub struct Context {
     pub(crate) prunes: Prunes,
     pub(crate) handover: Handover,
     pub(crate) summaries: coffer_repo::SummaryCache,
+    /// Makes every archive write its pending changes without waiting for its interval.
+    pub(crate) flush_archives: Arc<tokio::sync::Notify>,
 }
 
 impl Context {

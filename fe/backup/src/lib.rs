@@ -6,13 +6,16 @@
 //! tasks run, and every task is idempotent. A proposal names the state it was made in, so a stale one is rejected.
 //!
 //! Modules, bottom to top: `job`, `prunes` | `context`, `backup`, `restore` | `repository` | `submit` | `global` |
-//! `schedule` | `verify`, `status` | `scheduler`, `notification`.
+//! `schedule` | `verify`, `status` | `scheduler`, `notification`, `archive` | `attachment` | `history`.
 
+mod archive;
+pub mod attachment;
 pub mod backup;
 mod compat;
 mod context;
 pub mod global;
 mod handover;
+pub mod history;
 pub mod job;
 pub mod notification;
 mod prunes;
@@ -55,12 +58,16 @@ pub struct Jobs {
     prunes: Prunes,
     handover: Handover,
     summaries: coffer_repo::SummaryCache,
+    flush_archives: Arc<tokio::sync::Notify>,
 }
 
 /// Drives all jobs whenever this frontend is the leader, until `shutdown`.
 pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
     let context = jobs.context(meta, backends, config);
+    shutdown.spawn(archive::run(context.clone(), shutdown.clone()));
+    shutdown.spawn(attachment::run(context.clone(), shutdown.clone()));
+    shutdown.spawn(history::run(context.clone(), shutdown.clone()));
     shutdown.spawn(notification::run(context.clone(), jobs.monitor.clone(), shutdown.clone()));
     shutdown.spawn(scheduler::driver::supervise(context, jobs.board.clone(), shutdown.clone()));
     jobs
@@ -77,6 +84,7 @@ impl Jobs {
             prunes: self.prunes.clone(),
             handover: self.handover.clone(),
             summaries: self.summaries.clone(),
+            flush_archives: Arc::clone(&self.flush_archives),
         }
     }
 

@@ -10,4 +10,5 @@ pub mod protection;
 pub mod rate_hours;
 pub mod replica;
 pub mod repositories;
+pub mod segments;
 pub mod timeouts;

@@ -6,8 +6,8 @@
 
 use crate::backends::Backends;
 use crate::config::Config;
-use crate::protection;
 use crate::timeouts::Timeouts;
+use crate::{protection, segments};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_raft::Meta;
@@ -92,6 +92,7 @@ impl<'a> Repositories<'a> {
         let open = open.with_object_lock(protection::object_lock(&record.properties)?);
         let has_folders = record.location.starts_with("hdfs:") || open.may_be_mount_point();
         let open = open.listing_by_folder(has_folders);
+        let open = open.with_open_segments(self.meta.view(|state| segments::open_in(state, record.id))?);
         let open = self.meta.view(|state| {
             let damage = || state.unrecorded_damage.get(&record.id).into_iter().flatten();
             let packs = damage().filter_map(|found| found.pack.as_ref()?.parse().ok()).collect();

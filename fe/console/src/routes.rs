@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::console::{Console, Options};
-use crate::pages::{backup, job, jobs, nodes, overview, rate, repositories, restore, schedules, snapshot};
+use crate::pages::{archive, backup, job, jobs, nodes, overview, rate, repositories, restore, schedules, snapshot};
 use crate::{access, actions};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -27,6 +27,7 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
         .route("/logout", post(access::log_out))
         .route("/jobs", get(jobs::page))
         .route("/job", get(job::page).post(actions::pause_or_resume))
+        .route("/archive", get(archive::page))
         .route("/rate", get(rate::page).post(rate::submit))
         .route("/repositories", get(repositories::list))
         .route("/repository", get(repositories::one))

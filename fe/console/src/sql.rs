@@ -25,6 +25,10 @@ pub(crate) fn verifications(repository: &str) -> String {
     format!("SHOW VERIFY ON {}", name(repository))
 }
 
+pub(crate) fn archive(repository: &str) -> String {
+    format!("SHOW ARCHIVE ON {}", name(repository))
+}
+
 pub(crate) fn backups(database: &str) -> String {
     format!("SHOW BACKUP FROM {}", name(database))
 }

@@ -6,12 +6,13 @@ pub mod write;
 use crate::account::User;
 use crate::catalog::broker_load::BrokerLoadJob;
 use crate::catalog::cluster::Access;
+use crate::catalog::history::Author;
 use crate::catalog::job::{BackupState, JobError, ManifestPart, RestoreOptions, RestoreTarget, RestoreView, Sweep};
 use crate::catalog::job_condition::ConditionChange;
 use crate::catalog::rate::{RateChange, RateLimits};
 use crate::catalog::schedule::{ScheduleSpec, Timing};
 use crate::catalog::table::Partitioning;
-use crate::definition::{DatabaseChange, Definition};
+use crate::definition::Definition;
 use coffer_proto::ids::{BackendId, DbId, JobId, PartitionId, RepositoryId, TableId, TabletId, TransactionId};
 use coffer_stdx::{Error, ErrorKind};
 use coffer_table::Schema;
@@ -23,12 +24,15 @@ mod notification;
 mod protection;
 mod recovery;
 mod standby;
+mod undo;
+mod weight;
 
 pub use crate::definition::{NewPartition, Placement};
 pub use account::AccountChange;
 pub use notification::NotificationChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 pub use recovery::{LedgerChange, RollForward, Settlement};
+pub use undo::{ArchiveStep, UndoChange};
 
 /// A change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -286,42 +290,13 @@ pub enum Command {
     Define(Definition),
     /// Several proposals batched into one log entry. They are applied in order, each with its own outcome.
     Group(Vec<Command>),
-}
-
-impl Command {
-    /// The command's approximate size in the log, in bytes.
-    pub fn weight(&self) -> usize {
-        const SMALL: usize = 1 << 10;
-        const PER_TABLET: usize = 32;
-        let placed =
-            |placement: &Placement| -> usize { placement.iter().map(|replicas| PER_TABLET + 8 * replicas.len()).sum() };
-        SMALL
-            + match self {
-                Command::CreateDatabase { name } => name.len(),
-                Command::Once { command, .. } => command.weight(),
-                Command::CreateTable(new) => {
-                    let partitions = new.partitions.iter().map(|partition| SMALL / 4 + placed(&partition.placement));
-                    partitions.sum::<usize>() + SMALL / 8 * new.schema.columns.len()
-                }
-                Command::Define(Definition::AddPartitions { partitions, .. }) => {
-                    partitions.iter().map(|partition| SMALL / 4 + placed(&partition.placement)).sum()
-                }
-                Command::Define(Definition::CreateView(new)) => new.view.query.len(),
-                Command::Define(Definition::AlterDatabaseIf { change: DatabaseChange::AddLabels(labels), .. }) => {
-                    labels.iter().map(String::len).sum()
-                }
-                Command::Truncate { partitions, .. } => partitions.iter().map(|(_, placement)| placed(placement)).sum(),
-                Command::Drain(DrainChange::Swap { swaps, .. } | DrainChange::Balance { swaps, .. }) => {
-                    4 * PER_TABLET * swaps.len()
-                }
-                Command::CommitTransaction { tablets, partitions, .. }
-                | Command::PrecommitTransaction { tablets, partitions, .. } => 16 * (tablets.len() + partitions.len()),
-                Command::Notification(NotificationChange::Health { databases, .. }) => 4 * SMALL * databases.len(),
-                // These carry whole job plans, so they are never batched.
-                Command::CreateRestore(_) | Command::AdvanceBackup { .. } => crate::limits::GROUP_BYTES,
-                _ => 0,
-            }
-    }
+    Undo(UndoChange),
+    /// Gives the journal the leader's time and the author of a command.
+    Stamped {
+        now_ms: u64,
+        author: Author,
+        command: Box<Command>,
+    },
 }
 
 /// A change to a backup schedule. A `revision` or `ticket` must match the schedule's, so stale proposals are refused.

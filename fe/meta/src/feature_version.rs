@@ -5,7 +5,7 @@
 //! with [`Command::UseRules`], which the leader writes once every frontend supports it (`raft::upgrade`). A frontend
 //! stops if the active version is newer than it supports.
 
-use crate::catalog::schedule::VERIFY_EVERY;
+use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, VERIFY_EVERY};
 use crate::catalog::{database, partition_retention, rate};
 use crate::command::{Command, DrainChange, NewRestore, ScheduleChange};
 use crate::definition::Definition;
@@ -16,7 +16,7 @@ use coffer_table::{Column, Schema};
 use std::collections::BTreeMap;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = UNATTENDED;
+pub const KNOWN: u32 = UNDO;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -49,9 +49,13 @@ pub const UNATTENDED: u32 = 11;
 /// Snapshots share metadata, and a backup's upload number 0 stands for the partitions that it carries over unchanged.
 pub const SHARED_METADATA: u32 = 11;
 
+/// The journal of changes, continuous backup, attached snapshots, and recycling by TRUNCATE and INSERT OVERWRITE.
+pub const UNDO: u32 = 12;
+
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn required_version(state: &State, command: &Command) -> u32 {
     match command {
+        Command::Undo(_) | Command::Stamped { .. } => UNDO,
         Command::JobCondition { .. } => UNATTENDED,
         Command::CreateRepository(new) if rate::has_hours(&new.properties) => UNATTENDED,
         Command::AlterRepository(change) if rate::has_hours(&change.properties) => UNATTENDED,
@@ -131,6 +135,8 @@ fn required_version(state: &State, command: &Command) -> u32 {
 
 fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
+        ScheduleChange::Create(spec) if concerns_archive(&spec.properties) => UNDO,
+        ScheduleChange::Alter { properties, .. } if concerns_archive(properties) => UNDO,
         ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
         ScheduleChange::Alter { properties, .. } if properties.contains_key(VERIFY_EVERY) => PROTECTION,
         ScheduleChange::GlobalDone { .. } => PROTECTION,
@@ -146,6 +152,10 @@ fn schedule_version(change: &ScheduleChange) -> u32 {
         | ScheduleChange::NotStarted { .. }
         | ScheduleChange::Retained { .. } => INCREMENTAL,
     }
+}
+
+fn concerns_archive(properties: &BTreeMap<String, String>) -> bool {
+    properties.contains_key(CONTINUOUS) || properties.contains_key(CONTINUOUS_RETENTION)
 }
 
 fn definition_version(definition: &Definition) -> u32 {

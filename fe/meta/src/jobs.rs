@@ -246,6 +246,8 @@ impl State {
             roles: _,
             transactions: _,
             bin: _,
+            history: _,
+            attachments: _,
         } = self;
         let kinds: [Box<dyn Iterator<Item = JobRef<'_>> + Send + '_>; JobKind::ALL.len()] = [
             Box::new(backups.values().map(JobRef::Backup)),

@@ -9,10 +9,12 @@ pub mod command;
 mod compat;
 pub mod decommission;
 pub mod definition;
+pub mod duration;
 pub mod error;
 pub mod feature_version;
 #[cfg(any(test, feature = "testing"))]
 pub mod fixtures;
+pub mod history;
 pub mod job_control;
 pub mod jobs;
 pub mod limits;

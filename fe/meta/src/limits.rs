@@ -163,3 +163,9 @@ pub const MAX_RESULT_ROW_BYTES: usize = 64 << 20;
 /// Stack size of query threads, enough for the deepest expression that `sql::depth` accepts. Unused pages cost no
 /// memory.
 pub const THREAD_STACK_BYTES: usize = 16 << 20;
+
+/// Maximum total weight of one database's journal: about 110,000 commits to one partition each, or 50 MB.
+pub(crate) const MAX_JOURNAL_WEIGHT: u64 = 1_000_000;
+/// Maximum segments that a lagging archive has yet to open. Further backups start none.
+pub(crate) const MAX_PENDING_SEGMENTS: usize = 64;
+pub(crate) const MAX_ATTACHMENTS: usize = 100;

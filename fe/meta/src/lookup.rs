@@ -46,8 +46,22 @@ impl State {
         self.database(given.or(current).ok_or_else(error::no_database)?)
     }
 
-    /// Fails with MySQL error 1290 if the database is read-only or a standby.
+    /// Fails with MySQL error 1290 if the database is an attached snapshot.
+    pub fn check_not_attached(&self, db: DbId) -> Result<()> {
+        let Some((database, attachment)) = self.databases.get(&db).zip(self.attachments.get(&db)) else {
+            return Ok(());
+        };
+        let text = format!(
+            "Database '{}' is read-only and has no data of its own: it is the attached snapshot '{}'. Use RESTORE SNAPSHOT \
+             for a copy that can be changed or backed up",
+            database.name, attachment.label
+        );
+        Err(Error::invalid(text).numbered(error::number::READ_ONLY_DATABASE))
+    }
+
+    /// Fails with MySQL error 1290 if the database is read-only, a standby or an attached snapshot.
     pub fn check_writable(&self, db: DbId) -> Result<()> {
+        self.check_not_attached(db)?;
         match self.databases.get(&db).filter(|_| self.rules >= feature_version::STANDBY) {
             Some(database) if database.is_read_only() => Err(error::read_only_database(&database.name)),
             Some(database) if database.is_standby() => Err(error::standby_database(&database.name)),
@@ -85,6 +99,11 @@ impl State {
             )));
         }
         Ok(())
+    }
+
+    /// Whether the database has tables or views to back up.
+    pub fn has_own_objects(&self, database: &Database) -> bool {
+        database.tables.len() + database.views.len() > 0 && !self.attachments.contains_key(&database.id)
     }
 
     pub fn table_by_id(&self, db: DbId, table: TableId) -> Option<(&Database, &Table)> {
@@ -185,11 +204,12 @@ impl State {
         None
     }
 
-    /// The tablets that the catalog, the recycle bin or a job still needs. Backends may drop all other tablets.
+    /// The tablets that the catalog, the recycle bin, an archive or a job still needs. Backends may drop all others.
     pub fn claimed_tablets(&self) -> BTreeSet<TabletId> {
         let catalog = self.databases.values().flat_map(|database| database.tables.values());
         let jobs = self.jobs().flat_map(JobRef::claimed_tables);
-        let dropped = self.bin.values().flat_map(|entry| entry.what.tablets());
+        let unarchived = self.unarchived_partitions().into_iter().flat_map(|partition| &partition.tablets);
+        let dropped = self.bin.values().flat_map(|entry| entry.what.tablets()).chain(unarchived);
         let claimed = catalog.chain(jobs).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id));
         claimed.chain(dropped.map(|tablet| tablet.id)).collect()
     }

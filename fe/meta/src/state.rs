@@ -1,9 +1,11 @@
 //! Everything that survives a restart, in one struct. Changed only by `apply`.
 
 use crate::account::{Role, User};
+use crate::catalog::attachment::Attachment;
 use crate::catalog::backup_history::BackupHistory;
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
+use crate::catalog::history::History;
 use crate::catalog::job::{BackupJob, RestoreJob};
 use crate::catalog::job_condition::JobCondition;
 use crate::catalog::ledger::Ledger;
@@ -84,6 +86,12 @@ pub struct State {
     /// The recycle bin, keyed by the id of the dropped object.
     #[serde(default)]
     pub bin: Map<u64, BinEntry>,
+    /// Recent changes and their archives. Empty before feature version 12.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
+    /// Attached snapshots, by the id of their database.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub attachments: Map<DbId, Attachment>,
 }
 
 /// The first id that is allocated. Lower ids are reserved for objects outside this state.
@@ -117,6 +125,8 @@ impl Default for State {
             repository_health: BTreeMap::new(),
             unrecorded_damage: Map::new(),
             bin: Map::new(),
+            history: History::default(),
+            attachments: Map::new(),
         }
     }
 }

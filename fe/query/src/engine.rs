@@ -1,6 +1,7 @@
 //! The entry point for queries: takes a snapshot of the catalog and runs the statement in a worker process or in this one.
 
 use crate::lookup::Snapshot;
+use crate::scan::pin::Clock;
 use crate::scan::source::{Flight, Source};
 use crate::worker::Workers;
 use crate::{Caller, Described, Executor, QueryStream, Request};
@@ -80,7 +81,11 @@ impl Engine {
     }
 
     pub(super) fn snapshot(&self, caller: &Caller) -> Arc<Snapshot> {
-        Arc::new(Snapshot { state: self.meta.view(State::clone), who: caller.who.clone() })
+        let clock = Clock {
+            now_ms: now_ms(),
+            zone: caller.variables.get("time_zone").map_or("UTC", String::as_str).to_owned(),
+        };
+        Arc::new(Snapshot { state: self.meta.view(State::clone), who: caller.who.clone(), clock })
     }
 }
 

@@ -2,7 +2,7 @@
 //! state and checks privileges there, so a query worker receives only what its statement may read.
 
 use crate::rewrite::dialect::Part;
-use crate::scan::pin::Pinned;
+use crate::scan::pin::{Clock, Pinned};
 use crate::statement::References;
 use async_trait::async_trait;
 use coffer_fe_meta::account::Who;
@@ -53,6 +53,7 @@ impl Lookup {
 pub(super) struct Snapshot {
     pub(super) state: State,
     pub(super) who: Who,
+    pub(super) clock: Clock,
 }
 
 impl Snapshot {
@@ -67,11 +68,11 @@ impl Snapshot {
                 });
                 Ok(Pinned { views: views.collect(), ..Pinned::default() })
             }
-            Target::Tables => Pinned::named(state, &names, &lookup.parts, current, &self.who),
+            Target::Tables => Pinned::named(state, &names, &lookup.parts, current, &self.who, &self.clock),
             Target::Catalog => Pinned::everything(state, &names, current, &self.who),
             Target::TablesOfView => {
                 let mut pinned = Pinned::default();
-                pinned.add(state, &names, &lookup.parts, current).map(|()| pinned)
+                pinned.add(state, &names, &lookup.parts, current, &self.clock).map(|()| pinned)
             }
         }
     }

@@ -12,6 +12,7 @@ use crate::system_tables::column_names;
 use coffer_fe_meta::error::syntax;
 use coffer_fe_sql::ast::ObjectName;
 use coffer_fe_sql::grammar::{Grammar, MAX_QUERY_NESTING};
+use coffer_fe_sql::time_travel;
 use coffer_stdx::{Error, Result};
 use datafusion::execution::session_state::SessionState;
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -38,11 +39,11 @@ pub(super) struct References {
 
 pub(super) fn parse(text: &str) -> Result<Parsed> {
     let parse = || {
-        DFParserBuilder::new(text)
-            .with_dialect(&Grammar)
-            .with_recursion_limit(MAX_QUERY_NESTING)
-            .build()?
-            .parse_statements()
+        let builder = match time_travel::tokens(text) {
+            Some(tokens) => DFParserBuilder::new(tokens),
+            None => DFParserBuilder::new(text),
+        };
+        builder.with_dialect(&Grammar).with_recursion_limit(MAX_QUERY_NESTING).build()?.parse_statements()
     };
     let mut statements = parse().map_err(|error| from_engine(&error))?;
     match (statements.pop_front(), statements.is_empty()) {

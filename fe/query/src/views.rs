@@ -162,6 +162,7 @@ impl Executor {
             if wanted.catalog {
                 return Err(Error::not_supported("views of information_schema are not supported"));
             }
+
             let query = qualified(&mut parsed.clone(), &wanted, current)?;
             let views = resolve_views(metadata.as_ref(), executor.base(), &wanted, current).await?;
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();

@@ -120,7 +120,7 @@ impl Meta {
     /// or `Timeout` the change may still take effect.
     pub async fn propose(&self, command: Command) -> Result<Outcome> {
         self.view(|state| feature_version::check(state, &command))?;
-        let command = request::with_request_id(command);
+        let command = request::with_request_id(self.view(|state| request::stamped(state, command)));
         match &self.log {
             Log::Memory { .. } => {
                 let outcome = self.shared.change(|state| apply(state, &command));

@@ -47,6 +47,6 @@ pub use directory::FIRST_NODE;
 pub use handle::{Leader, Meta, Opening};
 pub use leadership::Leadership;
 pub use peers::Peers;
-pub use request::{Request, preparatory};
+pub use request::{Request, author, authored_by, preparatory};
 pub use statistics::{Figures, SnapshotFigures};
 pub use types::NodeId;

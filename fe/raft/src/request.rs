@@ -7,6 +7,7 @@
 //! The first change is the statement's main effect: once it is applied, a retry does nothing more. Changes that must
 //! precede it go in [`preparatory`].
 
+use coffer_fe_meta::catalog::history::Author;
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::state::State;
 use coffer_stdx::time::now_ms;
@@ -15,6 +16,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 tokio::task_local! {
     static CURRENT: Arc<Request>;
+    static AUTHOR: Author;
 }
 
 /// A retryable statement.
@@ -63,6 +65,24 @@ pub(super) fn with_request_id(command: Command) -> Command {
     match request {
         Ok(request) => Command::Once { request, now_ms: now_ms(), command: Box::new(command) },
         Err(_) => command,
+    }
+}
+
+/// Runs `work`, whose changes are attributed to `author`. Spawned tasks do not inherit the scope.
+pub fn authored_by<R>(author: Author, work: impl Future<Output = R>) -> impl Future<Output = R> {
+    AUTHOR.scope(author, work)
+}
+
+/// The author of the running statement.
+pub fn author() -> Author {
+    AUTHOR.try_with(Author::clone).unwrap_or_default()
+}
+
+/// Wraps a command in [`Command::Stamped`] if the journal needs its time.
+pub(super) fn stamped(state: &State, command: Command) -> Command {
+    match coffer_fe_meta::apply::needs_stamp(state, &command) {
+        true => Command::Stamped { now_ms: now_ms(), author: author(), command: Box::new(command) },
+        false => command,
     }
 }
 

@@ -6,8 +6,10 @@
 
 use crate::ignored_properties::{self, Shape};
 use coffer_ddl::properties::{DEFAULT_TAG, ORDER_BY, allocated_replicas};
+use coffer_fe_meta::catalog::history::HISTORY_RETENTION;
 use coffer_fe_meta::catalog::partition_retention;
 use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::duration::duration_or_zero_ms;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_sql::ast::Properties;
@@ -213,6 +215,12 @@ pub fn stored(properties: &Properties) -> Result<Properties> {
     Ok(stored)
 }
 
+pub fn check_history_retention(value: &str) -> Result<()> {
+    duration_or_zero_ms(value)
+        .map(drop)
+        .map_err(|error| Error::invalid(format!("Invalid {HISTORY_RETENTION} '{value}': {error}")))
+}
+
 fn clone_pair((key, value): (&String, &String)) -> (String, String) {
     (key.clone(), value.clone())
 }
@@ -228,6 +236,7 @@ fn check_stored(properties: &Properties) -> Result<()> {
         match key.strip_prefix(DYNAMIC) {
             Some(dynamic) => check_dynamic(key, dynamic, value)?,
             None if key == COLOCATE_WITH => {}
+            None if key == HISTORY_RETENTION => check_history_retention(value)?,
             None if partition_retention::KEYS.contains(&key.as_str()) => Shape::AtLeast(-1).check(key, value)?,
             None => ignored_properties::check(key, value)?,
         }

@@ -116,7 +116,9 @@ impl<'a> Cursor<'a> {
     pub(super) fn with_statement(&self, look: fn(&Sql) -> Result<()>) -> Result<()> {
         self.check_cost()?;
         let read = || {
-            let mut parser = Parser::new(&DIALECT).with_tokens_with_locations(self.tokens.clone());
+            let mut tokens = self.tokens.clone();
+            crate::time_travel::rewrite(&mut tokens);
+            let mut parser = Parser::new(&DIALECT).with_tokens_with_locations(tokens);
             let result = parser.parse_statement().and_then(|read| match parser.peek_token_ref().token {
                 Token::EOF => Ok(read),
                 _ => parser.expected_ref("end of statement", parser.peek_token_ref()),

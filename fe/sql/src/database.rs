@@ -1,8 +1,8 @@
 //! CREATE, ALTER and DROP DATABASE.
 
-use crate::ast::{DatabaseStatement, Properties, Statement};
+use crate::ast::{AttachSnapshot, DatabaseStatement, Properties, Statement, UndoStatement};
 use crate::cursor::Cursor;
-use crate::names;
+use crate::{backup, names};
 use coffer_fe_meta::definition::DatabaseChange;
 use coffer_fe_meta::error::Result;
 use sqlparser::tokenizer::Token;
@@ -12,6 +12,12 @@ pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.name("a database name")?;
     names::check_database(&name)?;
+    if cursor.eat("FROM") {
+        let (label, repository, timestamp) = backup::stored_snapshot(cursor, "CREATE DATABASE ... FROM")?;
+        let properties = cursor.optional_properties()?;
+        let attach = AttachSnapshot { database: name, if_not_exists, label, repository, timestamp, properties };
+        return Ok(Statement::Undo(UndoStatement::Attach(attach)));
+    }
     loop {
         cursor.eat("DEFAULT");
         if !(cursor.eat_all(&["CHARACTER", "SET"]) || cursor.eat_one_of(&["CHARSET", "COLLATE"])) {

@@ -1,13 +1,13 @@
 //! INSERT. The target table, label and columns are parsed here, and the rows by the query engine.
 
-use crate::ast::{Insert, OverwriteScope, Rewrite, Statement};
+use crate::ast::{Insert, OverwriteScope, Rewrite, Statement, UndoStatement};
 use crate::cursor::Cursor;
 use crate::names;
 use crate::table::optional_partitions;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// `INSERT [INTO | OVERWRITE] [TABLE] table [PARTITION (...)] [WITH LABEL label] [(columns)] {VALUES ... | SELECT ...}`.
+/// `INSERT [INTO | OVERWRITE] [TABLE] table [PARTITION (...)] [FORCE] [WITH LABEL label] [(columns)] {VALUES ... | SELECT ...}`.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.need("INSERT")?;
     if cursor.is_one_of(&["IGNORE", "DELAYED", "LOW_PRIORITY", "HIGH_PRIORITY"]) {
@@ -18,7 +18,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.eat("INTO");
     cursor.eat("TABLE");
     let table = cursor.object_name("a table name")?;
-    let (mut label, mut columns) = (None, Vec::new());
+    let (mut label, mut columns, mut force) = (None, Vec::new(), false);
     loop {
         if scope == Some(OverwriteScope::Table) && cursor.is_one_of(&["PARTITION", "PARTITIONS"]) {
             scope = Some(if *cursor.nth(2) == Token::Mul {
@@ -34,6 +34,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
             });
         } else if cursor.is_one_of(&["PARTITION", "PARTITIONS", "TEMPORARY"]) {
             return Err(Error::not_supported("PARTITION in INSERT is not supported: rows find their partition"));
+        } else if scope.is_some() && !force && cursor.eat("FORCE") {
+            force = true;
         } else if label.is_none() && cursor.eat_all(&["WITH", "LABEL"]) {
             let name = cursor.name("a label")?;
             names::check_label(&name)?;
@@ -46,6 +48,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
     let insert = Insert { table, columns, label, source: source(cursor)? };
     Ok(match scope {
+        Some(scope) if force => {
+            Statement::Undo(UndoStatement::ForceOverwrite(Box::new(Rewrite::Overwrite { insert, scope })))
+        }
         Some(scope) => Statement::Rewrite(Box::new(Rewrite::Overwrite { insert, scope })),
         None => Statement::Insert(Box::new(insert)),
     })

@@ -11,6 +11,7 @@
 mod account;
 mod admin;
 mod alter_table;
+pub mod as_of;
 pub mod ast;
 mod backup;
 mod broker_load;
@@ -38,6 +39,7 @@ mod session;
 mod show;
 mod show_empty;
 mod table;
+pub mod time_travel;
 mod types;
 mod update;
 mod verify;

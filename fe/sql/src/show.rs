@@ -2,7 +2,7 @@
 
 use crate::ast::{
     BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement, RowCondition,
-    RowFilter, RowOperator, SessionStatement, Statement, TableStatement, ViewStatement,
+    RowFilter, RowOperator, SessionStatement, Statement, TableStatement, UndoStatement, ViewStatement,
 };
 use crate::cursor::Cursor;
 use crate::rows::{conditions, exactly, filter, optional_like};
@@ -26,6 +26,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         Ok(Statement::Schedule(show))
     } else if let Some(show) = notification::show(cursor)? {
         Ok(Statement::Notification(show))
+    } else if let Some(show) = undo(cursor)? {
+        Ok(Statement::Undo(show))
     } else if let Some(show) = backup(cursor)? {
         Ok(Statement::Backup(show))
     } else if let Some(show) = broker_load::show(cursor)? {
@@ -365,4 +367,16 @@ fn variable_pattern(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
     };
     cursor.skip_rest();
     Ok(pattern)
+}
+
+fn undo(cursor: &mut Cursor<'_>) -> Result<Option<UndoStatement>> {
+    Ok(if cursor.eat("HISTORY") {
+        cursor.need("FROM")?;
+        Some(UndoStatement::ShowHistory { table: cursor.object_name("a table name")?, filter: filter(cursor)? })
+    } else if cursor.eat("ARCHIVE") {
+        cursor.need_one_of(&["ON", "FROM"])?;
+        Some(UndoStatement::ShowArchive { repository: cursor.name("a repository name")?, filter: filter(cursor)? })
+    } else {
+        None
+    })
 }

@@ -1,6 +1,6 @@
 //! DROP TABLE and TRUNCATE TABLE.
 
-use crate::ast::{Statement, TableStatement};
+use crate::ast::{Statement, TableStatement, UndoStatement};
 use crate::cursor::Cursor;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
@@ -18,8 +18,9 @@ pub(super) fn truncate(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.eat("TABLE");
     let table = cursor.object_name("a table name")?;
     let partitions = optional_partitions(cursor)?;
-    // FORCE has no effect, because truncated data never goes to the recycle bin.
-    cursor.eat("FORCE");
+    if cursor.eat("FORCE") {
+        return Ok(Statement::Undo(UndoStatement::ForceTruncate { table, partitions }));
+    }
     Ok(Statement::Table(TableStatement::TruncateTable { table, partitions }))
 }
 

@@ -6,19 +6,42 @@ use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
     account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, notification,
-    privilege, query, recycle_bin, repository, restore, schedule, settings, show, variables, verify, view,
+    privilege, query, recycle_bin, repository, restore, schedule, settings, show, undo, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
+use coffer_fe_meta::catalog::history::Author;
 use coffer_fe_meta::error::{Error, Result, database_denied};
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::authored_by;
 use coffer_fe_sql::ast::{
     BackupStatement, ClusterStatement, DatabaseStatement, ObjectName, RecycleBinStatement, RepositoryStatement,
-    SessionStatement, Statement, TableLock, TableStatement, ViewStatement,
+    Rewrite, SessionStatement, Statement, TableLock, TableStatement, UndoStatement, ViewStatement,
 };
 
 /// Checks the session's privileges and runs one statement.
 pub async fn execute(context: &Context, session: &mut Session, statement: Statement) -> Result<Answer> {
     privilege::check(context, session, &statement)?;
+    let author = Author { user: session.user.clone(), kind: load_kind(&statement).to_owned() };
+    authored_by(author, Box::pin(run(context, session, statement))).await
+}
+
+/// How SHOW HISTORY names the statement's load, if it has one.
+fn load_kind(statement: &Statement) -> &'static str {
+    match statement {
+        Statement::Insert(_) => "INSERT",
+        Statement::Delete(_) => "DELETE",
+        Statement::Rewrite(rewrite) | Statement::Undo(UndoStatement::ForceOverwrite(rewrite)) => match **rewrite {
+            Rewrite::Update { .. } => "UPDATE",
+            Rewrite::Delete(_) => "DELETE",
+            Rewrite::Overwrite { .. } => "INSERT OVERWRITE",
+            Rewrite::CreateAs { .. } => "CREATE TABLE",
+        },
+        Statement::Load(_) => "BROKER LOAD",
+        _ => "",
+    }
+}
+
+async fn run(context: &Context, session: &mut Session, statement: Statement) -> Result<Answer> {
     match statement {
         Statement::Query(sql) => query::query(context, session, &sql).await,
         Statement::Insert(insert) => insert::insert(context, session, *insert).await,
@@ -35,6 +58,7 @@ pub async fn execute(context: &Context, session: &mut Session, statement: Statem
         Statement::Schedule(statement) => schedule::execute(context, session, statement).await,
         Statement::Session(statement) => run_session(context, session, statement),
         Statement::Table(statement) => run_table(context, session, statement).await,
+        Statement::Undo(statement) => undo::execute(context, session, statement).await,
         Statement::View(statement) => run_view(context, session, statement).await,
     }
 }

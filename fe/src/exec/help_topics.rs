@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 123] = files![
+pub(super) static FILES: [&str; 126] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -41,6 +41,7 @@ pub(super) static FILES: [&str; 123] = files![
     "cancel-verify",
     "create-backup-schedule",
     "create-database",
+    "create-database-from-snapshot",
     "create-notification",
     "create-repository",
     "create-role",
@@ -85,6 +86,7 @@ pub(super) static FILES: [&str; 123] = files![
     "set-password",
     "show-all-grants",
     "show-alter-table-column",
+    "show-archive",
     "show-backends",
     "show-backup",
     "show-backup-schedules",
@@ -105,6 +107,7 @@ pub(super) static FILES: [&str; 123] = files![
     "show-errors",
     "show-frontends",
     "show-grants",
+    "show-history",
     "show-index",
     "show-load",
     "show-notifications",

@@ -35,6 +35,7 @@ pub mod schedule;
 pub mod session;
 pub mod settings;
 pub mod show;
+mod undo;
 pub mod variables;
 mod verify;
 mod view;

@@ -15,7 +15,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{
     AccountStatement, BackupStatement, BinKind, ClusterStatement, DatabaseStatement, GrantOn, Granted, GrantsOf,
     LoadStatement, ObjectName, RecycleBinStatement, RepositoryStatement, SessionStatement, Statement, TableChange,
-    TableLock, TableStatement, ViewStatement,
+    TableLock, TableStatement, UndoStatement, ViewStatement,
 };
 use std::collections::BTreeSet;
 use std::iter;
@@ -65,6 +65,10 @@ fn need(statement: &Statement) -> Need<'_> {
         Statement::Notification(_) | Statement::Schedule(_) => Need::Global(&[Admin]),
         Statement::Session(statement) => need_of_session(statement),
         Statement::Table(statement) => need_of_table(statement),
+        Statement::Undo(UndoStatement::ForceTruncate { table, .. }) => Need::OnTable(Load, table),
+        Statement::Undo(UndoStatement::ForceOverwrite(rewrite)) => Need::OnTable(Load, rewrite.table()),
+        Statement::Undo(UndoStatement::ShowHistory { table, .. }) => Need::OnTable(Select, table),
+        Statement::Undo(UndoStatement::Attach(_) | UndoStatement::ShowArchive { .. }) => Need::Global(&[Admin]),
         Statement::View(statement) => need_of_view(statement),
     }
 }

@@ -13,7 +13,7 @@ use coffer_fe_meta::error::{self, Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
 use coffer_fe_sql::ast::{BinKind, ObjectName, Recover, RowFilter};
-use coffer_proto::ids::{DbId, TableId};
+use coffer_proto::ids::{DbId, PartitionId, TableId};
 use coffer_stdx::time::now_ms;
 
 pub(super) async fn recover(context: &Context, session: &Session, recover: &Recover) -> Result<Answer> {
@@ -27,10 +27,31 @@ pub(super) async fn recover(context: &Context, session: &Session, recover: &Reco
         wait_for_visible_loads(context, db, Some(table), None).await;
     }
     let state = context.meta.view(State::clone);
+    check_copy_exists(context, &state, entry).await?;
     let views = recover.as_name.as_deref().and_then(|name| rewritten_view_texts(&state, entry, name));
     let definition = Definition::Recover { entry, name: recover.as_name.clone(), now_ms: now_ms(), views };
     context.meta.propose(Command::Define(definition)).await?;
     Ok(Answer::ok())
+}
+
+/// Refuses an overwrite's copy of which a tablet is on no backend, as when the backends were too old to make it.
+async fn check_copy_exists(context: &Context, state: &State, entry: u64) -> Result<()> {
+    let Some(copy) = state.bin.get(&entry).filter(|_| state.history.is_recycled_copy(PartitionId(entry))) else {
+        return Ok(());
+    };
+    context
+        .backends
+        .acquainted(&state.backends.keys().copied().collect::<Vec<_>>(), context.config.heartbeat_timeout())
+        .await;
+    let lost = copy.what.tablets().find(|tablet| {
+        tablet.replicas.iter().all(|backend| context.backends.tablet_stat(tablet.id, *backend).is_none())
+    });
+    lost.map_or(Ok(()), |tablet| {
+        Err(Error::unavailable(format!(
+            "Cannot recover the partition: no backend reports its tablet {}; see SHOW BACKENDS, or use FOR TIME AS OF",
+            tablet.id
+        )))
+    })
 }
 
 /// If the bin entry is a partition of an unpartitioned table, returns that table, whose data RECOVER will replace.
@@ -108,7 +129,7 @@ fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> 
             let taken = !table.partition_columns.is_empty() && table.partition(&recover.name).is_some();
             if recover.as_name.is_none() && taken {
                 return Err(Error::already_exists(format!(
-                    "partition[{}] already exist in table[{}]: to recover what a restore replaced, move the current \
+                    "partition[{}] already exist in table[{}]: to undo a restore, TRUNCATE or overwrite, move the current \
                      partition to the recycle bin with ALTER TABLE {1} DROP PARTITION {0}, then RECOVER the earlier \
                      one by its id from SHOW CATALOG RECYCLE BIN",
                     recover.name, table.name

@@ -24,6 +24,11 @@ use coffer_table::Column;
 const WRONG_LIST: u16 = 1353;
 
 pub(super) async fn create(context: &Context, session: &Session, create: &CreateView) -> Result<Answer> {
+    if coffer_fe_sql::time_travel::tokens(&create.query).is_some() {
+        return Err(Error::not_supported(
+            "a view cannot use FOR TIME AS OF, because history expires; use CREATE TABLE AS SELECT",
+        ));
+    }
     let name = &create.view.name;
     let current = session.database.as_deref();
     let (db, database, is_table, is_view) = context.meta.view(|state| {

@@ -5,7 +5,7 @@ use crate::exec::settings::are_own;
 use crate::exec::variables::CONSISTENT_READS;
 use coffer_fe_sql::ast::{
     AccountStatement, BackupStatement, ClusterStatement, DatabaseStatement, LoadStatement, RecycleBinStatement,
-    RepositoryStatement, SessionStatement, Statement, TableStatement, ViewStatement,
+    RepositoryStatement, SessionStatement, Statement, TableStatement, UndoStatement, ViewStatement,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) fn of(statement: &Statement) -> Place {
         Statement::Load(LoadStatement::Show { .. }) => Place::Reader,
         Statement::RecycleBin(statement) => of_recycle_bin(statement),
         Statement::Repository(statement) => of_repository(statement),
-        Statement::Notification(_) | Statement::Schedule(_) => Place::Leader,
+        Statement::Notification(_) | Statement::Schedule(_) | Statement::Undo(_) => Place::Leader,
         Statement::Session(statement) => of_session(statement),
         Statement::Table(statement) => of_table(statement),
         Statement::View(statement) => of_view(statement),
@@ -190,7 +190,10 @@ fn of_view(statement: &ViewStatement) -> Place {
 /// Whether the statement may be resent under the same request id: all but INSERT and `Rewrite` statements may.
 /// Statements that change only a repository, such as PRUNE and ALTER SNAPSHOT, are safe because they are idempotent.
 pub(super) fn is_repeatable(statement: &Statement) -> bool {
-    !matches!(statement, Statement::Insert(_) | Statement::Rewrite(_))
+    !matches!(
+        statement,
+        Statement::Insert(_) | Statement::Rewrite(_) | Statement::Undo(UndoStatement::ForceOverwrite(_))
+    )
 }
 
 /// Whether a statement that runs on the leader may write.

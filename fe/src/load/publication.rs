@@ -7,11 +7,11 @@
 use super::quorum::majority;
 use coffer_fe_backup::backup::boundaries;
 use coffer_fe_meta::catalog::recycle_bin::Dropped;
-use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
 use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, PartitionId, TableId, TabletId, TransactionId};
-use coffer_proto::v1::{PublishTablet, PublishVersion};
+use coffer_proto::v1::{PublishTablet, PublishVersion, RecycledTablet};
 use coffer_table::Predicate;
 use coffer_table::condition::Removal;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -54,10 +54,11 @@ impl Publication {
         let delete = removal.and_then(|removal| serde_json::to_string(&removal).ok()).unwrap_or_default();
         let written: HashSet<TabletId> = transaction.tablets.iter().copied().collect();
         for (partition, version) in versions {
-            let found = table.partitions.get(partition).or_else(|| dropped_partition(state, *partition));
-            let Some(partition) = found else { continue };
+            let Some(partition) = state.partition_of(table, *partition) else { continue };
+            let copy =
+                state.history.recycled_copy(transaction.id, partition.id).and_then(|id| state.partition_of(table, id));
             let boundaries = boundaries::of(state, transaction.db, table.id, partition);
-            for tablet in &partition.tablets {
+            for (bucket, tablet) in partition.tablets.iter().enumerate() {
                 publication.replicas.insert(tablet.id, (partition.id, tablet.replicas.len()));
                 for backend in &tablet.replicas {
                     let (own, missed) = match transaction.missed.contains(backend) {
@@ -79,6 +80,12 @@ impl Publication {
                     if let Some(lineage) = state.recovery.lineage(partition.id) {
                         task.lineages.entry(partition.id.0).or_insert_with(|| lineage.into());
                     }
+                    if let Some(copy) = copy.filter(|copy| copy.tablets[bucket].replicas.contains(backend)) {
+                        task.recycled.insert(
+                            tablet.id.0,
+                            RecycledTablet { tablet_id: copy.tablets[bucket].id.0, partition_id: copy.id.0 },
+                        );
+                    }
                     task.tablets.push(PublishTablet {
                         tablet_id: tablet.id.0,
                         version: *version,
@@ -96,14 +103,6 @@ fn dropped_table(state: &State, table: TableId) -> Option<&Table> {
     match &state.bin.get(&table.0)?.what {
         Dropped::Table { table, .. } => Some(table),
         Dropped::Database(_) | Dropped::Partition { .. } | Dropped::View { .. } => None,
-    }
-}
-
-/// A partition that is in the recycle bin without its table.
-fn dropped_partition(state: &State, partition: PartitionId) -> Option<&Partition> {
-    match &state.bin.get(&partition.0)?.what {
-        Dropped::Partition { partition, .. } => Some(partition),
-        Dropped::Database(_) | Dropped::Table { .. } | Dropped::View { .. } => None,
     }
 }
 

@@ -9,7 +9,7 @@ use coffer_fe_cluster::replica::Hold;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::catalog::transaction::Transaction;
 use coffer_fe_meta::command::write::{Rewrite, Write};
-use coffer_fe_meta::command::{Command, NewTable, Outcome};
+use coffer_fe_meta::command::{Command, NewTable, Outcome, UndoChange};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{PartitionId, TransactionId};
 use coffer_proto::v1;
@@ -82,6 +82,7 @@ impl Loads {
         request: &v1::FinishLoadRequest,
         read: &Table,
         removed: Removed,
+        recycles: bool,
     ) -> Result<bool> {
         let id = TransactionId(request.transaction_id);
         let verdict = self.decide(id, request)?;
@@ -106,7 +107,11 @@ impl Loads {
             missed: verdict.missed.into_iter().collect(),
             now_ms: now_ms(),
         };
-        self.shared.meta.propose(Command::Write(Write::CommitRewrite(rewrite))).await?;
+        let command = match recycles {
+            true => Command::Undo(UndoChange::CommitOverwrite(rewrite)),
+            false => Command::Write(Write::CommitRewrite(rewrite)),
+        };
+        self.shared.meta.propose(command).await?;
         self.visible(id).await
     }
 }

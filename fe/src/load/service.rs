@@ -5,7 +5,9 @@ use super::ledger::{LoadDetails, statement};
 use super::{Begin, Loads};
 use crate::audit::Record;
 use crate::login::host_of;
+use coffer_fe_meta::catalog::history::Author;
 use coffer_fe_meta::error::Error;
+use coffer_fe_raft::authored_by;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::ids::TransactionId;
 use coffer_proto::status::to_status;
@@ -65,7 +67,10 @@ impl Frontend for Service {
             timeout_s: request.timeout_s,
         };
         let begun = match checked {
-            Ok(_) => self.loads.begin_once(&request.request_id, &begin).await,
+            Ok(_) => {
+                let author = Author { user: request.user.clone(), kind: "STREAM LOAD".to_owned() };
+                authored_by(author, self.loads.begin_once(&request.request_id, &begin)).await
+            }
             Err(error) => Err(error),
         };
         let statement = statement(&begin.database, &begin.table, &begin.label);

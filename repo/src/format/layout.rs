@@ -14,6 +14,7 @@
 //!   deleting/<b3>                                  only while objects are being deleted
 //!   holds/<label>/<timestamp>
 //!   verification/<b3>                              verification results
+//!   archive/<prefix>/                              the changes after one backup; see `archive`
 //! ```
 //!
 //! `<prefix>` is a random number per backup job. All of a job's packs, including any that a failed backend never
@@ -21,14 +22,13 @@
 //! job over at most 256 folders (HDFS allows about a million entries per folder, and 100 TB is 1.6 million packs). Each
 //! upload task uses one of them, so a small job creates only one.
 
-use crate::format::checksum::{Checksum, parse_hex, write_hex};
+use crate::format::checksum::Checksum;
+pub use crate::format::pack_id::{PackId, PackPrefix};
 use coffer_stdx::{Error, Result};
 use coffer_store::path::MAX_SEGMENT_BYTES;
 use coffer_table::name::is_name_char;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::ops::RangeInclusive;
-use std::str::FromStr;
 
 const ROOT_PREFIX: &str = "__coffer_repository_";
 pub(crate) const REPO_INFO: &str = "__repo_info";
@@ -42,8 +42,6 @@ const INFO_PREFIX: &str = "__info_";
 const DROP_PREFIX: &str = "__drop_";
 /// The manifest part number of the dummy part that stops Coffer 0.1.0 from dropping a snapshot; see `protect::guard`.
 pub(crate) const GUARD_PART: u32 = u32::MAX;
-/// The folder of a job's packs of manifest layers. Their mirrors are in the next one.
-const METADATA_LANE: u8 = 0xfe;
 
 /// Maximum repository name length in UTF-8 bytes, so that it fits in a folder name.
 pub const MAX_NAME_BYTES: usize = MAX_SEGMENT_BYTES - ROOT_PREFIX.len();
@@ -167,146 +165,6 @@ impl fmt::Display for SnapshotId {
         write!(f, "'{}' of {}", self.label, self.timestamp)
     }
 }
-
-fn random() -> u64 {
-    // XOR the halves so that the UUID's fixed bits (48..52 and 62..64) line up with random bits of the other half.
-    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
-    high ^ low.rotate_left(32)
-}
-
-/// The id prefix shared by all packs of one backup job: 16 hex digits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct PackPrefix([u8; 8]);
-
-impl PackPrefix {
-    /// A random prefix for a new job.
-    pub fn random() -> PackPrefix {
-        PackPrefix(random().to_be_bytes())
-    }
-
-    /// Every possible id of this job's packs.
-    pub(crate) fn pack_ids(self) -> RangeInclusive<PackId> {
-        let first = u128::from(u64::from_be_bytes(self.0)) << 64;
-        PackId(first.to_be_bytes())..=PackId((first | u128::from(u64::MAX)).to_be_bytes())
-    }
-}
-
-impl fmt::Display for PackPrefix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(f, &self.0)
-    }
-}
-
-impl fmt::Debug for PackPrefix {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(f, &self.0)
-    }
-}
-
-impl FromStr for PackPrefix {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<PackPrefix> {
-        parse_hex(text).map(PackPrefix).ok_or_else(|| {
-            Error::invalid(format!("pack prefix '{}' is not 16 lower-case hex digits", text.escape_debug()))
-        })
-    }
-}
-
-/// The name of a pack: 32 hex digits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct PackId([u8; 16]);
-
-impl PackId {
-    /// A new pack id. `lane` selects one of the job's 256 folders, and the last 56 bits are random.
-    pub fn random(prefix: PackPrefix, lane: u8) -> PackId {
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&prefix.0);
-        id[8..].copy_from_slice(&random().to_be_bytes());
-        id[8] = lane;
-        PackId(id)
-    }
-
-    /// The id of a pack of manifest layers.
-    pub(crate) fn for_metadata(prefix: PackPrefix, content: Checksum) -> PackId {
-        let mut id = [METADATA_LANE; 16];
-        id[..8].copy_from_slice(&prefix.0);
-        id[9..].copy_from_slice(&content.as_bytes()[..7]);
-        PackId(id)
-    }
-
-    /// Whether the pack is in one of the two folders for manifest layers. Large jobs also put data there.
-    pub(crate) fn may_have_mirror(&self) -> bool {
-        self.0[8] >= METADATA_LANE
-    }
-
-    /// The other copy of a pack of manifest layers.
-    pub(crate) fn mirror(mut self) -> PackId {
-        self.0[8] ^= 1;
-        self
-    }
-
-    /// Reads an id from its 16 bytes in a manifest.
-    pub fn from_slice(bytes: &[u8]) -> Result<PackId> {
-        let bytes =
-            bytes.try_into().map_err(|_| Error::corrupt(format!("a pack id has 16 bytes, not {}", bytes.len())))?;
-        Ok(PackId(bytes))
-    }
-
-    /// The 16 bytes, as stored in manifests.
-    pub fn as_bytes(&self) -> &[u8; 16] {
-        &self.0
-    }
-
-    /// The prefix of the job that wrote the pack.
-    pub fn prefix(&self) -> PackPrefix {
-        let mut prefix = [0; 8];
-        prefix.copy_from_slice(&self.0[..8]);
-        PackPrefix(prefix)
-    }
-}
-
-impl FromStr for PackId {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<PackId> {
-        parse_hex(text)
-            .map(PackId)
-            .ok_or_else(|| Error::invalid(format!("pack id '{}' is not 32 lower-case hex digits", text.escape_debug())))
-    }
-}
-
-impl fmt::Display for PackId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(f, &self.0)
-    }
-}
-
-impl fmt::Debug for PackId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(f, &self.0)
-    }
-}
-
-/// Implements `Serialize` and `Deserialize` for an id type, using its hexadecimal text.
-macro_rules! serde_as_text {
-    ($name:ident) => {
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<$name, D::Error> {
-                String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-            }
-        }
-    };
-}
-
-serde_as_text!(PackPrefix);
-serde_as_text!(PackId);
 
 /// An object in the folder of a snapshot label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -444,7 +302,15 @@ impl Layout {
 
     /// Whether `path` is one of the fixed top-level folders, such as `packs` or `leases`.
     pub(crate) fn is_fixed_folder(&self, path: &str) -> bool {
-        let fixed = [self.keys(), self.packs(), self.leases(), self.intents(), self.holds(), self.health_records()];
+        let fixed = [
+            self.keys(),
+            self.packs(),
+            self.leases(),
+            self.intents(),
+            self.holds(),
+            self.health_records(),
+            self.archive(),
+        ];
         fixed.iter().any(|folder| folder == path)
     }
 
@@ -454,8 +320,36 @@ impl Layout {
     }
 
     pub(crate) fn pack_folder(&self, id: &PackId) -> String {
-        let lane = id.0[8];
-        format!("{}/{lane:02x}", self.job_packs(&id.prefix()))
+        let folder = if id.is_archived() { self.segment_packs(id.prefix()) } else { self.job_packs(&id.prefix()) };
+        format!("{folder}/{:02x}", id.as_bytes()[8])
+    }
+
+    pub(crate) fn archive(&self) -> String {
+        format!("{}/archive", self.root)
+    }
+
+    pub(crate) fn segment(&self, segment: PackPrefix) -> String {
+        format!("{}/{segment}", self.archive())
+    }
+
+    pub(crate) fn segment_packs(&self, segment: PackPrefix) -> String {
+        format!("{}/{PACKS}", self.segment(segment))
+    }
+
+    pub(crate) fn records(&self, segment: PackPrefix) -> String {
+        format!("{}/records", self.segment(segment))
+    }
+
+    pub(crate) fn record(&self, segment: PackPrefix, number: u64) -> String {
+        format!("{}/{number:010}", self.records(segment))
+    }
+
+    pub(crate) fn segment_damage(&self, segment: PackPrefix) -> String {
+        format!("{}/damage", self.segment(segment))
+    }
+
+    pub(crate) fn segment_expiry(&self, segment: PackPrefix) -> String {
+        format!("{}/expired", self.segment(segment))
     }
 
     /// The folder with all packs of one job.
@@ -535,7 +429,7 @@ impl Layout {
 
     /// The id of the pack at a path.
     pub fn parse_pack(&self, path: &str) -> Option<PackId> {
-        let id = PackId(parse_hex(path.rsplit_once('/')?.1)?);
+        let id: PackId = path.rsplit_once('/')?.1.parse().ok()?;
         (self.pack(&id) == path).then_some(id)
     }
 }

@@ -10,6 +10,8 @@ pub mod manifest_reader;
 pub mod meta;
 pub(crate) mod outline;
 pub mod pack;
+mod pack_id;
 pub mod plan;
+pub(crate) mod record;
 pub(crate) mod stray;
 pub(crate) mod summary;

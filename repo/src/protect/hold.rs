@@ -76,7 +76,7 @@ impl Repository {
     }
 
     /// Fails with `Conflict` while the snapshot is being dropped, and with `NotFound` afterwards.
-    pub(crate) async fn check_not_dropped(&self, snapshot: &SnapshotId) -> Result<()> {
+    pub async fn check_not_dropped(&self, snapshot: &SnapshotId) -> Result<()> {
         self.check_listed_not_dropped(snapshot, &self.objects_of(snapshot).await?).await
     }
 

@@ -171,20 +171,9 @@ impl Repository {
     /// Locks a committed snapshot and the packs that it uses, if this handle has a retention period. Idempotent.
     pub(crate) async fn lock_snapshot(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<()> {
         let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(()) };
-        let now_ms = self.probe_clock().await?;
-        if now_ms == 0 {
-            return Err(Error::unavailable("a concurrent PRUNE removed the probe that reads the storage's clock"));
-        }
+        let now_ms = self.clock_for_locks().await?;
         let retention = Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) };
-        let lock = |path: String| {
-            async move {
-                match self.lock_object(&path, retention).await? {
-                    None => Ok(()),
-                    Some(_) => Err(weaker_lock_error(&path)),
-                }
-            }
-            .boxed()
-        };
+        let lock = |path: String| self.lock_strictly(path, retention).boxed();
         match self.store_info().await {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             stored => stored?,
@@ -209,6 +198,26 @@ impl Repository {
             }
         }
         Ok(())
+    }
+
+    /// Locks an archive record after its packs, if this handle has a retention period. Idempotent.
+    pub(crate) async fn lock_record(&self, path: &str, packs: Vec<PackId>) -> Result<()> {
+        let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(()) };
+        let now_ms = self.clock_for_locks().await?;
+        let retention = Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) };
+        concurrently(packs, |pack| self.lock_strictly(self.layout.pack(&pack), retention).boxed()).await?;
+        self.lock_strictly(path.to_owned(), retention).await
+    }
+
+    async fn clock_for_locks(&self) -> Result<u64> {
+        match self.probe_clock().await? {
+            0 => Err(Error::unavailable("a concurrent PRUNE removed the probe that reads the storage's clock")),
+            now_ms => Ok(now_ms),
+        }
+    }
+
+    async fn lock_strictly(&self, path: String, wanted: Retention) -> Result<()> {
+        self.lock_object(&path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock_error(&path)))
     }
 
     /// Locks an object. Returns its lock if compliance mode was requested but the service kept governance mode.

@@ -156,7 +156,7 @@ impl Repository {
     pub(crate) async fn health(&self) -> Result<Health> {
         for _ in 0..READ_ATTEMPTS {
             if let Some(mut health) = if_present(self.read_health().await)? {
-                for &pack in self.suspect_packs.iter() {
+                for &pack in self.suspect_packs.iter().filter(|pack| !pack.is_archived()) {
                     let problem = "a restore or verification could not read it".to_owned();
                     health.packs.entry(pack).or_insert(PackDamage { pack, problem, lost: vec![(0, u64::MAX)] });
                 }
@@ -171,7 +171,7 @@ impl Repository {
         for object in self.list_small(&self.layout.health_records()).await? {
             let name = object.path.rsplit('/').next().and_then(|name| name.parse::<Checksum>().ok());
             let Some(name) = name.filter(|_| object.bytes <= MAX_RECORD_BYTES) else { continue };
-            match self.read_record(&object.path, name).await {
+            match self.read_health_record(&object.path, name).await {
                 Ok(record) => drop(records.insert(name, Some(record))),
                 Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => return Err(error),
                 // An unreadable record must not block backups. The next verification reports it.
@@ -184,7 +184,7 @@ impl Repository {
         Ok(Health::of(records))
     }
 
-    async fn read_record(&self, path: &str, name: Checksum) -> Result<Record> {
+    async fn read_health_record(&self, path: &str, name: Checksum) -> Result<Record> {
         let bytes = self.read_small(path, MAX_RECORD_BYTES).await?;
         if Checksum::of(&bytes) != name {
             return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));

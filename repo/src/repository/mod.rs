@@ -20,6 +20,7 @@ use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
 use crate::format::layout::{Layout, ObjectKind, PackId};
 use crate::format::pack::{self, BlobEntry};
+use crate::format::record::{Link, SegmentHead};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::lock::{LockMode, LockSupport};
@@ -70,6 +71,8 @@ pub struct Repository {
     /// See [`Repository::with_unrecorded_damage`].
     pub(crate) suspect_packs: Arc<[PackId]>,
     pub(crate) suspect_labels: Arc<BTreeMap<String, String>>,
+    /// See [`Repository::with_open_segments`].
+    pub(crate) open_segments: Arc<[(SegmentHead, Link)]>,
 }
 
 /// What a folder's objects other than `__repo_info` reveal about its encryption.
@@ -186,6 +189,7 @@ impl Repository {
             lock_support: LockSupport::Absent,
             suspect_packs: Arc::default(),
             suspect_labels: Arc::default(),
+            open_segments: Arc::default(),
         })
     }
 

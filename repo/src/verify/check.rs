@@ -10,6 +10,7 @@ use crate::read::health::PackDamage;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently};
 use coffer_stdx::{Error, Result};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -163,4 +164,23 @@ fn ranges_of(blobs: &[BlobEntry]) -> Vec<(u64, u64)> {
         }
     }
     ranges
+}
+
+/// Runs [`Repository::diagnose`] locally or remotely, and may try to repair the damage that it finds.
+pub trait Examiner: Sync {
+    /// The damage that remains in these packs.
+    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>>;
+}
+
+impl Examiner for Repository {
+    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>> {
+        async move {
+            let mut found = Vec::new();
+            for pack in &packs {
+                found.extend(self.diagnose(pack).await?);
+            }
+            Ok(found)
+        }
+        .boxed()
+    }
 }

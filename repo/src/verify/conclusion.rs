@@ -1,6 +1,6 @@
 //! The last step of a verification: rechecks the packs that failed, describes the damage and records the result.
 
-use super::check::PackContents;
+use super::check::{Examiner, PackContents};
 use super::impact::Impact;
 use super::inventory::{Inventory, Window};
 use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
@@ -10,28 +10,8 @@ use crate::read::health::{Health, PackDamage};
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
 use coffer_stdx::Result;
-use futures::future::BoxFuture;
-use futures::{FutureExt, TryStreamExt};
+use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Runs [`Repository::diagnose`] locally or remotely, and may try to repair the damage that it finds.
-pub trait Examiner: Sync {
-    /// The damage that remains in these packs.
-    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>>;
-}
-
-impl Examiner for Repository {
-    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>> {
-        async move {
-            let mut found = Vec::new();
-            for pack in &packs {
-                found.extend(self.diagnose(pack).await?);
-            }
-            Ok(found)
-        }
-        .boxed()
-    }
-}
 
 /// The times to record for the snapshots in scope, in milliseconds since 1970 UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +43,8 @@ impl Repository {
     ) -> Result<Report> {
         suspects.extend(&inventory.suspects);
         // Unrecorded damage outside the scope is rechecked for the health record, but not reported.
-        let all = suspects.iter().chain(self.suspect_packs.iter().filter(|_| stamp.is_some())).copied().collect();
+        let all = suspects.iter().chain(self.suspect_packs.iter().filter(|_| stamp.is_some())).copied();
+        let (archived, all): (BTreeSet<PackId>, _) = all.partition(PackId::is_archived);
         let examined = self.examine_suspects(&all, examiner).await?;
         let mut health = self.health().await?;
         health.packs.retain(|pack, _| !examined.contains_key(pack));
@@ -118,6 +99,14 @@ impl Repository {
         {
             report.warnings.push(format!("{NOT_STORED}, so other clusters do not know it: {error}"));
         }
+        Box::pin(self.conclude_archive(
+            &inventory.doubtful_segments,
+            &archived,
+            examiner,
+            stamp.is_some(),
+            &mut report,
+        ))
+        .await?;
         Ok(report)
     }
 

@@ -5,10 +5,11 @@ use super::metadata::{FileUse, Part, SnapshotHead};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::format::checksum::Checksum;
-use crate::format::layout::{PackId, SnapshotId};
+use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::pack::{BlobEntry, FOOTER_BYTES};
 use crate::format::stray::Stray;
 use crate::repository::Repository;
+use crate::repository::objects::Packs;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,8 @@ pub struct Inventory {
     pub(super) metadata_damage: BTreeMap<SnapshotId, String>,
     /// Packs to recheck in full: they are missing or too short, or an earlier verification found them damaged.
     pub(super) suspects: BTreeSet<PackId>,
+    /// Segments of the archive to recheck: a record is unreadable, or an earlier verification found damage.
+    pub(super) doubtful_segments: BTreeSet<PackPrefix>,
 }
 
 /// A pack to check.
@@ -99,6 +102,22 @@ struct Referenced {
     end: u64,
 }
 
+/// Collects the referenced packs, and the blobs of those in the window.
+struct References<'a> {
+    selection: Selection,
+    window: &'a mut Window,
+    packs: BTreeMap<PackId, Referenced>,
+}
+
+impl References<'_> {
+    fn add(&mut self, file: &FileUse) {
+        let new = || Referenced { position: self.selection.position(&file.pack), end: 0 };
+        let found = self.packs.entry(file.pack).or_insert_with(new);
+        found.end = found.end.max(file.blob.offset.saturating_add(file.blob.length));
+        self.window.add(found.position, file);
+    }
+}
+
 impl Repository {
     /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
     pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
@@ -106,12 +125,17 @@ impl Repository {
         let (mut heads, strays) = self.heads(&request.scope).await?;
         self.check_metas(&mut heads).await?;
         let mut window = Window::new(first.max(from), last);
-        let referenced = self.references(&mut heads, request.selection, &mut window).await?;
-        let stored = self.packs_of(&referenced.keys().map(PackId::prefix).collect()).await?;
+        let mut references = References { selection: request.selection, window: &mut window, packs: BTreeMap::new() };
+        self.references(&mut heads, &mut references).await?;
+        let mut stored = self.packs_of(&references.packs.keys().map(PackId::prefix).collect()).await?;
+        let doubtful_segments =
+            Box::pin(self.archive_references(&heads, &request.scope, &mut references, &mut stored)).await?;
+        let referenced = references.packs;
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
 
         let mut inventory = self.describe(&heads, strays, &request.scope).await?;
         let known = self.health().await?.packs;
+        inventory.doubtful_segments = doubtful_segments;
         inventory.referenced_packs = referenced.len() as u64;
         let is_short = |pack, found: &Referenced| size(pack) <= found.end.saturating_add(FOOTER_BYTES);
         let suspects = referenced.iter().filter(|(pack, found)| is_short(*pack, found) || known.contains_key(*pack));
@@ -141,25 +165,44 @@ impl Repository {
         Ok(inventory)
     }
 
-    /// Reads the manifests and returns the referenced packs. Records damaged parts in their `SnapshotHead`.
-    async fn references(
-        &self,
-        heads: &mut [SnapshotHead],
-        selection: Selection,
-        window: &mut Window,
-    ) -> Result<BTreeMap<PackId, Referenced>> {
-        let (mut parts, mut referenced) = (self.parts(heads), BTreeMap::new());
+    /// Adds the packs that the manifests reference. Records damaged parts in their `SnapshotHead`.
+    async fn references(&self, heads: &mut [SnapshotHead], references: &mut References<'_>) -> Result<()> {
+        let mut parts = self.parts(heads);
         while let Some((index, path, part)) = parts.try_next().await? {
             let part = part.unwrap_or_else(|problem| Part { lost: Some(problem), ..Part::default() });
             heads[index].damage.extend(part.lost.map(|problem| (path, problem)));
-            for file in &part.files {
-                let new = || Referenced { position: selection.position(&file.pack), end: 0 };
-                let found = referenced.entry(file.pack).or_insert_with(new);
-                found.end = found.end.max(file.blob.offset.saturating_add(file.blob.length));
-                window.add(found.position, file);
-            }
+            part.files.iter().for_each(|file| references.add(file));
         }
-        Ok(referenced)
+        Ok(())
+    }
+
+    /// Adds the packs of the archive after these snapshots, and lists them in `stored`. Returns the segments to recheck.
+    async fn archive_references(
+        &self,
+        heads: &[SnapshotHead],
+        scope: &Scope,
+        references: &mut References<'_>,
+        stored: &mut Packs,
+    ) -> Result<BTreeSet<PackPrefix>> {
+        let (segments, is_single) = (self.segments().await?, matches!(scope, Scope::Label { .. }));
+        let snapshots: BTreeSet<&SnapshotId> = heads.iter().map(|head| &head.id).collect();
+        let reachable = segments.reachable(|segment| snapshots.contains(&segment.head.snapshot));
+        let mut doubtful = if is_single { BTreeSet::new() } else { segments.unreadable.clone() };
+        for segment in &segments.readable {
+            let id = segment.head.id;
+            if !reachable.contains(&id) || is_single && !snapshots.contains(&segment.head.snapshot) {
+                continue;
+            }
+            let contents = self.segment_contents(segment).await?;
+            if contents.unreadable.is_some() || self.segment_damage(id).await?.is_some() {
+                doubtful.insert(id);
+            }
+            for (pack, (_, blobs)) in contents.packs {
+                blobs.into_iter().for_each(|blob| references.add(&FileUse { pack, blob, partition: None }));
+            }
+            stored.extend(self.packs_in(vec![self.layout.segment_packs(id)]).await?);
+        }
+        Ok(doubtful)
     }
 
     /// Builds an inventory that holds the snapshots and the metadata findings, but no packs yet.

@@ -52,7 +52,7 @@ pub(super) struct Part {
 pub(super) struct FileUse {
     pub(super) pack: PackId,
     pub(super) blob: BlobEntry,
-    /// `None` for a manifest layer.
+    /// `None` for a manifest layer or a file of the archive.
     pub(super) partition: Option<u64>,
 }
 

@@ -7,9 +7,10 @@
 //! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent
 //! drop is not mistaken for damage.
 //!
-//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `inventory`, `impact`, `rebuild` |
-//! `conclusion`.
+//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `archive` | `inventory`, `impact`,
+//! `rebuild` | `conclusion`.
 
+mod archive;
 mod check;
 mod conclusion;
 mod hasher;
@@ -21,8 +22,8 @@ mod report;
 mod request;
 
 pub use crate::read::health::PackDamage;
-pub use check::PackContents;
-pub use conclusion::{Examiner, Stamp, Verified};
+pub use check::{Examiner, PackContents};
+pub use conclusion::{Stamp, Verified};
 pub use inventory::{Inventory, SelectedPack};
 pub use report::{Finding, Report};
 pub use request::{Depth, Request, Scope, Selection};

@@ -23,7 +23,7 @@ pub struct Report {
     pub damaged_objects: u64,
     /// Details of the damaged objects, up to a limit.
     pub findings: Vec<Finding>,
-    /// Snapshots in the whole repository with known damage.
+    /// Snapshots and archive segments in the whole repository with known damage.
     pub damaged_snapshots: u64,
     /// Warnings about steps that could not be completed.
     pub warnings: Vec<String>,

@@ -225,6 +225,7 @@ fn rowsets(cluster: &Cluster) -> BTreeSet<PathBuf> {
 async fn a_backup_survives_losing_its_uploader_after_all_replicas_compacted() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).config("be", "replaced_keep_s = 1").start().await?;
     let mut sql = loaded(&cluster, 2).await?;
+    sql.run("ALTER DATABASE d SET PROPERTIES ('history_retention' = '0')").await?;
     let limit =
         |bytes: u64| format!("ALTER REPOSITORY r SET PROPERTIES (\"max_upload_bytes_per_second\" = \"{bytes}\")");
     // At this limit the uploads start but would take hours.

@@ -8,6 +8,8 @@ use coffer_tests::{Cluster, Outcome, eventually};
 use std::collections::BTreeSet;
 use std::path::Path;
 
+const NO_HISTORY: &str = "ALTER DATABASE d SET PROPERTIES ('history_retention' = '0')";
+
 async fn export(site: &Site, file: &str) -> Outcome {
     site.cluster.metadata_tool("export", file).await?;
     site.cluster.until_alive().await
@@ -111,6 +113,7 @@ async fn exports_can_be_imported_in_any_order_and_repeatedly() -> Outcome {
 async fn a_partition_whose_recovered_version_is_merged_away_keeps_its_later_rows_and_columns() -> Outcome {
     let site = Site::start(Cluster::builder().backends(2).brokers(0).config("be", "replaced_keep_s = 0")).await?;
     let mut db = site.database("d").await?;
+    db.run(NO_HISTORY).await?;
     db.load("t", 1).await?;
     export(&site, "old").await?;
     db.run("ALTER TABLE t ADD COLUMN e INT").await?;
@@ -175,6 +178,7 @@ async fn a_partition_waits_for_the_only_replica_of_a_tablet_and_rolls_forward_wi
     let site = Site::start(builder.config("be-2", "replaced_keep_s = 0")).await?;
     let (db, late) = (site.database("d").await?, site.cluster.node("be-2"));
     db.run("DROP TABLE t FORCE").await?;
+    db.run(NO_HISTORY).await?;
     db.run(
         "CREATE TABLE t (k INT) DUPLICATE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 2 PROPERTIES ('replication_num' = '1')",
     )

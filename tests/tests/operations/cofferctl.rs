@@ -273,6 +273,7 @@ async fn the_quickstart_ends_with_all_equal_twice() -> Outcome {
         assert!(output.status.success(), "{said}");
         assert!(said.lines().any(|line| line.starts_with("ALL EQUAL")), "{said}");
         assert!(said.contains("SAVED ") && said.contains("Type: INCREMENTAL"), "{said}");
+        assert!(said.contains("Kind: DELETE") && said.contains("FOR TIME AS OF"), "{said}");
         for part in
             ["SnapshotName: tour_", "State: FINISHED", "Timestamp: ", "mariadb -h 127.0.0.1 -P", "console: http"]
         {

@@ -220,6 +220,7 @@ async fn the_tour_prints_what_it_shows() -> Outcome {
     let text = text.replace("/home/you/.local/share/coffer-quickstart/repos", "/backups");
     let (create, rest) = text.split_once("\n## Back it up\n").context("the section on backups")?;
     let (back_up, restore) = rest.split_once("\n## Drop and restore it\n").context("the section on restores")?;
+    let (restore, undo) = restore.split_once("\n## Undo a wrong DELETE\n").context("the section on undo")?;
 
     run_script(&cluster, &statements(create), TIMESTAMP).await?;
     let (_, load) = fenced(create).into_iter().find(|(fence, _)| fence == "sh").context("the stream load")?;
@@ -233,6 +234,14 @@ async fn the_tour_prints_what_it_shows() -> Outcome {
         run_script(&cluster, &statements(section), TIMESTAMP).await?;
         assert_eq!(cluster.sql().table(query).await?, shown);
     }
+
+    let mut mistake = statements(undo);
+    let (_, insert) = mistake.pop().context("the INSERT")?;
+    run_script(&cluster, &mistake, TIMESTAMP).await?;
+    assert_ne!(cluster.sql().table(query).await?, shown);
+    let history = cluster.sql().query("SHOW HISTORY FROM shop.sales").await?;
+    cluster.sql().run(&insert.replace("2026-11-22 14:07:31.249 UTC", history[0].get("Before"))).await?;
+    assert_eq!(cluster.sql().table(query).await?, shown);
     Ok(())
 }
 

@@ -328,3 +328,26 @@ async fn a_compliance_snapshot_needs_nothing_that_is_locked_in_governance_mode()
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn the_archive_is_locked_and_so_is_its_snapshot() -> Outcome {
+    let Some(bucket) = Bucket::of("the_archive_is_locked_and_so_is_its_snapshot") else { return Ok(()) };
+    let (cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "'object_lock.retention' = '1h',")).await?;
+    sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE d TO r EVERY 1 DAY PROPERTIES ('continuous' = '1 SECOND')").await?;
+    for seed in [2, 3] {
+        StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(seed, 0, 100)).await?;
+        eventually("the load is archived", std::time::Duration::from_secs(60), || async {
+            let rows = cluster.sql().query("SHOW BACKUP SCHEDULES").await?;
+            anyhow::ensure!((rows[0].get("ArchiveLag"), rows[0].get("Activity")) == ("0", "IDLE"), "{rows:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    let locks = bucket.locks().await?;
+    let dates = |part: &str| Vec::from_iter(locks.iter().filter(|(key, _)| key.contains(part)).map(|(_, date)| date));
+    let (archived, records) = (dates("/archive/"), dates("/records/"));
+    assert!(records.len() >= 2 && archived.len() > records.len(), "{locks:?}");
+    assert!(archived.iter().chain(&dates("/__info_")).all(|date| !date.is_empty()), "{locks:?}");
+    Ok(())
+}

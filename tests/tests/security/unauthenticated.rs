@@ -16,11 +16,12 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 13] = [
+const SERVED_BY: [(&str, &[&str]); 15] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
     ("Files", &["be-1"]),
     ("Frontend", &["fe-1"]),
+    ("History", &["fe-1"]),
     ("Leader", &["fe-1"]),
     ("Objects", &["broker-1"]),
     ("OpenLoads", &["fe-1"]),
@@ -30,6 +31,7 @@ const SERVED_BY: [(&str, &[&str]); 13] = [
     ("Replicas", &["be-1"]),
     ("Tablets", &["be-1"]),
     ("Uploads", &["broker-1"]),
+    ("Versions", &["be-1"]),
 ];
 const WRONG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 

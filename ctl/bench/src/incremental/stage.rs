@@ -55,7 +55,7 @@ impl<'a> Stage<'a> {
         let mut session = Session::new(login);
         // Delete compaction's input files after 1 s, because between real backups, hours apart, they are gone too.
         session.query("ADMIN SET BACKEND CONFIG (\"replaced_keep_s\" = \"1\")").await?;
-        session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
+        session.query(&format!("CREATE DATABASE {DATABASE} PROPERTIES ('history_retention' = '0')")).await?;
         for name in [CHAIN, BASELINE] {
             let location = quoted(&format!("{}/{folder}/{name}", args.storage.location.trim_end_matches('/')));
             let (broker, tail) = (&state.broker_name, properties_clause(properties));

@@ -37,7 +37,7 @@ fn version(job: &BackupJob) -> u32 {
     if lists || !job.views.is_empty() { needed.max(SNAPSHOT_VERSION) } else { needed }
 }
 
-fn view_meta(view: &View) -> ViewMeta {
+pub(crate) fn view_meta(view: &View) -> ViewMeta {
     ViewMeta {
         id: view.id.0,
         name: view.name.clone(),
@@ -53,7 +53,7 @@ fn by_name(job: &BackupJob) -> Vec<&Table> {
     tables
 }
 
-fn table_meta(table: &Table) -> TableMeta {
+pub(crate) fn table_meta(table: &Table) -> TableMeta {
     TableMeta {
         id: table.id.0,
         name: table.name.clone(),
@@ -70,7 +70,7 @@ fn table_meta(table: &Table) -> TableMeta {
     }
 }
 
-fn partition_meta(partition: &Partition) -> PartitionMeta {
+pub(crate) fn partition_meta(partition: &Partition) -> PartitionMeta {
     PartitionMeta {
         id: partition.id.0,
         name: partition.name.clone(),

@@ -1,5 +1,6 @@
 //! Operations on repositories and on the snapshots in them that need no job.
 
+pub(crate) mod audit;
 pub mod change;
 pub mod details;
 pub mod directory;

@@ -54,6 +54,9 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
         Error::timeout(format!("snapshot '{label}' is not completely removed after {limit} s; run the statement again"))
     };
     let left = tokio::time::timeout(REMOVE_TIMEOUT, removing).await.map_err(late)??;
+    let unchecked =
+        |error| vec![format!("Cannot check that the archive is still restorable: {error}; run SHOW ARCHIVE")];
+    warnings.extend(Box::pin(super::audit::audit(context, repository.id)).await.unwrap_or_else(unchecked));
     let kept = unexplained.into_iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));
     let warning = |id| {
         format!(
@@ -162,8 +165,22 @@ async fn remove(
     Ok(warnings)
 }
 
-/// Fails if a job uses the snapshot. A cancelled backup counts until it has deleted its files.
+/// The name of a database as which the snapshot is attached.
+pub(crate) fn attached_as<'a>(state: &'a State, repository: &Repository, id: &SnapshotId) -> Option<&'a str> {
+    let mut attached = state.attachments.iter().filter(|(_, one)| {
+        (one.label.as_str(), one.timestamp.as_str()) == (id.label(), id.timestamp())
+            && state.repositories.get(&one.repository).is_some_and(|other| is_same(repository, other))
+    });
+    attached.find_map(|(db, _)| Some(state.databases.get(db)?.name.as_str()))
+}
+
+/// Fails if the snapshot is attached or a job uses it. A cancelled backup counts until it has deleted its files.
 fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
+    if let Some(database) = attached_as(state, repository, id) {
+        return Err(Error::conflict(format!(
+            "Cannot drop snapshot {id}: it is attached as database '{database}'; run DROP DATABASE first"
+        )));
+    }
     let same_place =
         |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));
     let uses = |job: &JobRef<'_>| {

@@ -1,9 +1,9 @@
 //! Validation and meaning of a schedule's PROPERTIES. Each key is valid on its own, so concurrent ALTERs merge safely.
 
 use super::retention::{Period, Policy};
-use super::timing::interval_s;
 use crate::submit::backup::properties::timeout;
-use coffer_fe_meta::catalog::schedule::{TIME_ZONE, Target, VERIFY_EVERY};
+use coffer_fe_meta::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, TIME_ZONE, Target, VERIFY_EVERY};
+use coffer_fe_meta::duration::duration_ms;
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_sql::ast::Properties;
 
@@ -12,7 +12,7 @@ const MAX_COUNT: u64 = 100_000;
 const MAX_VALUE_BYTES: usize = 64;
 /// A full backup is due 1% early, up to this much, so that start-time jitter does not postpone it by a whole run.
 const MAX_FULL_EARLY_MS: u64 = 600_000;
-const KEYS: [&str; 11] = [
+const KEYS: [&str; 13] = [
     TIME_ZONE,
     "type",
     "full_every",
@@ -24,6 +24,8 @@ const KEYS: [&str; 11] = [
     "keep_weekly",
     "keep_monthly",
     "keep_yearly",
+    CONTINUOUS,
+    CONTINUOUS_RETENTION,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +78,7 @@ impl Options {
             "type" => return Err(Error::invalid("use incremental or full")),
             "full_every" => self.full_every = Some(full_every(value)?),
             VERIFY_EVERY => self.verify_every_ms = Some(duration_ms(value)?),
+            CONTINUOUS | CONTINUOUS_RETENTION => _ = duration_ms(value)?,
             "timeout" => self.timeout_s = Some(timeout(Some(value.to_owned()), 0)?),
             "keep_last" => self.policy.push((Period::Run, count(value)?)),
             "keep_hourly" => self.policy.push((Period::Hour, count(value)?)),
@@ -130,14 +133,4 @@ fn full_every(value: &str) -> Result<FullEvery> {
         return count(value).map(FullEvery::Runs);
     }
     duration_ms(value).map(FullEvery::Millis)
-}
-
-fn duration_ms(value: &str) -> Result<u64> {
-    let parts = value.find(|c: char| !c.is_ascii_digit()).map(|at| value.split_at(at));
-    let parts = parts.and_then(|(number, unit)| Some((number.parse::<u64>().ok()?, unit.trim())));
-    let (number, unit) = parts.ok_or_else(|| Error::invalid("use a duration such as 7 DAY"))?;
-    if unit.eq_ignore_ascii_case("m") {
-        return Err(Error::invalid("this unit could mean minutes or months; use MINUTE, or 30 DAY"));
-    }
-    Ok(interval_s(number, unit)? * 1_000)
 }

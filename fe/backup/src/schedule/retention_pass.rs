@@ -86,7 +86,10 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     }
     for id in ids {
         check_unchanged(context, schedule).await?;
-        // An S3 Object Lock can last for months, so leave the snapshot to the next run instead of retrying.
+        // An attachment or an S3 Object Lock can last for days, so leave the snapshot to the next run instead of retrying.
+        if context.meta.view(|state| removal::attached_as(state, record, &id).is_some()) {
+            continue;
+        }
         if let Some(lock) = within(REPOSITORY, open.snapshot_lock(&id)).await? {
             tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
             continue;

@@ -2,6 +2,7 @@
 
 use chrono::DateTime;
 use coffer_fe_meta::catalog::schedule::{Schedule, TIME_ZONE, Timing};
+use coffer_fe_meta::duration::interval_s;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_table::zone;
 use croner::Cron;
@@ -9,8 +10,6 @@ use std::collections::BTreeMap;
 
 const DAY_S: u64 = 86_400;
 const SECOND_US: i64 = 1_000_000;
-/// The longest EVERY or `full_every` interval.
-const MAX_INTERVAL_DAYS: u64 = 3_660;
 const MAX_CRON_BYTES: usize = 512;
 
 pub fn zone_of(schedule: &Schedule) -> &str {
@@ -77,20 +76,6 @@ pub(crate) fn slot_after(schedule: &Schedule, after_ms: u64) -> Option<u64> {
         }
     };
     u64::try_from(next).ok()?.checked_mul(1_000)
-}
-
-pub(super) fn interval_s(count: u64, unit: &str) -> Result<u64> {
-    let unit_s = match unit.to_ascii_lowercase().as_str() {
-        "s" | "second" | "seconds" => 1,
-        "m" | "minute" | "minutes" => 60,
-        "h" | "hour" | "hours" => 3_600,
-        "d" | "day" | "days" => DAY_S,
-        "w" | "week" | "weeks" => 7 * DAY_S,
-        _ => return Err(Error::invalid(format!("unknown unit '{unit}'; use SECOND, MINUTE, HOUR, DAY or WEEK"))),
-    };
-    count.checked_mul(unit_s).filter(|total| (1..=MAX_INTERVAL_DAYS * DAY_S).contains(total)).ok_or_else(|| {
-        Error::invalid(format!("the interval {count} {unit} is out of range; use 1 SECOND to {MAX_INTERVAL_DAYS} DAY"))
-    })
 }
 
 pub(super) fn seconds(ms: u64) -> i64 {

@@ -59,8 +59,7 @@ impl ManifestIndexes {
     ) -> Result<Arc<Index>> {
         let reading = async {
             let wanted = job.targets.iter().flat_map(|target| &target.sources).map(|(_, source)| source.0).collect();
-            let reader = Reader { repository: open.await?, snapshot, wanted, room: KEPT_RECORD_BYTES.into() };
-            reader.read(&job.manifests).await.map(Arc::new)
+            Index::read(open.await?, snapshot, &job.manifests, wanted, KEPT_RECORD_BYTES).await.map(Arc::new)
         };
         self.cell().get_or_try_init(|| reading).await.cloned()
     }
@@ -96,7 +95,7 @@ impl Reader<'_> {
     }
 
     async fn read_part(&self, name: &str, part: usize) -> Result<Vec<(u64, Entry)>> {
-        let mut reader = self.repository.manifest(self.snapshot, name).await?;
+        let mut reader = self.repository.tablets(self.snapshot, name).await?;
         let mut entries = Vec::new();
         while let Some((tablet, record)) = reader.next_encoded().await? {
             if self.wanted.contains(&tablet) {
@@ -110,6 +109,17 @@ impl Reader<'_> {
 }
 
 impl Index {
+    /// Reads the parts with these `names`, and keeps up to `room` bytes of the records of the `wanted` tablets.
+    pub(crate) async fn read(
+        repository: Repository,
+        snapshot: &SnapshotId,
+        names: &[String],
+        wanted: HashSet<u64>,
+        room: usize,
+    ) -> Result<Index> {
+        Reader { repository, snapshot, wanted, room: room.into() }.read(names).await
+    }
+
     /// Adds to `work` the `names` of the parts that list its tablets, and cached records of tablets without a peer.
     pub(crate) fn fill_task(&self, names: &[String], work: &mut v1::DownloadTablets) -> Result<()> {
         let (mut parts, mut room) = (BTreeSet::new(), TASK_RECORD_BYTES);

@@ -3,7 +3,7 @@
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
 use super::cause::Cause;
-use super::runs;
+use super::{archive, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::database::Database;
@@ -170,7 +170,8 @@ pub(super) fn supplements(state: &State, database: &Database, newest: &Newest) -
 
 /// The schedules that cover a database, paused ones included.
 pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = &'a Schedule> {
-    state.schedules.values().filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
+    let all = state.schedules.values().filter(|_| !state.attachments.contains_key(&database.id));
+    all.filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
 }
 
 /// The statuses and texts of a database's findings, without those that come from repository checks.
@@ -187,8 +188,15 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     let Observed { newest, gone, faults, now_ms } = observed;
     let mut findings: Vec<Finding> = halted_job(state, database).into_iter().collect();
     findings.extend(failures(state, database));
+    findings.extend(schedules(state, database).filter_map(|schedule| {
+        let (cause, text) = archive::problem(state, schedule, database.id, now_ms)?;
+        Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
+    }));
     findings.extend(unreachable_repositories(state, database, faults));
     match &newest {
+        None if state.attachments.contains_key(&database.id) => {
+            findings.push(Finding::note(Status::Empty, "It is an attached snapshot"));
+        }
         None if database.tables.is_empty() && database.views.is_empty() => {
             findings.push(Finding::note(Status::Empty, "It has no tables"));
         }

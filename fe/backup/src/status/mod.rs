@@ -1,5 +1,6 @@
 //! What SHOW statements and metrics report about running jobs and finished backups.
 
+pub mod archive;
 pub mod cause;
 pub mod coverage;
 pub mod health;

@@ -7,6 +7,7 @@ use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
+use coffer_repo::archive::Point;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{PackId, SnapshotId};
 
@@ -26,7 +27,10 @@ fn change(state: &State, job: JobId, found: Vec<UnrecordedDamage>, recorded: Vec
 /// What to record before a job fails with `error`.
 pub(crate) fn of_failure(state: &State, id: JobId, error: &JobError) -> Option<Command> {
     let job = state.restores.get(&id).filter(|_| error.message.starts_with(crate::job::runtime_state::BAD_SNAPSHOT))?;
-    let (labels, timestamp) = (vec![job.label.clone()], job.timestamp.clone());
+    // Damage in the archive says nothing against the snapshot.
+    let is_in_archive =
+        job.manifests.iter().any(|name| Point::parse(name).is_some()) && error.message.contains("/archive/");
+    let (labels, timestamp) = (Vec::from_iter((!is_in_archive).then(|| job.label.clone())), job.timestamp.clone());
     change(state, id, vec![UnrecordedDamage { pack: pack_in(&error.message), labels, timestamp }], Vec::new())
 }
 

@@ -40,6 +40,7 @@ pub fn fingerprint(state: &State) -> u64 {
         add(partition.tablets.first().map_or(partition.id.0, |tablet| tablet.id.0));
     }
     state.bin.keys().for_each(|dropped| add(*dropped));
+    state.unarchived_partitions().into_iter().for_each(|partition| add(partition.id.0));
     state.jobs().filter(|job| job.claims_tablets()).for_each(|job| add(job.id().0));
     sum
 }

@@ -1,5 +1,6 @@
 //! One module per page.
 
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod job;
 pub(crate) mod jobs;

@@ -95,6 +95,7 @@ fn contents(visit: &Visit, name: &str, listing: &Listing) -> Markup {
             (layout::button(visit, "/verify", &[("repository", name), ("mode", "quick")], "Quick check", name))
             (layout::button(visit, "/verify", &[("repository", name), ("mode", "full")], "Verify every byte", name))
             (rate_link(name))
+            a.button href=(url("/archive", &[("repository", name)])) { "Restorable times" }
         }
         dl.tiles {
             div { dt { "Snapshots" } dd { (complete.len()) } }

@@ -4,7 +4,7 @@ use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
-use crate::text;
+use crate::{format, text};
 use axum::response::Response;
 use maud::{Markup, html};
 
@@ -48,7 +48,12 @@ fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 6] {
         html! { (row.get("Schedule")) " (" (row.get("TimeZone")) ")" small { (text::wrap(row.get("Properties"))) } },
         html! { (state) (text::notes(error.unwrap_or_default())) },
         layout::time(row.optional("NextRun"), "none"),
-        layout::time(row.optional("LastSuccess"), "never"),
+        html! {
+            (layout::time(row.optional("LastSuccess"), "never"))
+            @if let Ok(lag) = row.get("ArchiveLag").parse() {
+                small { a href=(url("/archive", &[("repository", repository)])) { "archive lag " (format::duration(lag)) } }
+            }
+        },
         html! {
             div.buttons { (action("RUN", "Run now")) @if paused { (action("RESUME", "Resume")) } @else { (action("PAUSE", "Pause")) } }
         },

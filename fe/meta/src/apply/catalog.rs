@@ -102,7 +102,6 @@ pub(super) fn drop_table(state: &mut State, db: DbId, table: TableId) -> Result<
     Ok(Outcome::Done)
 }
 
-/// Replace partitions with empty ones that have new ids, so a load that is still open fails at commit.
 pub(super) fn truncate(
     state: &mut State,
     db: DbId,
@@ -110,6 +109,18 @@ pub(super) fn truncate(
     partitions: &[(PartitionId, Placement)],
     now_ms: u64,
 ) -> Result<Outcome> {
+    replace_with_empty(state, db, table, partitions, now_ms)?;
+    forget_deletes(state, db, table).map(|()| Outcome::Done)
+}
+
+/// Replace partitions with empty ones that have new ids, so a load that is still open fails at commit.
+pub(super) fn replace_with_empty(
+    state: &mut State,
+    db: DbId,
+    table: TableId,
+    partitions: &[(PartitionId, Placement)],
+    now_ms: u64,
+) -> Result<()> {
     let known = known_table(state, db, table)?;
     check_not_restoring(state, known)?;
     for (partition, placement) in partitions {
@@ -137,8 +148,7 @@ pub(super) fn truncate(
             known.partitions.insert(id, made);
         }
     }
-    forget_deletes(state, db, table)?;
-    Ok(Outcome::Done)
+    Ok(())
 }
 
 pub(super) fn set_properties(
@@ -269,7 +279,7 @@ pub(super) fn known_table_mut(state: &mut State, db: DbId, table: TableId) -> Re
 
 /// After TRUNCATE, clear `had_deletes` if the table is empty and has no partitions in the recycle bin. No stored DELETE
 /// then names a key column, so key columns may be renamed again.
-fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
+pub(super) fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
     let is_empty = known_table(state, db, table)?.partitions.values().all(|one| one.committed_version == FIRST_VERSION);
     let in_bin = state.bin.values().any(|entry| entry.what.place().1 == Some(table));
     if state.rules >= feature_version::RECOVERY && is_empty && !in_bin {

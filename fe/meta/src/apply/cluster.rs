@@ -122,6 +122,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
         return Err(Error::not_found("Repository does not exist"));
     }
     super::schedule::check_repository_unused(state, repository)?;
+    super::attachment::check_repository_unused(state, repository)?;
     if let Some(job) = state.verifications.values().find(|job| !job.is_over() && job.spec.repository == repository) {
         return Err(Error::conflict(format!(
             "Cannot drop the repository: job {} is verifying it; wait for the job or use CANCEL VERIFY",

@@ -38,6 +38,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
     }
     if past.retired.len() > before.past.retired.len() {
         check_not_backing_up(state, known)?;
+        super::archive::check_may_drop_columns(state, change.db, known)?;
     }
     schema.past = past;
     set_properties(state, change.db, change.table, &change.properties)?;

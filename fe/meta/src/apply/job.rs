@@ -19,6 +19,7 @@ const MAX_JOB_WARNINGS: usize = 1_000;
 
 pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcome> {
     let database = state.databases.get(&new.db).ok_or_else(|| error::unknown_database(&new.db.to_string()))?;
+    state.check_not_attached(new.db)?;
     let database = &state.finished_part(database);
     let repository = state
         .repositories

@@ -4,6 +4,8 @@
 //! Each command is fully validated before any change, so a rejected command leaves the state untouched.
 
 mod account;
+mod archive;
+mod attachment;
 mod backup_history;
 mod catalog;
 mod cluster;
@@ -15,6 +17,7 @@ mod frontends;
 mod global;
 mod job;
 mod job_condition;
+mod journal;
 mod legacy;
 mod notification;
 mod partition;
@@ -26,6 +29,7 @@ mod restore;
 mod schedule;
 mod standby;
 mod transaction;
+mod undo;
 mod verify;
 mod view;
 mod write;
@@ -40,10 +44,11 @@ use crate::state::State;
 use coffer_proto::ids::JobId;
 use transaction::LoadTargets;
 
+pub use journal::needs_stamp;
 pub use recovery::begin_epoch;
 
 pub fn apply(state: &mut State, command: &Command) -> Outcome {
-    change(state, command).unwrap_or_else(Outcome::from)
+    journal::observe(state, command, None, change).unwrap_or_else(Outcome::from)
 }
 
 /// Apply a command at most once per request id; a duplicate gets the recorded outcome.
@@ -63,10 +68,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
     write_guard::check(state, command)?;
     match command {
         Command::Bootstrap { cluster_id } => cluster::bootstrap(state, cluster_id),
-        Command::UseRules { rules } => {
-            use_rules(state, *rules);
-            Ok(Outcome::Done)
-        }
+        Command::UseRules { rules } => Ok(use_rules(state, *rules)),
         Command::Settle(settlement) => recovery::settle(state, settlement),
         Command::CreateDatabase { name } => catalog::create_database(state, name),
         Command::DropDatabase { db } => catalog::drop_database(state, *db),
@@ -136,15 +138,20 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::RestoreGlobal { restore, now_ms } => global::restore(state, restore, *now_ms),
         Command::Notification(change) => notification::change(state, change),
         Command::Define(definition) => define(state, definition),
+        Command::Undo(change) => undo::change(state, change),
+        Command::Stamped { now_ms, author, command } => {
+            journal::observe(state, command, Some((*now_ms, author)), change)
+        }
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }
 }
 
-fn use_rules(state: &mut State, rules: u32) {
+fn use_rules(state: &mut State, rules: u32) -> Outcome {
     if (state.rules + 1..=rules).contains(&feature_version::RECOVERY) {
         schedule::open_ledgers(state);
     }
     state.rules = state.rules.max(rules);
+    Outcome::Done
 }
 
 fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobError, now_ms: u64) -> Result<Outcome> {
@@ -171,6 +178,7 @@ fn advance_backup(state: &mut State, job: JobId, step: &BackupStep<'_>, now_ms: 
         job_condition::after_step(state, job);
     }
     backup_history::after_step(state, job);
+    archive::after_backup_step(state, job);
     job::warn_backup(state, job, step.passed_over);
     step.counts.iter().for_each(|counts| schedule::record_rows(state, job, counts));
     schedule::record_outcome(state, job);

@@ -27,6 +27,7 @@ pub(super) fn recover(
     views.map_or(Ok(()), |views| view::check_texts(state, views))?;
     let entry = state.bin.get(&id).cloned();
     let entry = entry.ok_or_else(|| Error::not_found(format!("nothing in the recycle bin has the id {id}")))?;
+    check_copied(state, id)?;
     let behind = unpublished_partitions(&entry.what);
     match entry.what {
         Dropped::Database(database) => recover_database(state, database, name)?,
@@ -45,6 +46,17 @@ pub(super) fn recover(
     transaction::reopen_for_recovered(state, &behind);
     views.into_iter().for_each(|views| view::write_texts(state, views));
     Ok(Outcome::Done)
+}
+
+/// Refuses to recover what an INSERT OVERWRITE replaced before the backends have made that copy.
+fn check_copied(state: &State, entry: u64) -> Result<()> {
+    let mut overwrites =
+        state.history.recycled.iter().filter(|(_, copies)| copies.values().any(|copy| copy.0 == entry));
+    let pending = overwrites.find_map(|(id, _)| state.transactions.get(id).filter(|load| !load.state.is_over()));
+    pending.map_or(Ok(()), |load| Err(Error::conflict(format!(
+        "Cannot recover the partition: the INSERT OVERWRITE with label {} is not visible yet; see SHOW BACKENDS, and retry",
+        load.label
+    ))))
 }
 
 fn recover_database(state: &mut State, mut database: Database, name: Option<&str>) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Changes to backup schedules, and how jobs, renames and repositories affect them.
 
 use super::job::create_backup;
-use super::notification;
+use super::{archive, notification};
 use crate::catalog::job::{BackupState, ScheduledRun};
 use crate::catalog::ledger::Ledger;
 use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
@@ -16,10 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_ms: u64) -> Result<Outcome> {
     match change {
         ScheduleChange::Create(spec) => {
-            spec.database.iter().try_for_each(|database| state.database(database).map(drop))?;
+            spec.database.iter().try_for_each(|name| state.check_not_attached(state.database(name)?.id))?;
+            archive::check_selection(&spec.selection, &spec.properties)?;
             insert(state, id, spec, now_ms)?;
         }
         ScheduleChange::Alter { timing, properties } => {
+            archive::check_selection(&known(state, id)?.spec.selection, properties)?;
             let schedule = revise(state, id)?;
             let old = &schedule.spec.properties;
             let changes_policy = properties
@@ -244,7 +246,7 @@ fn queue(state: &mut State, id: &str) -> Result<()> {
     let names: BTreeSet<String> = match only {
         Some(name) => BTreeSet::from([name]),
         None => {
-            let used = state.databases.values().filter(|db| !db.tables.is_empty() || !db.views.is_empty());
+            let used = state.databases.values().filter(|db| state.has_own_objects(db));
             let global = (state.rules >= feature_version::PROTECTION).then(|| GLOBAL.to_owned());
             used.map(|db| db.name.clone()).chain(global).collect()
         }

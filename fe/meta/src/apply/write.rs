@@ -36,7 +36,7 @@ fn created(outcome: Outcome) -> Result<u64> {
     }
 }
 
-fn commit_rewrite(state: &mut State, rewrite: &Rewrite) -> Result<Outcome> {
+pub(super) fn commit_rewrite(state: &mut State, rewrite: &Rewrite) -> Result<Outcome> {
     let id = rewrite.transaction;
     let load = known(state, id)?;
     let (db, table, first) = (load.db, load.table, load.state == TransactionState::Prepared);

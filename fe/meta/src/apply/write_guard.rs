@@ -5,7 +5,7 @@
 use crate::catalog::database::{Database, STANDBY_OWNER};
 use crate::catalog::recycle_bin::Dropped;
 use crate::command::write::Write;
-use crate::command::{Command, NewRestore};
+use crate::command::{Command, NewRestore, UndoChange};
 use crate::definition::Definition;
 use crate::error::{self, Error, Result};
 use crate::state::State;
@@ -14,6 +14,10 @@ use coffer_proto::ids::DbId;
 pub(super) fn check(state: &State, command: &Command) -> Result<()> {
     match command {
         Command::CreateRestore(new) => check_restore(state, new),
+        Command::DropDatabase { db } if state.attachments.contains_key(db) => Ok(()),
+        Command::Define(Definition::SetDatabase { db, .. } | Definition::AlterDatabaseIf { db, .. }) => {
+            state.check_not_attached(*db)
+        }
         // If the label exists, let `begin` report that instead, so that a retrying client learns that its load exists.
         Command::BeginTransaction { db, label, .. } => {
             state.check_writable(*db).or_else(|refusal| state.transaction_by_label(*db, label).map(drop).ok_or(refusal))
@@ -51,6 +55,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         Command::DropDatabase { db }
         | Command::DropTable { db, .. }
         | Command::Truncate { db, .. }
+        | Command::Undo(UndoChange::Truncate { db, .. })
         | Command::SetProperties { db, .. }
         | Command::BeginTransaction { db, .. } => Some(*db),
         Command::Write(Write::CreateTableAs { table, .. }) => Some(table.db),
@@ -58,7 +63,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         Command::CreateRestore(new) => Some(new.db),
         Command::Define(definition) => defined_database(state, definition),
         // The nested commands are checked when they are applied.
-        Command::Once { .. } | Command::Group(_) => None,
+        Command::Once { .. } | Command::Group(_) | Command::Stamped { .. } => None,
         Command::Bootstrap { .. }
         | Command::UseRules { .. }
         | Command::Settle(_)
@@ -101,6 +106,14 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         | Command::Sweep { .. }
         | Command::Schedule { .. }
         | Command::Notification(_)
+        | Command::Undo(
+            UndoChange::CommitOverwrite(_)
+            | UndoChange::Expire
+            | UndoChange::GiveWay { .. }
+            | UndoChange::Archive { .. }
+            | UndoChange::Attach { .. }
+            | UndoChange::Detached { .. },
+        )
         | Command::Verify { .. }
         | Command::RestoreGlobal { .. } => None,
     }

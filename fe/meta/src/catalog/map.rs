@@ -37,6 +37,21 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::make_mut(&mut self.0).remove(key).map(Arc::unwrap_or_clone)
     }
 
+    /// Inserts a value, or removes the key for `None`.
+    pub(crate) fn set(&mut self, key: K, value: Option<V>) {
+        match value {
+            Some(value) => self.insert(key, value),
+            None => self.remove(&key),
+        };
+    }
+
+    pub(crate) fn get_or_default(&mut self, key: K) -> &mut V
+    where
+        V: Default,
+    {
+        Arc::make_mut(Arc::make_mut(&mut self.0).entry(key).or_default())
+    }
+
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
         if self.0.iter().all(|(key, value)| keep(key, value)) {
             return;
@@ -84,6 +99,25 @@ impl<K: Ord, V> Map<K, V> {
 
     pub fn iter(&self) -> Iter<'_, K, V> {
         self.0.iter().map(pair)
+    }
+
+    /// The keys whose values differ in `other`, with both values. Shared values are not compared.
+    pub(crate) fn differences<'a>(&'a self, other: &'a Map<K, V>) -> Vec<(&'a K, Option<&'a V>, Option<&'a V>)>
+    where
+        V: PartialEq,
+    {
+        let (mut found, mut theirs) = (Vec::new(), other.iter().peekable());
+        for (key, value) in self {
+            while let Some((added, value)) = theirs.next_if(|(next, _)| *next < key) {
+                found.push((added, None, Some(value)));
+            }
+            let their = theirs.next_if(|(next, _)| *next == key).map(|(_, value)| value);
+            if !their.is_some_and(|their| std::ptr::eq(their, value) || their == value) {
+                found.push((key, Some(value), their));
+            }
+        }
+        found.extend(theirs.map(|(added, value)| (added, None, Some(value))));
+        found
     }
 
     pub fn range(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {

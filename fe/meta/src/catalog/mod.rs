@@ -1,9 +1,12 @@
 //! Catalog objects as plain values, without locks, id allocation or I/O.
 
+pub mod archive;
+pub mod attachment;
 pub mod backup_history;
 pub mod broker_load;
 pub mod cluster;
 pub mod database;
+pub mod history;
 pub mod job;
 pub mod job_condition;
 pub mod ledger;

@@ -11,6 +11,10 @@ use std::collections::BTreeMap;
 pub const TIME_ZONE: &str = "time_zone";
 /// The property that turns on continuous verification.
 pub const VERIFY_EVERY: &str = "verify_every";
+/// The property that turns on continuous backup.
+pub const CONTINUOUS: &str = "continuous";
+/// The property that limits the age of the archive.
+pub const CONTINUOUS_RETENTION: &str = "continuous_retention";
 /// The key of the global snapshot among the [`Schedule::targets`] of a schedule for all databases. No database has this name.
 pub const GLOBAL: &str = "";
 
@@ -79,6 +83,15 @@ pub struct ScheduleSpec {
 impl ScheduleSpec {
     pub fn verifies(&self) -> bool {
         self.properties.contains_key(VERIFY_EVERY)
+    }
+
+    pub fn is_continuous(&self) -> bool {
+        self.properties.contains_key(CONTINUOUS)
+    }
+
+    /// The interval of a continuous schedule.
+    pub fn continuous_ms(&self) -> Option<u64> {
+        crate::duration::duration_ms(self.properties.get(CONTINUOUS)?).ok()
     }
 
     pub fn has_retention(&self) -> bool {

@@ -8,6 +8,7 @@ use super::{aggregates, groups};
 use crate::convert::written_fraction;
 use crate::functions::casts::Target;
 use coffer_fe_meta::error::syntax;
+use coffer_fe_sql::time_travel;
 use coffer_stdx::Error;
 use datafusion::sql::sqlparser::ast::{
     CastKind, CharacterLength, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectNamePart,
@@ -96,24 +97,35 @@ impl VisitorMut for Dual {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
     pub(crate) table: String,
-    /// The partition names, as written.
+    /// The partition names, as written; empty for all.
     pub(crate) partitions: Vec<String>,
     pub(crate) versions: Versions,
+    /// The time of FOR TIME AS OF, as written.
+    pub(crate) as_of: Option<String>,
 }
 
 /// Replaces `FROM t PARTITION (p)` with a synthetic table name, because DataFusion would silently read the whole table.
-/// Rejects malformed clauses that would parse as an alias.
+/// Likewise for FOR TIME AS OF. Rejects malformed clauses that would parse as an alias.
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {
     /// The table and partitions behind each synthetic name.
     pub(crate) parts: BTreeMap<String, Part>,
+    /// The names that WITH clauses define.
+    subqueries: Vec<String>,
 }
 
 impl VisitorMut for Partitions {
     type Break = Error;
 
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        self.subqueries
+            .extend(query.with.iter().flat_map(|with| &with.cte_tables).map(|one| one.alias.name.value.clone()));
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Error> {
-        let TableFactor::Table { name, partitions, alias, with_hints, .. } = factor else {
+        time_travel::check_place(factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+        let TableFactor::Table { name, partitions, alias, with_hints, args, .. } = factor else {
             return ControlFlow::Continue(());
         };
         // Reject `t PARTITIONS (p)` and `t PARTITION p`, in which the parser takes the keyword for an alias.
@@ -132,9 +144,19 @@ impl VisitorMut for Partitions {
                 "versions belong to one partition: write FROM t PARTITION (p) WITH (...)",
             ));
         }
+        let as_of = time_travel::take_time(args).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+        if let (Some(_), [ObjectNamePart::Identifier(table)]) = (&as_of, &name.0[..])
+            && self.subqueries.iter().any(|known| known.eq_ignore_ascii_case(&table.value))
+        {
+            return ControlFlow::Break(syntax(
+                "FOR TIME AS OF cannot read a WITH query; name a table with its database",
+            ));
+        }
         let partitions: Vec<String> = std::mem::take(partitions).into_iter().map(|name| name.value).collect();
-        if let Some(ObjectNamePart::Identifier(table)) = name.0.last_mut().filter(|_| !partitions.is_empty()) {
-            let part = Part { table: table.value.clone(), partitions, versions };
+        if let Some(ObjectNamePart::Identifier(table)) =
+            name.0.last_mut().filter(|_| !partitions.is_empty() || as_of.is_some())
+        {
+            let part = Part { table: table.value.clone(), partitions, versions, as_of };
             // Alias the synthetic table, so that references to the original name still resolve.
             alias.get_or_insert_with(|| TableAlias {
                 explicit: true,
@@ -143,7 +165,7 @@ impl VisitorMut for Partitions {
                 at: None,
             });
             let mut unlike_any_table = format!("{} PARTITION ({})", part.table, part.partitions.join(", "));
-            if versions != Versions::default() {
+            if versions != Versions::default() || part.as_of.is_some() {
                 unlike_any_table = format!("{unlike_any_table} WITH ({})", self.parts.len());
             }
             *table = Ident::with_quote('`', &unlike_any_table);

@@ -34,6 +34,8 @@ pub(crate) struct ScanSpec {
     pub(crate) altered_schema: String,
     /// Only the rows loaded after this version; 0 for all.
     pub(crate) after_version: u64,
+    /// The database id of an attached snapshot, or 0.
+    pub(crate) attached_database: u64,
     pub(crate) limit: Option<usize>,
     pub(crate) condition: Option<ScanCondition>,
     /// Dynamic filters from parent operators, such as joins, which narrow `condition` during execution.
@@ -191,6 +193,7 @@ impl Reader {
             condition: self.condition.clone(),
             narrow: self.spec.altered_schema.is_empty(),
             after_version: self.spec.after_version,
+            attached_database: self.spec.attached_database,
         }
     }
 
@@ -289,6 +292,7 @@ mod tests {
     fn spec(limit: Option<usize>) -> Arc<ScanSpec> {
         let addresses = (1..4).map(|id| (BackendId(id), format!("b{id}"))).collect();
         Arc::new(ScanSpec {
+            attached_database: 0,
             after_version: 0,
             table: TableId(1),
             table_name: "t".to_owned(),

@@ -7,12 +7,13 @@ use crate::rewrite::dialect::Part;
 use crate::rewrite::versions::Versions;
 use coffer_fe_meta::account::{Privilege, Rights, Who};
 use coffer_fe_meta::catalog::database::Database;
-use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use coffer_fe_meta::catalog::view::View;
 use coffer_fe_meta::error::{table_denied, unknown_partition, unknown_table};
 use coffer_fe_meta::state::State;
+use coffer_fe_sql::as_of;
 use coffer_fe_sql::ast::ObjectName;
-use coffer_proto::ids::{BackendId, PartitionId, TabletId};
+use coffer_proto::ids::{BackendId, DbId, PartitionId, TabletId};
 use coffer_stdx::Result;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,8 @@ use std::sync::Arc;
 
 /// Databases of every MySQL server. Clients probe their tables and tolerate "unknown table", so Coffer reports that.
 const MYSQL_DATABASES: [&str; 3] = ["mysql", "performance_schema", "sys"];
+/// The backends that a scan tries for a tablet of an attached snapshot.
+const ATTACHED_READERS: usize = 3;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PinnedTable {
@@ -33,6 +36,15 @@ pub(crate) struct PinnedTable {
     only: Option<BTreeSet<PartitionId>>,
     /// Only the rows loaded after this version are read; 0 for all.
     pub(crate) after_version: u64,
+    /// The database, if it is an attached snapshot.
+    pub(crate) attached: Option<DbId>,
+}
+
+/// What is needed to resolve FOR TIME AS OF.
+pub(crate) struct Clock {
+    pub(crate) now_ms: u64,
+    /// The session's time zone.
+    pub(crate) zone: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,12 +92,13 @@ impl Pinned {
         parts: &BTreeMap<String, Part>,
         current: Option<&str>,
         who: &Who,
+        clock: &Clock,
     ) -> Result<Pinned> {
         let rights = state.rights(who)?;
         let mut pinned = Pinned::default();
         names.iter().try_for_each(|name| reject_mysql_system_table(state, name))?;
         names.iter().try_for_each(|name| may_read(&rights, &real_name(name, parts), current, who))?;
-        pinned.add(state, names, parts, current)?;
+        pinned.add(state, names, parts, current, clock)?;
         if let Some(current) = current.and_then(|name| state.find_database(name)) {
             pinned.databases.entry(current.name.clone()).or_default();
         }
@@ -99,14 +112,17 @@ impl Pinned {
         names: &[ObjectName],
         parts: &BTreeMap<String, Part>,
         current: Option<&str>,
+        clock: &Clock,
     ) -> Result<()> {
         for name in names {
             let part = parts.get(&name.name);
             let real = real_name(name, parts);
             let database = state.database_or_current(real.database.as_deref(), current)?;
             if let Some(view) = database.view(&real.name) {
-                if part.is_some() {
-                    let text = format!("'{}.{}' is a view: it has no partitions", database.name, view.name);
+                if let Some(part) = part {
+                    let lacks =
+                        if part.as_of.is_some() { "history; use FOR TIME AS OF on its tables" } else { "partitions" };
+                    let text = format!("'{}.{}' is a view: it has no {lacks}", database.name, view.name);
                     return Err(coffer_stdx::Error::invalid(text));
                 }
                 self.databases.entry(database.name.clone()).or_default();
@@ -115,12 +131,15 @@ impl Pinned {
             }
             let (database, table) = state.table(&real, current)?;
             let tables = self.databases.entry(database.name.clone()).or_default();
-            let mut found = PinnedTable::new(state, table, true);
+            let at = |time: &String| state.table_at(database, table, as_of::parse(time, &clock.zone)?, clock.now_ms);
+            let past = part.and_then(|part| part.as_of.as_ref()).map(at).transpose()?;
+            let table = past.as_ref().unwrap_or(table);
+            let mut found = PinnedTable::new(state, database.id, table, true);
             let mut known_as = table.name.clone();
             if let Some(part) = part {
                 let find = |name: &String| table.partition(name).ok_or_else(|| unknown_partition(name, &table.name));
                 let chosen = part.partitions.iter().map(|name| find(name).map(|partition| partition.id));
-                found.only = Some(chosen.collect::<Result<_>>()?);
+                found.only = Some(chosen.collect::<Result<_>>()?).filter(|_| !part.partitions.is_empty());
                 found.limit_versions(part.versions)?;
                 known_as.clone_from(&name.name);
             }
@@ -143,7 +162,8 @@ impl Pinned {
             let readable = |table: &Table| {
                 named.contains(&table.name) && rights.holds_on_table(Privilege::Select, &database.name, &table.name)
             };
-            seen.map(|table| (table.name.clone(), PinnedTable::new(state, table, readable(table)))).collect()
+            seen.map(|table| (table.name.clone(), PinnedTable::new(state, database.id, table, readable(table))))
+                .collect()
         };
         let seen = state.databases.values().filter(|database| rights.sees_database(&database.name));
         let views = seen.clone().flat_map(|database| {
@@ -182,8 +202,21 @@ fn may_read(rights: &Rights<'_>, name: &ObjectName, current: Option<&str>, who: 
 }
 
 impl PinnedTable {
-    fn new(state: &State, table: &Table, readable: bool) -> PinnedTable {
+    fn new(state: &State, db: DbId, table: &Table, readable: bool) -> PinnedTable {
         let mut table = table.clone();
+        let attachment = state.attachments.get(&db);
+        if let Some(attachment) = attachment.filter(|_| readable) {
+            // Any backend can read these tablets. A fixed choice lets later queries find the files in its cache.
+            let backends: Vec<BackendId> = state.backends.keys().copied().collect();
+            let tablet = |id: &TabletId| {
+                let readers = (0..ATTACHED_READERS.min(backends.len()))
+                    .map(|turn| backends[(id.0 as usize + turn) % backends.len()]);
+                Tablet { id: *id, replicas: readers.collect() }
+            };
+            for partition in table.partitions.values_mut() {
+                partition.tablets = attachment.tablets[&partition.id].iter().map(tablet).collect();
+            }
+        }
         if !readable {
             // Omit the tablets: they make up most of the catalog's size, and listing a table does not need them.
             let listed = |partition: &Partition| (partition.id, Partition { tablets: Vec::new(), ..partition.clone() });
@@ -192,11 +225,21 @@ impl PinnedTable {
         let holders: BTreeSet<BackendId> = table.tablets().flat_map(|(_, tablet)| tablet.replicas.clone()).collect();
         let reconciled = holders.into_iter().filter(|id| !state.recovery.awaits(*id));
         let addresses = reconciled.filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect();
-        PinnedTable { table: Arc::new(table), addresses: Arc::new(addresses), readable, only: None, after_version: 0 }
+        PinnedTable {
+            table: Arc::new(table),
+            addresses: Arc::new(addresses),
+            readable,
+            only: None,
+            after_version: 0,
+            attached: attachment.map(|_| db),
+        }
     }
 
     /// Limits the partitions of the PARTITION clause to a range of versions.
     fn limit_versions(&mut self, versions: Versions) -> Result<()> {
+        if self.attached.is_some() && versions != Versions::default() {
+            return Err(coffer_stdx::Error::invalid("an attached snapshot has only one version; leave out WITH (...)"));
+        }
         self.after_version = versions.after;
         let Some(version) = versions.upto else { return Ok(()) };
         let table = Arc::make_mut(&mut self.table);

@@ -43,8 +43,8 @@ impl StatisticsCache {
         table: &PinnedTable,
         tablets: &[&TabletRead],
     ) -> Option<Vec<Arc<TabletFacts>>> {
-        // Statistics cover all versions of a tablet, so they do not apply to a version range.
-        if tablets.len() > MAX_TABLETS || table.after_version > 0 {
+        // Statistics cover all versions of a local tablet, so they do not apply to a version range or a snapshot.
+        if tablets.len() > MAX_TABLETS || table.after_version > 0 || table.attached.is_some() {
             return None;
         }
         let changes = table.table.schema.past.changes;

@@ -95,6 +95,7 @@ impl CofferTable {
                 false => String::new(),
             },
             after_version: self.pinned.after_version,
+            attached_database: self.pinned.attached.map_or(0, |db| db.0),
             limit: None,
             condition: None,
             hints: Vec::new(),

@@ -455,6 +455,65 @@ fn images_of_rules_11_are_read() {
     assert_eq!(state, sample_of_rules_11());
 }
 
+/// The sample plus the additions of feature version 12: a journal, an archive with a stored record, and an attachment.
+fn sample_of_rules_12() -> State {
+    use coffer_fe_meta::catalog::attachment::Attachment;
+    use coffer_fe_meta::catalog::history::Author;
+    use coffer_fe_meta::command::{ArchiveStep, UndoChange};
+    let (mut state, text, now_ms) = (State { rules: feature_version::UNDO, ..sample() }, str::to_owned, 300);
+    let run = |state: &mut State, command| {
+        let (author, command) = (Author { user: text("u"), kind: text("INSERT") }, Box::new(command));
+        apply(state, &Command::Stamped { now_ms, author, command }).into_result().unwrap();
+    };
+    let repository = std::mem::take(&mut state.backups).values().next().unwrap().repository;
+    let load = state.transactions.values().next().unwrap().clone();
+    let (db, table, transaction) = (load.db, load.table, load.id);
+    let mut database = Box::new(state.databases[&db].clone());
+    let partitions: Vec<_> = database.tables[&table].partitions.keys().copied().collect();
+    let spec = ScheduleSpec {
+        name: text("s"),
+        database: Some(text("d")),
+        repository,
+        selection: Selection::default(),
+        timing: Timing::Cron(text("0 * * * *")),
+        properties: BTreeMap::from([(text("continuous"), text("10 SECOND"))]),
+    };
+    let start = ScheduleChange::Start { ticket: 1, backup: Box::new(backup(db, repository)) };
+    for change in [ScheduleChange::Create(Box::new(spec)), ScheduleChange::Run, start] {
+        run(&mut state, Command::Schedule { id: text("a1"), change, now_ms });
+    }
+    let step = ArchiveStep::Stored { segment: text("ab"), number: 0, checksum: text("00"), changes: 0, items: 0 };
+    database.name = text("monday");
+    let attachment = Box::new(Attachment {
+        repository,
+        label: text("s"),
+        timestamp: text("2024-01-01-00-00-00"),
+        manifests: vec![text("m")],
+        lease: Some(text("l")),
+        expires_ms: 900,
+        tablets: partitions.iter().map(|id| (*id, vec![coffer_proto::ids::TabletId(7)])).collect(),
+    });
+    for command in [
+        Command::Undo(UndoChange::Archive { db, schedule: text("a1"), step, now_ms }),
+        Command::CommitTransaction { transaction, partitions, rows: 1, tablets: vec![], missed: vec![], now_ms },
+        Command::MakeVisible { transaction, now_ms },
+        Command::SetProperties { db, table, properties: BTreeMap::from([(text("history_retention"), text("2h"))]) },
+        Command::BeginTransaction { label: text("open"), db, table, now_ms, deadline_ms: 1_000 },
+        Command::Undo(UndoChange::Attach { database, attachment }),
+    ] {
+        run(&mut state, command);
+    }
+    state
+}
+
+#[test]
+fn images_of_rules_12_are_read() {
+    let (_, state) = read_back(include_bytes!("../golden/image-rules-12.bin")).unwrap();
+    let (db, ..) = state.history.archives().next().unwrap();
+    assert_eq!((state.history.journal(db).unwrap().entries_from(0).count(), state.attachments.len()), (2, 1));
+    assert_eq!(state, sample_of_rules_12());
+}
+
 #[test]
 fn releases_without_feature_versions_refuse_a_versioned_state() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
@@ -502,6 +561,6 @@ fn a_removed_or_reordered_section_is_detected() {
 #[ignore = "writes the golden file; run it only for a new format version"]
 fn write_golden() {
     let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_11()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-11.bin"), bytes).unwrap();
+    write(&mut bytes, &meta(), &sample_of_rules_12()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-12.bin"), bytes).unwrap();
 }

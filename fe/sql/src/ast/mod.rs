@@ -13,6 +13,7 @@ mod repository;
 mod schedule;
 mod session;
 mod table;
+mod undo;
 mod view;
 
 pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
@@ -34,6 +35,7 @@ pub use table::{
     AddPartitions, BoundText, ColumnChange, CreateTable, Index, PartitionBy, PartitionDef, PartitionValues, Place,
     StepUnit, TableChange, TableStatement,
 };
+pub use undo::{AttachSnapshot, UndoStatement};
 pub use view::{CreateView, ViewStatement};
 
 pub use coffer_fe_meta::catalog::name::ObjectName;
@@ -61,6 +63,7 @@ pub enum Statement {
     Session(SessionStatement),
     Table(TableStatement),
     View(ViewStatement),
+    Undo(UndoStatement),
 }
 
 impl Statement {
@@ -81,6 +84,7 @@ impl Statement {
             Self::Session(statement) => statement.is_show(),
             Self::Table(statement) => statement.is_show(),
             Self::View(statement) => statement.is_show(),
+            Self::Undo(statement) => statement.is_show(),
         }
     }
 }

@@ -6,8 +6,10 @@ use crate::exec::context::Context;
 use crate::exec::names;
 use crate::exec::session::Session;
 use crate::load::label;
+use coffer_fe_backup::attachment;
 use coffer_fe_backup::schedule::renames;
 use coffer_fe_meta::catalog::database::{READ_ONLY, STANDBY};
+use coffer_fe_meta::catalog::history::HISTORY_RETENTION;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::{DatabaseChange, Definition};
@@ -56,17 +58,21 @@ pub async fn execute_drop_database(
         let error = error::database_not_there(name);
         return if if_exists { Ok(as_warning(&error)) } else { Err(error) };
     };
-    // Check this first, so that a drop that would be refused does not cancel a running restore.
-    context.meta.view(|state| state.check_writable(db))?;
     let mut done = Done::default();
-    let command = if force {
-        done.warnings.extend(end_job(context, db).await?);
-        Command::DropDatabase { db }
+    if context.meta.view(|state| state.attachments.contains_key(&db)) {
+        done.warnings.extend(attachment::detach(&context.backup(), db).await?);
     } else {
-        wait_for_visible_loads(context, db, None, None).await;
-        Command::Define(Definition::RecycleDatabase { db, now_ms: now_ms() })
-    };
-    context.meta.propose(command).await?;
+        // Check this first, so that a drop that would be refused does not cancel a running restore.
+        context.meta.view(|state| state.check_writable(db))?;
+        let command = if force {
+            done.warnings.extend(end_job(context, db).await?);
+            Command::DropDatabase { db }
+        } else {
+            wait_for_visible_loads(context, db, None, None).await;
+            Command::Define(Definition::RecycleDatabase { db, now_ms: now_ms() })
+        };
+        context.meta.propose(command).await?;
+    }
     if session.database.as_deref() == Some(name) {
         session.database = None;
     }
@@ -131,13 +137,14 @@ pub(in crate::exec) async fn alter_database_if(
     Ok(Answer::ok())
 }
 
-/// Validates a database's properties. Lowercases `read_only` and `standby`, so that every spelling takes effect.
+/// Validates a database's properties. Lowercases those that have an effect, so that every spelling works.
 fn checked(given: &Properties) -> Result<Properties> {
     properties::for_database(given)?;
     let check = |(key, value): (&String, &String)| {
         let (lower_key, lower_value) = (key.to_ascii_lowercase(), value.to_ascii_lowercase());
         match (lower_key.as_str(), lower_value.as_str()) {
-            (READ_ONLY | STANDBY, "true" | "false" | "") => Ok((lower_key, lower_value)),
+            (READ_ONLY | STANDBY, "true" | "false" | "") | (HISTORY_RETENTION, "") => Ok((lower_key, lower_value)),
+            (HISTORY_RETENTION, _) => properties::check_history_retention(value).map(|()| (lower_key, value.clone())),
             (READ_ONLY | STANDBY, _) => {
                 Err(Error::invalid(format!("Invalid {key} value '{value}'; use true or false")))
             }

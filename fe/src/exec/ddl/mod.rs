@@ -30,7 +30,7 @@ use crate::placement::{check_buckets, living};
 use coffer_ddl::properties::{AUTO_PARTITION, ORDER_BY, SEQUENCE_COLUMN};
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::{Partitioning, Table};
-use coffer_fe_meta::command::{Command, NewPartition, NewTable, Placement};
+use coffer_fe_meta::command::{Command, NewPartition, NewTable, Placement, UndoChange};
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{self, Error, Result, number};
 use coffer_fe_meta::limits;
@@ -438,6 +438,17 @@ pub async fn truncate_table(
     name: &ObjectName,
     partitions: &[String],
 ) -> Result<Answer> {
+    truncate(context, session, name, partitions, true).await
+}
+
+pub(super) async fn truncate(
+    context: &Context,
+    session: &Session,
+    name: &ObjectName,
+    partitions: &[String],
+    recycles: bool,
+) -> Result<Answer> {
+    let warning = recycles.then(|| recycling_warning(context)).flatten();
     let command = context.meta.view(|state| {
         let (database, table) = table_not_view(state, name, session.database.as_deref())?;
         let mut places = living(&context.backends, state);
@@ -451,11 +462,20 @@ pub async fn truncate_table(
             let buckets = u32::try_from(partition.tablets.len()).unwrap_or(u32::MAX);
             placed.insert(partition.id, places.place(buckets, partition.replication_num)?);
         }
-        let partitions = placed.into_iter().collect();
-        Ok::<_, Error>(Command::Truncate { db: database.id, table: table.id, partitions, now_ms: now_ms() })
+        let (db, table, partitions, now_ms) = (database.id, table.id, placed.into_iter().collect(), now_ms());
+        Ok::<_, Error>(match recycles && warning.is_none() {
+            true => Command::Undo(UndoChange::Truncate { db, table, partitions, now_ms }),
+            false => Command::Truncate { db, table, partitions, now_ms },
+        })
     })?;
     context.meta.propose(command).await?;
-    Ok(Answer::ok())
+    Ok(warning.map_or_else(Answer::ok, Answer::warned))
+}
+
+/// The warning for TRUNCATE and INSERT OVERWRITE while some frontend is too old to recycle their rows.
+pub(super) fn recycling_warning(context: &Context) -> Option<&'static str> {
+    let is_upgrading = context.meta.view(|state| state.rules < coffer_fe_meta::feature_version::UNDO);
+    is_upgrading.then_some("the old rows are not in the recycle bin, because some frontends run an earlier build")
 }
 
 /// The named partitions, or all partitions if `names` is empty.

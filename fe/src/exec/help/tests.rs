@@ -4,7 +4,7 @@ use super::*;
 use coffer_fe_sql::ast::{
     AccountStatement, AlterSystem, BackupStatement, ClusterStatement, DatabaseStatement, GrantsOf, LoadStatement,
     NotificationStatement, RecycleBinStatement, RepositoryStatement, ScheduleStatement, SessionStatement, Statement,
-    TableStatement, ViewStatement,
+    TableStatement, UndoStatement, ViewStatement,
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -145,6 +145,11 @@ fn topic_of(statement: &Statement) -> &'static str {
         Statement::Schedule(statement) => topic_of_schedule(statement),
         Statement::Session(statement) => topic_of_session(statement),
         Statement::Table(statement) => topic_of_table(statement),
+        Statement::Undo(UndoStatement::ForceTruncate { .. }) => "TRUNCATE TABLE",
+        Statement::Undo(UndoStatement::ForceOverwrite(_)) => "INSERT",
+        Statement::Undo(UndoStatement::Attach(_)) => "CREATE DATABASE FROM SNAPSHOT",
+        Statement::Undo(UndoStatement::ShowHistory { .. }) => "SHOW HISTORY",
+        Statement::Undo(UndoStatement::ShowArchive { .. }) => "SHOW ARCHIVE",
         Statement::View(statement) => topic_of_view(statement),
     }
 }

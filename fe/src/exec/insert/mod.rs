@@ -17,7 +17,7 @@ mod queries;
 mod rewrite;
 
 pub(in crate::exec) use queries::condition_sql;
-pub(in crate::exec) use rewrite::rewrite;
+pub(in crate::exec) use rewrite::{rewrite, rewrite_with};
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -28,6 +28,7 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::ipc::writer::StreamWriter;
 use coffer_fe_meta::error::{Error, Result, unknown_column};
 use coffer_fe_query::{Caller, Engine};
+use coffer_fe_raft::{author, authored_by};
 use coffer_fe_sql::ast::Insert;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect};
 use coffer_proto::ids::TransactionId;
@@ -274,7 +275,7 @@ impl Guard {
     where
         F: Future<Output = Result<v1::LoadPlan>> + Send + 'static,
     {
-        let (loads, opening) = (loads.clone(), open(loads.clone()));
+        let (loads, opening) = (loads.clone(), authored_by(author(), open(loads.clone())));
         let task = tokio::spawn(async move {
             let plan = opening.await?;
             let id = TransactionId(plan.transaction_id);

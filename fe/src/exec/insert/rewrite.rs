@@ -6,7 +6,7 @@ use super::queries::Target;
 use super::{Committed, Guard, Source, load, new_label, timeout_s};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
-use crate::exec::ddl::{chosen_partitions, table_not_view};
+use crate::exec::ddl::{chosen_partitions, recycling_warning, table_not_view};
 use crate::exec::session::Session;
 use crate::load::Begin;
 use crate::load::rewrite::Removed;
@@ -23,6 +23,22 @@ use std::collections::BTreeSet;
 const ATTEMPTS: u32 = 4;
 
 pub(in crate::exec) async fn rewrite(context: &Context, session: &Session, statement: Rewrite) -> Result<Answer> {
+    let is_overwrite = matches!(statement, Rewrite::Overwrite { .. });
+    let warning = recycling_warning(context).filter(|_| is_overwrite);
+    let mut answer = rewrite_with(context, session, statement, is_overwrite && warning.is_none()).await?;
+    if let Answer::Done(done) = &mut answer {
+        done.warnings.extend(warning.map(str::to_owned));
+    }
+    Ok(answer)
+}
+
+/// With `recycles`, the overwritten partitions are copied to the recycle bin.
+pub(in crate::exec) async fn rewrite_with(
+    context: &Context,
+    session: &Session,
+    statement: Rewrite,
+    recycles: bool,
+) -> Result<Answer> {
     let label = match statement {
         Rewrite::CreateAs { create, columns, query } => {
             return create_as(context, session, create, &columns, query).await;
@@ -44,7 +60,7 @@ pub(in crate::exec) async fn rewrite(context: &Context, session: &Session, state
         let (plan, guard) = Guard::begin(&context.loads, move |loads| async move { loads.begin(&begin).await }).await?;
         let outcome = async {
             let _hold = if attempt > 1 { Some(context.loads.hold_table(guard.id).await?) } else { None };
-            run(context, &source, &database, &statement, plan).await
+            run(context, &source, &database, &statement, plan, recycles).await
         };
         let outcome = outcome.await;
         match guard.settle(outcome).await {
@@ -60,6 +76,7 @@ async fn run(
     database: &str,
     statement: &Rewrite,
     mut plan: v1::LoadPlan,
+    recycles: bool,
 ) -> Result<Committed> {
     let table = context.loads.table_of(TransactionId(plan.transaction_id))?;
     let target = Target { database, table: &table };
@@ -70,7 +87,7 @@ async fn run(
         Rewrite::CreateAs { .. } => return Err(Error::bug("CREATE TABLE AS SELECT rewrites no table")),
     };
     let request = load(context, plan, change.rows, &table.schema).await?;
-    let visible = context.loads.finish_rewrite(&request, &table, change.removed).await?;
+    let visible = context.loads.finish_rewrite(&request, &table, change.removed, recycles).await?;
     Ok(Committed { transaction: request.transaction_id, rows: change.affected.unwrap_or(request.rows), visible })
 }
 

@@ -5,6 +5,7 @@ use coffer_fe_backup::submit::restore::changes::{self, Action, Change, Object};
 use coffer_fe_backup::submit::restore::prepare::Prepared;
 use coffer_fe_backup::submit::restore::sizes::once;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::history::exact_time;
 
 /// Rows for the snapshot, each change, each warning and the total bytes. Fails if the job would be refused.
 pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
@@ -13,6 +14,8 @@ pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
     let database = catalog.databases.get(&new.db).ok_or_else(|| Error::bug("a restore plan has no database"))?;
     let mut set = RowSet::new(["Action", "Type", "Table", "Partition", "Bytes", "Detail"]);
     set.rows.push(general_row("READ", Some("SNAPSHOT"), 0, &format!("'{}' of {}", new.label, new.timestamp)));
+    let archived = prepared.archived_until_ms().map(|ms| format!("changes up to {}", exact_time(ms)));
+    set.rows.extend(archived.map(|detail| general_row("READ", Some("ARCHIVE"), 0, &detail)));
     set.rows.extend(new_database.iter().map(|_| general_row("CREATE", Some("DATABASE"), 0, &database.name)));
     let changes = changes::list(database, &new.targets, &new.views, &new.options, sizes.as_ref());
     set.rows.extend(changes.into_iter().map(change_row));

@@ -2,12 +2,13 @@
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::schedule::{statement, timing};
-use coffer_fe_backup::status::runs;
+use coffer_fe_backup::status::{archive, runs};
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
+use coffer_stdx::time::now_ms;
 
-const COLUMNS: [&str; 14] = [
+const COLUMNS: [&str; 15] = [
     "Name",
     "Database",
     "Repository",
@@ -22,6 +23,7 @@ const COLUMNS: [&str; 14] = [
     "Properties",
     "CreateTime",
     "Unowned",
+    "ArchiveLag",
 ];
 /// Maximum errors listed in one LastError cell.
 const MAX_SHOWN_ERRORS: usize = 5;
@@ -49,10 +51,18 @@ pub(super) fn rows(state: &State) -> RowSet {
             statement::properties_text(&spec.properties),
             text::time(schedule.created_ms),
             state.ledger(schedule).map_or(0, |ledger| ledger.unowned()).to_string(),
+            lag_ms(state, schedule).map_or(text::NONE.to_owned(), |ms| ms.div_ceil(1_000).to_string()),
         ]);
     }
     set.rows.sort();
     set
+}
+
+/// The largest lag among the schedule's archives; `None` if it has none, or one cannot be restored yet.
+fn lag_ms(state: &State, schedule: &Schedule) -> Option<u64> {
+    let own = state.history.archives().filter(|(_, id, _)| **id == schedule.id);
+    let lags: Option<Vec<u64>> = own.map(|(db, ..)| archive::lag_ms(state, schedule, db, now_ms())).collect();
+    lags?.into_iter().max()
 }
 
 fn activity(state: &State, schedule: &Schedule) -> &'static str {
@@ -85,6 +95,15 @@ fn errors(state: &State, schedule: &Schedule) -> String {
                 if database == GLOBAL { "global snapshot".to_owned() } else { format!("database '{database}'") };
             lines.push(format!("{}: {subject}: {}", text::time(error.at_ms), error.message));
         }
+    }
+    for (db, ..) in state.history.archives().filter(|(_, id, _)| **id == schedule.id) {
+        let name = state
+            .databases
+            .get(&db)
+            .map_or("a dropped database".to_owned(), |found| format!("database '{}'", found.name));
+        lines.extend(
+            archive::problem(state, schedule, db, now_ms()).map(|(_, text)| format!("the archive of {name} {text}")),
+        );
     }
     let hidden = lines.len().saturating_sub(MAX_SHOWN_ERRORS);
     if hidden > 0 {

@@ -114,6 +114,8 @@ fn verdict(job: &VerifyJob) -> String {
         "try REPAIR SNAPSHOT"
     } else if any("packs") || any("__ss_") {
         "take a new backup"
+    } else if any("archive") {
+        "see SHOW ARCHIVE for the times that can be restored"
     } else {
         "run VERIFY REPOSITORY"
     };

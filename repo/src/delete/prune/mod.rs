@@ -3,6 +3,7 @@
 //! An unreferenced object is garbage once its job is known to be over: it committed, was dropped, or its lease expired.
 //! Coffer 0.1.0 takes no leases, so a job without one counts as running until it has written nothing for a week.
 
+mod archive;
 mod candidates;
 mod report;
 
@@ -11,7 +12,7 @@ pub use report::{PruneItem, PruneReport};
 use crate::delete::collector::{Collector, Scan};
 use crate::delete::garbage::Garbage;
 use crate::delete::progress::PruneProgress;
-use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::protect::lease::Remover;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently, unless_transient};
@@ -29,12 +30,15 @@ struct PrunePlan<'a> {
     scan: Scan,
     orphans: Vec<Orphan>,
     garbage: Garbage,
+    /// The expired segments of the archive.
+    segments: Vec<PackPrefix>,
     kept: Tally,
 }
 
 impl PrunePlan<'_> {
     /// Reports what [`PrunePlan::execute`] would delete now.
     async fn explain(mut self) -> Result<PruneReport> {
+        self.prune_segments(true).await?;
         self.collector.locked = self.repository.keep_locked(&mut self.garbage, &mut self.collector.clock).await?;
         Ok(self.report())
     }
@@ -42,6 +46,7 @@ impl PrunePlan<'_> {
     /// Deletes the garbage. The plan may be stale, so the sweep writes its intent, checks for references again, and
     /// deletes only objects that are still unreferenced.
     async fn execute(mut self) -> Result<PruneReport> {
+        self.prune_segments(false).await?;
         self.collector.sweep(&mut self.garbage).await?;
         if self.collector.unreadable.is_empty()
             && self.collector.locked.len() == 0
@@ -52,8 +57,15 @@ impl PrunePlan<'_> {
         Ok(self.report())
     }
 
+    async fn prune_segments(&mut self, dry_run: bool) -> Result<()> {
+        for id in &self.segments {
+            self.repository.prune_segment(*id, dry_run, &mut self.collector.clock, &mut self.kept).await?;
+        }
+        Ok(())
+    }
+
     fn report(self) -> PruneReport {
-        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally } = self;
+        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally, .. } = self;
         let (layout, problems) = (&repository.layout, collector.problems());
         for (pack, stat) in &garbage.packs {
             tally.add(layout.job_packs(&pack.prefix()), Reason::Unreferenced, stat.bytes);
@@ -105,6 +117,7 @@ impl Repository {
         progress.begin("listing packs", 0);
         let now_ms = self.store_time(&mut collector.clock).await?;
         let packs = self.all_packs().await?;
+        let archive = self.segments().await?;
         let mut scan = collector.scan().await?;
         scan.strays.extend(self.stray_holds(&scan.top).await?);
         let orphans = self.orphans(&collector, &scan).await?;
@@ -125,7 +138,8 @@ impl Repository {
             // belong to ended jobs.
             garbage.objects.clear();
         }
-        Ok(PrunePlan { repository: self, collector, scan, orphans, garbage, kept })
+        let segments = self.expired_segments(&archive, &scan).await?;
+        Ok(PrunePlan { repository: self, collector, scan, orphans, garbage, segments, kept })
     }
 
     /// Removes the leases that had expired in `scan` and were not renewed since.

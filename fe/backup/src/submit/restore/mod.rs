@@ -1,6 +1,6 @@
 //! Turns a snapshot and a RESTORE statement into the tables to create or replace, with their placement and sizes.
 
-pub mod as_of;
+mod archived;
 pub mod changes;
 pub mod choose;
 pub(crate) mod compare;
@@ -17,3 +17,5 @@ pub mod request;
 pub mod select;
 pub mod sizes;
 pub mod warnings;
+
+pub use coffer_fe_sql::as_of;

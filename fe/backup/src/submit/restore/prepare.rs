@@ -23,7 +23,8 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::placement::Places;
 use coffer_fe_schema::properties::REPLICATION_NUM;
 use coffer_proto::ids::DbId;
-use coffer_repo::{Content, Listed, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
+use coffer_repo::archive::{Located, Point};
+use coffer_repo::{Content, Listed, ManifestRef, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,6 +47,11 @@ pub struct Prepared {
 }
 
 impl Prepared {
+    /// The time of the last change that the job takes from the archive, if it uses one.
+    pub fn archived_until_ms(&self) -> Option<u64> {
+        Some(Point::parse(self.new.manifests.first()?)?.at_ms)
+    }
+
     /// Fails if the state machine would refuse the job.
     pub fn check(&self) -> Result<()> {
         let command = Command::CreateRestore(self.new.clone());
@@ -56,10 +62,11 @@ impl Prepared {
 
 /// Plans the restore and checks it against the catalog and the backends.
 pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<Prepared> {
-    let RestoreRequest { repository, open, snapshot, source, target, objects, properties, options, mut warnings } =
-        request;
+    let RestoreRequest { repository, snapshot, source, target, objects, options, mut warnings, .. } = request;
     let label = snapshot.label();
-    let SnapshotMetadata { open, info, meta, listed } = read(context, &repository, open, &snapshot).await?;
+    let is_archived = request.archived.is_some();
+    let SnapshotMetadata { open, info, meta, listed } =
+        read(context, &repository, request.open, &snapshot).await?.advanced(request.archived);
     check_source(&info, label, source)?;
     let damage = listed.as_ref().and_then(|listed| listed.health.damage());
     warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
@@ -73,7 +80,8 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let objects = describe(&info, &selected, &selected_views)?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
     let listing = sizes::list(&open, &info, &selected, timeout).await;
-    let listing = record_if_damaged(&repository, &open, &snapshot, listing).await.map_err(numbered)?;
+    let listing = if is_archived { listing } else { record_if_damaged(&repository, &open, &snapshot, listing).await };
+    let listing = listing.map_err(numbered)?;
     let sizes = listing.as_ref().map(sizes::by_tablet);
     let mut catalog = context.meta.view(State::clone);
     let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
@@ -117,7 +125,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
         timestamp: snapshot.timestamp().to_owned(),
         repository: repository.id,
         objects,
-        properties: with_replicas(properties.clone(), &targets),
+        properties: with_replicas(request.properties.clone(), &targets),
         timeout_s: options.timeout_s,
         targets,
         views,
@@ -297,6 +305,29 @@ struct SnapshotMetadata {
     info: SnapshotInfo,
     meta: SnapshotMeta,
     listed: Option<Listed>,
+}
+
+impl SnapshotMetadata {
+    /// Describes a state in the archive as a snapshot whose only manifest part is that point.
+    fn advanced(mut self, archived: Option<Located>) -> SnapshotMetadata {
+        let Some(Located { point: Some(point), meta, database, properties, .. }) = archived else { return self };
+        let (bytes, tablets) = (self.info.manifests.iter().map(|part| part.bytes).sum(), self.info.totals.tablets);
+        self.info = SnapshotInfo {
+            database,
+            backup_time_ms: point.at_ms,
+            views: meta.views.iter().map(|view| ViewSummary { id: view.id, name: view.name.clone() }).collect(),
+            manifests: vec![ManifestRef { name: point.to_string(), bytes, tablets }],
+            // Local files are then reused only by hash: the backup history does not prove who wrote the later versions.
+            pack_prefix: String::new(),
+            ..self.info
+        };
+        if let Some((summary, properties)) =
+            self.listed.as_mut().and_then(|listed| listed.summary.as_mut()).zip(properties)
+        {
+            summary.database_properties = properties;
+        }
+        SnapshotMetadata { meta, ..self }
+    }
 }
 
 async fn read(

@@ -7,6 +7,7 @@ use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::history::exact_time;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
@@ -38,6 +39,8 @@ pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Ac
         };
         prepared.new.db = DbId(db);
     }
+    done.info
+        .extend(prepared.archived_until_ms().map(|ms| format!(", with the archived changes up to {}", exact_time(ms))));
     done.warnings.clone_from(&prepared.new.warnings);
     let created = context.meta.propose(Command::CreateRestore(prepared.new)).await?;
     if let Outcome::Created(job) = created {

@@ -1,7 +1,7 @@
 //! Resolves both forms of RESTORE to a repository, a snapshot and a target database.
 
 use super::properties::{self, Options};
-use super::{as_of, choose, own_history};
+use super::{archived, as_of, choose, own_history};
 use crate::context::Context;
 use crate::repository::list_all;
 use crate::submit::KEEP_ON_LOCAL;
@@ -13,6 +13,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
 use coffer_proto::ids::DbId;
 use coffer_repo::SnapshotId;
+use coffer_repo::archive::Located;
 
 /// A RESTORE whose names are resolved.
 pub struct RestoreRequest<'a> {
@@ -20,6 +21,8 @@ pub struct RestoreRequest<'a> {
     /// The open repository, if choosing the snapshot already opened it.
     pub(super) open: Option<coffer_repo::Repository>,
     pub(super) snapshot: SnapshotId,
+    /// The later state to which the archive brings the snapshot.
+    pub(super) archived: Option<Located>,
     /// The database that the snapshot must have been taken from, if the statement names one.
     pub(super) source: Option<&'a str>,
     pub(super) target: Target,
@@ -61,6 +64,7 @@ pub async fn by_label<'a>(
         repository,
         open,
         snapshot,
+        archived: None,
         source: statement.source.as_deref(),
         target,
         objects: &statement.objects,
@@ -77,16 +81,21 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
+    archived::flush(context, repository.id, &statement.source).await;
     let (open, (all, strays)) = list_all(context, &repository).await?;
     let wanted = own_history::Wanted { repository: &repository, database: &statement.source, until_ms };
-    let choice = own_history::choose(&context.meta.view(State::clone), all, wanted, coffer_stdx::time::now_ms())?;
+    let mut choice =
+        own_history::choose(&context.meta.view(State::clone), all.clone(), wanted, coffer_stdx::time::now_ms())?;
     own_history::check_strays(&strays, &choice, wanted)?;
+    let archived = archived::find(context, repository.id, &open, &all, &mut choice, until_ms).await?;
     let target = context.meta.view(|state| target(state, &statement.target, choice.id.label()))?;
     Ok(RestoreRequest {
         repository,
         open: Some(open),
-        snapshot: choice.id,
-        source: Some(statement.source.as_str()),
+        snapshot: archived.as_ref().map_or(choice.id, |located| located.base.clone()),
+        // The base may have an earlier name of the database.
+        source: archived.is_none().then_some(statement.source.as_str()),
+        archived,
         target,
         objects: &statement.objects,
         properties: &statement.properties,
@@ -115,6 +124,7 @@ fn target(state: &State, name: &str, label: &str) -> Result<Target> {
 
 /// The database as a target. Fails if a job that does not yield is running in it.
 fn target_if_idle(state: &State, db: DbId, label: &str) -> Result<Target> {
+    state.check_not_attached(db)?;
     state.claim_database(db, label, Claim::Restore).map(|_| Target::Existing(db))
 }
 

@@ -99,7 +99,7 @@ pub(super) fn is_damage(error: &Error) -> bool {
 }
 
 async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size)>> {
-    let mut part = open.manifest(snapshot, name).await?;
+    let mut part = open.tablets(snapshot, name).await?;
     let mut found = Vec::new();
     while let Some(tablet) = part.next().await? {
         found.push((tablet.tablet_id, Size { bytes: tablet.bytes(), files: tablet.files().count() as u64 }));

@@ -1,4 +1,4 @@
-//! Parses the time in `RESTORE DATABASE ... AS OF`. Pure.
+//! Parses the time in `RESTORE DATABASE ... AS OF` and `FOR TIME AS OF`. Pure.
 
 use chrono::{NaiveDate, NaiveDateTime};
 use coffer_fe_meta::error::{Error, Result};
@@ -70,7 +70,10 @@ fn split(text: &str) -> Option<(NaiveDateTime, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coffer_repo::layout::timestamp_text;
+
+    fn timestamp_text(ms: u64) -> String {
+        chrono::DateTime::from_timestamp_millis(ms as i64).unwrap().format("%Y-%m-%d-%H-%M-%S").to_string()
+    }
 
     #[test]
     fn a_time_is_in_the_session_zone_unless_it_names_another() {

@@ -1,0 +1,127 @@
+//! Has one replica of each tablet upload the files of a record, with one request per backend.
+
+use super::batch::Batch;
+use crate::context::Context;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::state::State;
+use coffer_proto::channel::{self, MAX_FILE_LIST_BYTES};
+use coffer_proto::ids::BackendId;
+use coffer_proto::v1::versions_client::VersionsClient;
+use coffer_proto::{status, v1};
+use coffer_repo::TabletRecord;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::future::join_all;
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A tablet that no backend has uploaded yet.
+struct Wanted {
+    span: v1::TabletSpan,
+    /// The replicas still to try, best last.
+    replicas: Vec<BackendId>,
+    /// `Conflict` while every replica that was tried has lost the versions.
+    error: Error,
+}
+
+impl Wanted {
+    fn failed(&mut self, error: &Error, is_lost: bool) {
+        if self.error.kind() == ErrorKind::Conflict {
+            self.error = if is_lost { Error::conflict(error.message()) } else { Error::unavailable(error.message()) };
+        }
+    }
+}
+
+/// Returns the record's tablets. `Conflict` if no replica has some version any more.
+pub(super) async fn upload(
+    context: &Context,
+    state: &State,
+    repository: &Repository,
+    batch: &Batch,
+) -> Result<Vec<TabletRecord>> {
+    let (mut wanted, mut records, mut failed) = (wanted(context, state, batch), Vec::new(), BTreeMap::new());
+    while !wanted.is_empty() {
+        let mut by_backend: BTreeMap<BackendId, Vec<Wanted>> = BTreeMap::new();
+        for mut tablet in wanted.drain(..) {
+            let Some(backend) = tablet.replicas.pop() else { return Err(tablet.error) };
+            by_backend.entry(backend).or_default().push(tablet);
+        }
+        let mut requests = Vec::new();
+        for (backend, tablets) in &by_backend {
+            let (spans, known) = (tablets.iter().map(|tablet| tablet.span).collect(), failed.get(backend).cloned());
+            let request = request(context, state, repository, batch, *backend, spans);
+            requests.push(async move { if let Some(error) = known { Err(error) } else { request.await } });
+        }
+        for (reply, (backend, mut tablets)) in join_all(requests).await.into_iter().zip(by_backend) {
+            match reply {
+                Ok(reply) => records.extend(accept(reply, &mut tablets)?),
+                Err(error) => {
+                    tablets.iter_mut().for_each(|tablet| tablet.failed(&error, false));
+                    failed.insert(backend, error);
+                }
+            }
+            wanted.extend(tablets);
+        }
+    }
+    Ok(records)
+}
+
+fn wanted(context: &Context, state: &State, batch: &Batch) -> Vec<Wanted> {
+    let alive: BTreeSet<&BackendId> =
+        state.backends.keys().filter(|backend| context.backends.alive(**backend)).collect();
+    let mut all = Vec::new();
+    for (span, tablet) in batch.spans.values().flat_map(|span| span.tablets.iter().map(move |tablet| (span, tablet))) {
+        let is_down = |backend: &&BackendId| state.backends.contains_key(backend) && !alive.contains(backend);
+        let error = match tablet.replicas.iter().find(is_down) {
+            Some(down) => Error::unavailable(format!(
+                "tablet {} needs backend {down}, which is down; see SHOW BACKENDS",
+                tablet.id
+            )),
+            None => Error::conflict(format!("tablet {} has no replica", tablet.id)),
+        };
+        all.push(Wanted {
+            span: v1::TabletSpan { tablet_id: tablet.id.0, first: span.first, last: span.last, whole: span.is_whole },
+            replicas: tablet.replicas.iter().rev().copied().filter(|backend| alive.contains(backend)).collect(),
+            error,
+        });
+    }
+    all
+}
+
+/// Returns the uploaded records, and leaves the failed ones in `tablets`.
+fn accept(reply: v1::VersionsArchived, tablets: &mut Vec<Wanted>) -> Result<Vec<TabletRecord>> {
+    let failure =
+        |failure: v1::TabletFailure| (failure.tablet_id, status::from_wire(&failure.error.unwrap_or_default()));
+    let failures: BTreeMap<u64, Error> = reply.failures.into_iter().map(failure).collect();
+    tablets.retain_mut(|tablet| {
+        let Some(error) = failures.get(&tablet.span.tablet_id) else { return false };
+        tablet.failed(error, matches!(error.kind(), ErrorKind::Conflict | ErrorKind::NotFound | ErrorKind::Corrupt));
+        true
+    });
+    let decode =
+        |record| TabletRecord::decode(record).map_err(|error| Error::bug(format!("an archived tablet: {error}")));
+    reply.records.into_iter().map(decode).collect()
+}
+
+async fn request(
+    context: &Context,
+    state: &State,
+    repository: &Repository,
+    batch: &Batch,
+    backend: BackendId,
+    tablets: Vec<v1::TabletSpan>,
+) -> Result<v1::VersionsArchived> {
+    let found = &state.backends[&backend];
+    let work = v1::ArchiveVersions {
+        storage: Some(context.backends.storage_spec(state, repository, &found.host, backend.0)?),
+        repository: repository.remote_name.clone(),
+        segment: batch.record.segment.id.to_string(),
+        tablets,
+    };
+    let mut client =
+        VersionsClient::new(channel::connect(&found.address())?).max_decoding_message_size(MAX_FILE_LIST_BYTES);
+    let reply = client
+        .archive(work)
+        .await
+        .map_err(|error| status::from_status(&error, &format!("backend {}", found.address())))?;
+    Ok(reply.into_inner())
+}

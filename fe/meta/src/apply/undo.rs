@@ -1,0 +1,63 @@
+//! Applies [`UndoChange`] commands.
+
+use super::{archive, attachment, catalog, journal, recycle_bin, transaction, write};
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::table::{FIRST_VERSION, Partition, Tablet};
+use crate::catalog::transaction::TransactionState;
+use crate::command::write::Rewrite;
+use crate::command::{Outcome, UndoChange};
+use crate::error::Result;
+use crate::state::State;
+use coffer_proto::ids::{DbId, PartitionId, TableId, TabletId};
+
+pub(super) fn change(state: &mut State, change: &UndoChange) -> Result<Outcome> {
+    match change {
+        UndoChange::Truncate { db, table, partitions, now_ms } => {
+            let (db, table) = (*db, *table);
+            let old = loaded_partitions(state, db, table, partitions.iter().map(|(id, _)| *id));
+            catalog::replace_with_empty(state, db, table, partitions, *now_ms)?;
+            for partition in old {
+                recycle_bin::put(state, Dropped::Partition { db, table, partition }, *now_ms);
+            }
+            catalog::forget_deletes(state, db, table)?;
+        }
+        UndoChange::CommitOverwrite(rewrite) => return commit_overwrite(state, rewrite),
+        // `journal::observe` does the work.
+        UndoChange::Expire => {}
+        UndoChange::GiveWay { tables, is_urgent, now_ms } => journal::give_way(state, tables, *is_urgent, *now_ms),
+        UndoChange::Archive { db, schedule, step, now_ms } => {
+            return archive::step(state, *db, schedule, step, *now_ms);
+        }
+        UndoChange::Attach { database, attachment } => return attachment::attach(state, database, attachment),
+        UndoChange::Detached { db } => state.attachments.retain(|id, _| id != db || state.databases.contains_key(id)),
+    }
+    Ok(Outcome::Done)
+}
+
+fn loaded_partitions(
+    state: &State,
+    db: DbId,
+    table: TableId,
+    ids: impl Iterator<Item = PartitionId>,
+) -> Vec<Partition> {
+    let found = ids.filter_map(|id| state.table_by_id(db, table)?.1.partitions.get(&id));
+    found.filter(|partition| partition.committed_version > FIRST_VERSION).cloned().collect()
+}
+
+/// The copies get their tablets when the overwrite is published.
+fn commit_overwrite(state: &mut State, rewrite: &Rewrite) -> Result<Outcome> {
+    let load = transaction::known(state, rewrite.transaction)?;
+    let (db, table, is_first) = (load.db, load.table, load.state == TransactionState::Prepared);
+    let overwritten =
+        loaded_partitions(state, db, table, rewrite.partitions.iter().filter(|_| is_first).map(|(id, _)| *id));
+    let outcome = write::commit_rewrite(state, rewrite)?;
+    for old in overwritten {
+        let id = PartitionId(state.take_id());
+        let copy = |tablet: &Tablet| Tablet { id: TabletId(state.take_id()), replicas: tablet.replicas.clone() };
+        let tablets = old.tablets.iter().map(copy).collect();
+        state.history.recycled.get_or_default(rewrite.transaction).insert(old.id, id);
+        let partition = Partition { id, tablets, visible_version: old.committed_version, ..old };
+        recycle_bin::put(state, Dropped::Partition { db, table, partition }, rewrite.now_ms);
+    }
+    Ok(outcome)
+}

@@ -1,0 +1,145 @@
+//! Reads the journal: a table's past state, and the versions that backends must keep.
+
+use crate::catalog::archive::Archive;
+use crate::catalog::database::Database;
+use crate::catalog::history::{Entry, Journal, Previous, retention_ms};
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::schedule::Schedule;
+use crate::catalog::table::{FIRST_VERSION, Partition, Table};
+use crate::error::{Error, Result};
+use crate::feature_version;
+use crate::state::State;
+use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How far ahead of this frontend's clock a time may be. A time without a fraction includes its whole second.
+const MAX_AHEAD_MS: u64 = 5_000;
+
+/// Formats a time in UTC with milliseconds, in a form that AS OF accepts in any session.
+pub fn exact_time(ms: u64) -> String {
+    let micros = i64::try_from(ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
+    format!("{} UTC", coffer_table::calendar::format_datetime(micros, 3))
+}
+
+impl State {
+    /// The table with the partitions and versions that it had at `at_ms`, and its current columns and replicas.
+    pub fn table_at(&self, database: &Database, table: &Table, at_ms: u64, now_ms: u64) -> Result<Table> {
+        let refuse = |why: &str| {
+            Err(Error::invalid(format!("Cannot read table '{}' as of {}: {why}", table.name, exact_time(at_ms))))
+        };
+        if self.attachments.contains_key(&database.id) {
+            return refuse("an attached snapshot has no history; leave out FOR TIME AS OF");
+        }
+        if self.rules < feature_version::UNDO {
+            return refuse("history begins once all frontends are upgraded; see SHOW FRONTENDS");
+        }
+        if at_ms > now_ms.max(self.history.clock_ms) + MAX_AHEAD_MS {
+            return refuse(&format!("it is only {}; check the time zone", exact_time(now_ms)));
+        }
+        let earliest_ms = self.earliest_ms(database, table, now_ms);
+        if at_ms < earliest_ms {
+            return refuse(&format!(
+                "the earliest time in its history is {}; for an earlier one, use RESTORE DATABASE ... AS OF",
+                exact_time(earliest_ms)
+            ));
+        }
+        let mut past = table.clone();
+        for entry in self.changes_of(database.id, table.id).take_while(|entry| entry.at_ms > at_ms) {
+            entry.of_table(table.id).for_each(|previous| previous.revert_partition(&mut past.partitions));
+        }
+        for partition in past.partitions.values_mut() {
+            if let Some(current) = self.partition_of(table, partition.id) {
+                partition.tablets.clone_from(&current.tablets);
+            }
+        }
+        Ok(past)
+    }
+
+    /// The earliest time at which the table can be read.
+    pub fn earliest_ms(&self, database: &Database, table: &Table, now_ms: u64) -> u64 {
+        let is_erased = |(id, version)| version > FIRST_VERSION && self.partition_of(table, id).is_none();
+        let mut changes = self.changes_of(database.id, table.id);
+        let erasure = changes.find(|entry| entry.of_table(table.id).filter_map(Previous::version).any(is_erased));
+        self.window_start_ms(database.id, table.id, now_ms).max(erasure.map_or(0, |entry| entry.at_ms))
+    }
+
+    /// The journal entries of a table, newest first.
+    pub fn changes_of(&self, db: DbId, table: TableId) -> impl Iterator<Item = &Entry> {
+        let entries = self.history.journal(db).into_iter().flat_map(|journal| journal.entries.values().rev());
+        entries.filter(move |entry| entry.of_table(table).next().is_some())
+    }
+
+    /// A partition of `table`, in the catalog or the recycle bin.
+    pub fn partition_of<'a>(&'a self, table: &'a Table, id: PartitionId) -> Option<&'a Partition> {
+        table.partitions.get(&id).or_else(|| match &self.bin.get(&id.0)?.what {
+            Dropped::Partition { partition, .. } => Some(partition),
+            Dropped::Database(_) | Dropped::Table { .. } | Dropped::View { .. } => None,
+        })
+    }
+
+    /// Time travel needs the table's entries after this time.
+    pub(crate) fn window_start_ms(&self, db: DbId, id: TableId, now_ms: u64) -> u64 {
+        let Some((database, table)) = self.table_by_id(db, id) else { return u64::MAX };
+        let began_ms = Some(self.history.began_ms).filter(|ms| *ms > 0).unwrap_or(now_ms);
+        let start_ms = self.history.journal(db).and_then(|journal| journal.starts.get(&id)).copied().unwrap_or(0);
+        now_ms.saturating_sub(retention_ms(database, table)).max(began_ms).max(start_ms)
+    }
+
+    /// Whether neither time travel nor an archive needs the oldest entry of a journal.
+    pub(crate) fn is_oldest_expired(&self, db: DbId, journal: &Journal, now_ms: u64) -> bool {
+        journal.entries_from(0).next().is_some_and(|(position, entry)| {
+            position < journal.archived()
+                && entry.tables().into_iter().all(|table| entry.at_ms < self.window_start_ms(db, table, now_ms))
+        })
+    }
+
+    /// Whether `UndoChange::Expire` would change anything.
+    pub fn needs_expiry(&self, now_ms: u64) -> bool {
+        let has_expired = |(db, journal): (&DbId, &Journal)| self.is_oldest_expired(*db, journal, now_ms);
+        self.rules >= feature_version::UNDO
+            && (self.history.began_ms == 0 || self.history.journals.iter().any(has_expired))
+    }
+
+    /// The oldest version of each `wanted` partition that may still be read. Unknown partitions are left out.
+    pub fn floors(&self, wanted: &BTreeSet<PartitionId>, now_ms: u64) -> BTreeMap<PartitionId, u64> {
+        let current = self.all_partitions().map(|placed| (placed.partition.id, placed.partition.visible_version));
+        let mut floors: BTreeMap<PartitionId, u64> = current.filter(|(id, _)| wanted.contains(id)).collect();
+        let mut starts = BTreeMap::new();
+        for (db, journal) in &self.history.journals {
+            let archived = journal.archived();
+            for (position, entry) in journal.entries_from(0) {
+                let versions = entry.previous.iter().filter_map(|previous| previous.table().zip(previous.version()));
+                for (table, (partition, version)) in versions.filter(|(_, (partition, _))| wanted.contains(partition)) {
+                    let start_ms = *starts.entry(table).or_insert_with(|| self.window_start_ms(*db, table, now_ms));
+                    if position >= archived || entry.at_ms > start_ms {
+                        let floor = floors.entry(partition).or_insert(version);
+                        *floor = version.min(*floor);
+                    }
+                }
+            }
+        }
+        floors
+    }
+
+    /// The archives that this cluster writes to a repository.
+    pub fn archives_in(&self, repository: RepositoryId) -> impl Iterator<Item = (DbId, &Schedule, &Archive)> {
+        let all = self.history.archives().filter_map(|(db, id, archive)| Some((db, self.schedules.get(id)?, archive)));
+        all.filter(move |(_, schedule, _)| schedule.spec.repository == repository)
+    }
+
+    /// Partitions that were dropped or redefined while an archive lacked some of their rows.
+    pub fn unarchived_partitions(&self) -> Vec<&Partition> {
+        let (mut loaded, mut found) = (BTreeSet::new(), Vec::new());
+        let entries = self.history.journals.values().flat_map(|journal| journal.entries_from(journal.archived()));
+        for previous in entries.flat_map(|(_, entry)| &entry.previous) {
+            match previous {
+                Previous::Version { partition, .. } | Previous::Partition { partition, definition: None, .. } => {
+                    loaded.insert(*partition);
+                }
+                Previous::Partition { definition: Some(old), .. } if loaded.contains(&old.id) => found.push(&**old),
+                _ => {}
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,20 @@
+//! The archive of a continuous backup: the commits and catalog changes between snapshots.
+//!
+//! A *segment* holds the numbered [`Record`]s after one backup. Each record names the one before it, also across
+//! segments, and an unbroken chain is a *timeline*. No snapshot references the archive.
+//!
+//! Modules, bottom to top: `segment` | `write`, `replay`, `ranges`, `expiry` | `locate`, `reader`.
+
+pub(crate) mod expiry;
+mod locate;
+mod ranges;
+mod reader;
+mod replay;
+pub(crate) mod segment;
+mod write;
+
+pub use crate::format::record::{Change, Link, Record, SegmentHead};
+pub use locate::{Ending, Located};
+pub use ranges::RestorableRange;
+pub use reader::TabletReader;
+pub use replay::Point;

@@ -1,0 +1,183 @@
+//! Lists the segments of the archive and reads their records.
+
+use crate::format::info::to_json;
+use crate::format::layout::{PackId, PackPrefix};
+use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
+use crate::repository::Repository;
+use crate::repository::objects::{PARALLEL, concurrently, if_present};
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_DAMAGE_BYTES: u64 = 64 << 20;
+/// How many records are tried for a segment's head if record 0 is unreadable.
+const HEAD_ATTEMPTS: usize = 4;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Segment {
+    pub(crate) head: SegmentHead,
+    /// The last record of the segment before this one.
+    pub(crate) previous: Option<Link>,
+    /// The highest record that a later segment or this cluster knows of.
+    pub(crate) known_last: u64,
+    /// Whether a later segment continues it.
+    pub(crate) is_closed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Segments {
+    /// Oldest first.
+    pub(crate) readable: Vec<Segment>,
+    /// Folders without a readable record.
+    pub(crate) unreadable: BTreeSet<PackPrefix>,
+}
+
+impl Segments {
+    /// The segments that `is_root` accepts, and all that follow them in a timeline.
+    pub(crate) fn reachable(&self, is_root: impl Fn(&Segment) -> bool) -> BTreeSet<PackPrefix> {
+        let mut found = BTreeSet::new();
+        for segment in &self.readable {
+            if is_root(segment) || segment.previous.is_some_and(|link| found.contains(&link.segment)) {
+                found.insert(segment.head.id);
+            }
+        }
+        found
+    }
+}
+
+/// What the last verification found wrong with a segment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Damage {
+    /// The first record that is unreadable or names a damaged pack.
+    pub(crate) record: u64,
+    pub(crate) problem: String,
+    pub(crate) packs: BTreeSet<PackId>,
+}
+
+/// Separates an unreadable object, in the inner result, from an outage or denied access.
+pub(crate) fn unless_outage<T>(result: Result<T>) -> Result<Result<T>> {
+    use ErrorKind::{Corrupt, Invalid, NotFound, NotSupported};
+    match result {
+        Err(error) if !matches!(error.kind(), Corrupt | Invalid | NotFound | NotSupported) => Err(error),
+        result => Ok(result),
+    }
+}
+
+impl Repository {
+    /// Names the segments that this cluster is writing, with their last records. A lost end of the archive then counts
+    /// as damage instead of an idle source, and PRUNE keeps these segments.
+    pub fn with_open_segments(mut self, segments: Vec<(SegmentHead, Link)>) -> Repository {
+        self.open_segments = segments.into();
+        self
+    }
+
+    /// Costs one listing, and one read per segment.
+    pub(crate) async fn segments(&self) -> Result<Segments> {
+        let folders = self.entries_in(&self.layout.archive(), false).await?;
+        let ids: Vec<PackPrefix> =
+            folders.iter().filter_map(|entry| entry.path().rsplit('/').next()?.parse().ok()).collect();
+        let heads = concurrently(ids.clone(), |id| self.read_head(id).boxed()).await?;
+        let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
+        for (head, last) in self.open_segments.iter() {
+            let lost = || Segment { head: head.clone(), previous: None, known_last: 0, is_closed: false };
+            found.entry(head.id).or_insert_with(lost).known_last = last.number;
+        }
+        for link in found.values().filter_map(|segment| segment.previous).collect::<Vec<_>>() {
+            if let Some(earlier) = found.get_mut(&link.segment) {
+                (earlier.known_last, earlier.is_closed) = (earlier.known_last.max(link.number), true);
+            }
+        }
+        let mut unreadable = BTreeSet::new();
+        for id in ids.into_iter().filter(|id| !found.contains_key(id)) {
+            // A folder is empty while its first record is being written.
+            if !self.list_small(&self.layout.segment(id)).await?.is_empty() && self.read_head(id).await?.is_none() {
+                unreadable.insert(id);
+            }
+        }
+        let mut readable: Vec<Segment> = found.into_values().collect();
+        readable.sort_by_key(|segment| (segment.head.start_ms, segment.head.job));
+        Ok(Segments { readable, unreadable })
+    }
+
+    async fn read_head(&self, id: PackPrefix) -> Result<Option<Segment>> {
+        let segment = |(record, _): (Record, Link)| Segment {
+            previous: record.previous.filter(|link| link.segment != id),
+            head: record.segment,
+            known_last: 0,
+            is_closed: false,
+        };
+        if let Ok(first) = unless_outage(self.read_record(id, 0).await)? {
+            return Ok(Some(segment(first)));
+        }
+        for number in self.record_numbers(id).await?.into_iter().take(HEAD_ATTEMPTS) {
+            if let Ok(other) = unless_outage(self.read_record(id, number).await)? {
+                return Ok(Some(segment(other)));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) async fn record_numbers(&self, id: PackPrefix) -> Result<BTreeSet<u64>> {
+        let objects = self.list_small(&self.layout.records(id)).await?;
+        let number =
+            |path: &str| path.rsplit('/').next()?.parse().ok().filter(|number| self.layout.record(id, *number) == path);
+        Ok(objects.iter().filter_map(|object| number(&object.path)).collect())
+    }
+
+    /// The number of the last record that the segment should have.
+    pub(crate) async fn last_record(&self, segment: &Segment) -> Result<u64> {
+        Ok(self.record_numbers(segment.head.id).await?.pop_last().unwrap_or(0).max(segment.known_last))
+    }
+
+    pub(crate) async fn read_record(&self, segment: PackPrefix, number: u64) -> Result<(Record, Link)> {
+        let path = self.layout.record(segment, number);
+        let (record, link) = Record::decode(&self.read_small(&path, MAX_RECORD_BYTES).await?, &path)?;
+        if (link.segment, link.number) != (segment, number) {
+            return Err(Error::corrupt(format!("'{path}' holds record {} of segment {}", link.number, link.segment)));
+        }
+        Ok((record, link))
+    }
+
+    /// Reads consecutive segments, each up to the given record, and checks that every record follows the one before.
+    pub(crate) fn read_records(&self, segments: Vec<(PackPrefix, u64)>) -> BoxStream<'_, Result<(Record, Link)>> {
+        let wanted = segments.into_iter().flat_map(|(id, last)| (0..=last).map(move |number| (id, number)));
+        let mut previous = None;
+        let check = move |read: Result<(Record, Link)>| {
+            let (record, link) = read?;
+            if previous.replace(link).is_some_and(|previous| record.previous != Some(previous)) {
+                let path = self.layout.record(link.segment, link.number);
+                return Err(Error::corrupt(format!(
+                    "'{path}' does not follow the record before it: two clusters wrote there"
+                )));
+            }
+            Ok((record, link))
+        };
+        stream::iter(wanted)
+            .map(|(id, number)| self.read_record(id, number).boxed())
+            .buffered(PARALLEL)
+            .map(check)
+            .boxed()
+    }
+
+    /// Whether a PRUNE has begun to delete the segment.
+    pub(crate) async fn is_expired(&self, segment: PackPrefix) -> Result<bool> {
+        self.exists(&self.layout.segment_expiry(segment)).await
+    }
+
+    pub(crate) async fn segment_damage(&self, segment: PackPrefix) -> Result<Option<Damage>> {
+        let path = self.layout.segment_damage(segment);
+        let read = unless_outage(if_present(self.read_small(&path, MAX_DAMAGE_BYTES).await))?.transpose();
+        let unknown = || Damage { problem: format!("'{path}' cannot be read"), ..Damage::default() };
+        Ok(read.map(|bytes| bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_else(unknown)))
+    }
+
+    pub(crate) async fn set_segment_damage(&self, segment: PackPrefix, damage: Option<&Damage>) -> Result<()> {
+        let path = self.layout.segment_damage(segment);
+        match damage {
+            Some(damage) => self.put_small(&path, to_json(damage)?).await,
+            None => self.delete(path, false).await,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Verifies the records of the archive, and keeps what is found in each segment's `damage` object. The packs are read
+//! with those of the snapshots.
+
+use super::check::{Examiner, PackContents};
+use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
+use crate::archive::segment::{Damage, Segment, unless_outage};
+use crate::format::layout::{PackId, PackPrefix};
+use crate::format::pack::BlobEntry;
+use crate::repository::Repository;
+use crate::repository::objects::unless_transient;
+use coffer_stdx::Result;
+use futures::StreamExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the readable start of a segment references.
+#[derive(Default)]
+pub(super) struct SegmentContents {
+    /// Each pack's record and blobs.
+    pub(super) packs: BTreeMap<PackId, (u64, Vec<BlobEntry>)>,
+    /// The first unreadable record, and why.
+    pub(super) unreadable: Option<(u64, String)>,
+}
+
+impl Repository {
+    pub(super) async fn segment_contents(&self, segment: &Segment) -> Result<SegmentContents> {
+        let mut records = self.read_records(vec![(segment.head.id, self.last_record(segment).await?)]).enumerate();
+        let mut contents = SegmentContents::default();
+        while let Some((number, read)) = records.next().await {
+            let record = match unless_outage(read)? {
+                Ok((record, _)) => record,
+                Err(error) => {
+                    return Ok(SegmentContents { unreadable: Some((number as u64, error.to_string())), ..contents });
+                }
+            };
+            for file in record.tablets.iter().flat_map(|tablet| tablet.files()) {
+                let blob = BlobEntry { checksum: file.checksum()?, offset: file.offset, length: file.length };
+                contents.packs.entry(file.pack_id()?).or_insert((record.number, Vec::new())).1.push(blob);
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Rechecks the `doubtful` segments and the `suspects`, and adds what is damaged to `report`.
+    pub(super) async fn conclude_archive(
+        &self,
+        doubtful: &BTreeSet<PackPrefix>,
+        suspects: &BTreeSet<PackId>,
+        examiner: &dyn Examiner,
+        may_write: bool,
+        report: &mut Report,
+    ) -> Result<()> {
+        let (segments, mut findings) = (self.segments().await?, Vec::new());
+        for segment in &segments.readable {
+            let id = segment.head.id;
+            let known = self.segment_damage(id).await?;
+            let mut packs: BTreeSet<PackId> = suspects.iter().filter(|pack| pack.prefix() == id).copied().collect();
+            if packs.is_empty() && !doubtful.contains(&id) {
+                report.damaged_snapshots += u64::from(known.is_some());
+                continue;
+            }
+            packs.extend(known.iter().flat_map(|known| &known.packs));
+            let (damage, found) = self.examine_segment(segment, packs, examiner).await?;
+            if self.was_pruned(id).await? {
+                continue;
+            }
+            report.damaged_snapshots += u64::from(damage.is_some());
+            findings.extend(found);
+            if may_write
+                && damage != known
+                && let Err(error) = unless_transient(self.set_segment_damage(id, damage.as_ref()).await)?
+            {
+                report.warnings.push(format!("{NOT_STORED}, so SHOW ARCHIVE does not know it: {error}"));
+            }
+        }
+        for id in &segments.unreadable {
+            if !self.was_pruned(*id).await? {
+                report.damaged_snapshots += 1;
+                let problem =
+                    "no record of this part of the archive is readable; put it back, or delete the folder".to_owned();
+                findings.extend(doubtful.contains(id).then(|| Finding {
+                    object: self.layout.segment(*id),
+                    problem,
+                    ..Finding::default()
+                }));
+            }
+        }
+        report.damaged_objects += findings.len() as u64;
+        report.findings.extend(findings);
+        report.findings.truncate(MAX_FINDINGS);
+        Ok(())
+    }
+
+    async fn was_pruned(&self, id: PackPrefix) -> Result<bool> {
+        let is_gone = self.is_expired(id).await? || self.entries_in(&self.layout.segment(id), false).await?.is_empty();
+        self.check_there().await?;
+        Ok(is_gone && self.open_segments.iter().all(|(head, _)| head.id != id))
+    }
+
+    async fn examine_segment(
+        &self,
+        segment: &Segment,
+        mut packs: BTreeSet<PackId>,
+        examiner: &dyn Examiner,
+    ) -> Result<(Option<Damage>, Vec<Finding>)> {
+        let (head, contents) = (&segment.head, self.segment_contents(segment).await?);
+        let expected = |id: &PackId| {
+            let mut blobs = contents.packs.get(id)?.1.clone();
+            blobs.sort_by_key(|blob| blob.offset);
+            Some(PackContents { id: *id, bytes: 0, blobs })
+        };
+        let examined: Vec<PackContents> = packs.iter().filter_map(expected).collect();
+        // Packs behind an unreadable record stay suspect.
+        packs.retain(|pack| !contents.packs.contains_key(pack));
+        let mut faults =
+            Vec::from_iter(contents.unreadable.map(|(number, why)| (number, self.layout.record(head.id, number), why)));
+        for found in if examined.is_empty() { Vec::new() } else { examiner.examine(examined).await? } {
+            let number = contents.packs.get(&found.pack).map_or(0, |(number, _)| *number);
+            packs.insert(found.pack);
+            faults.push((number, self.layout.pack(&found.pack), found.problem));
+        }
+        faults.sort();
+        let damage = faults.first().map(|(record, object, why)| Damage {
+            record: *record,
+            problem: format!("'{object}' is damaged: {why}"),
+            packs,
+        });
+        let finding = |(_, object, why)| Finding {
+            object,
+            problem: format!(
+                "{why}. It holds changes to database '{}' after snapshot {}; see SHOW ARCHIVE",
+                head.database, head.snapshot
+            ),
+            ..Finding::default()
+        };
+        Ok((damage, faults.into_iter().map(finding).collect()))
+    }
+}
