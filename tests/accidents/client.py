@@ -19,6 +19,10 @@ def require(condition, message):
         raise Failure(message)
 
 
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
 def poll(probe, timeout_s):
     """The first true result of `probe`, or None after the timeout."""
     deadline = time.monotonic() + timeout_s

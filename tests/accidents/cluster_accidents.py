@@ -66,16 +66,20 @@ def metadata_rollback(world):
     restart_backends = world.random.random() < 0.5
     world.log(f"import the metadata; restart backends: {restart_backends}")
     cluster.import_metadata(export, restart_backends)
+    exported.moments = model.state.moments
     model.state = exported
+    model.timeline += 1
     model.state.paused = True
-    for table in TABLES:
-        model.set_rows(table, after_rollback(model.history[table], world.rows("shop", table)))
+    world.replaced_tables({table: after_rollback(model.history[table], world.rows("shop", table)) for table in TABLES})
     invariants.check_rows(world)
     ordinary.load(world)
     invariants.check_cheaply(world)
     require(world.schedule()["State"] == "PAUSED", "the import did not pause the schedule")
     if running:
         require(world.sql.job_end(BACKUPS)["State"] == "CANCELLED", "the import resumed a backup")
+    if world.continuous:
+        world.resume_schedule()
+        require(model.bases(), "false OK: the archive continues after the import without a new snapshot")
     for _ in range(world.random.randint(0, model.keep_last)):
         world.run_schedule()
 
@@ -85,6 +89,9 @@ def copied_cluster(world):
     """Two copies of the cluster take turns with one repository. They give the same ids and versions to different rows."""
     cluster, model, other_data = world.cluster, world.model, world.cluster.root / world.new_name("copy")
     world.log("copy the cluster")
+    if world.continuous:
+        # The copy takes a snapshot when it finds the other's records. The model must know which rows it has by then.
+        world.pause_schedule()
     cluster.copy_to(other_data)
     other_state = model.save()
     ordinary.load(world)
@@ -93,6 +100,7 @@ def copied_cluster(world):
         world.log("switch to the other copy")
         cluster.swap_with(other_data)
         model.state, other_state = other_state, model.state
+        model.timeline += 1
         for _ in range(model.keep_last):
             ordinary.load(world)
             world.run_schedule()

@@ -1,4 +1,4 @@
-"""The three invariants. A failure's message starts with the name of the one that was broken.
+"""The invariants of the present; past.py has those of earlier times. A failure's message starts with the name of the one that was broken.
 
 acknowledged rows   The tables hold exactly the rows that were acknowledged.
 snapshots           A snapshot that was reported FINISHED, and was neither dropped nor allowed to expire, restores its rows.
@@ -10,6 +10,7 @@ import json
 
 from client import require
 from model import TABLES, difference
+from world import World
 
 
 def check_rows(world):
@@ -48,6 +49,14 @@ def check_cheaply(world):
 
 def check_verification(world):
     """Verify the repository. Returns the labels of the damaged snapshots."""
+    with world.examining_damage():
+        labels = check_reported_damage(world)
+    if labels:
+        world.found_damage()
+    return labels
+
+
+def check_reported_damage(world: World) -> set[str]:
     job = world.verify()
     world.model.undetected_rot = False
     damage = json.loads(job["Damage"] or "[]")
@@ -74,12 +83,13 @@ def check_restore(world, snapshot, repository="safe"):
     The database is never dropped, so that its tablets are still on the backends after a metadata rollback.
     """
     database = world.new_name("restored")
-    error = world.restore(snapshot.label, database, repository)
-    if not error:
-        check_restored_rows(world, snapshot, database)
-        return True
-    require(snapshot.exposed, f"snapshots: {snapshot.label} does not restore: {error}")
-    damaged = check_verification(world)
+    with world.examining_damage():
+        error = world.restore(snapshot.label, database, repository)
+        if not error:
+            check_restored_rows(world, snapshot, database)
+            return True
+        require(snapshot.exposed, f"snapshots: {snapshot.label} does not restore: {error}")
+        damaged = check_verification(world)
     require(snapshot.label in damaged, f"false OK: VERIFY passes {snapshot.label}, which does not restore: {error}")
     world.counts["damaged"] += 1
     return False

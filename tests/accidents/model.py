@@ -19,9 +19,22 @@ class Snapshot:
     damaged: bool = False
     # The test has renamed or linked its folder.
     displaced: bool = False
+    # The timeline of the archive that continues it, if any.
+    timeline: int | None = None
 
     def has_rows(self):
         return any(self.tables.values())
+
+
+@dataclass(frozen=True)
+class Moment:
+    """A time at which no write was running, and the rows at that time."""
+
+    at_ms: int
+    tables: dict
+    timeline: int
+    # The labels of the earlier snapshots from which the archive leads here.
+    bases: frozenset[str]
 
 
 @dataclass
@@ -33,6 +46,10 @@ class ClusterState:
     # The labels of the scheduled snapshots that this state took, oldest first.
     scheduled: list = field(default_factory=list)
     paused: bool = False
+    # The moments that this state went through, oldest first.
+    moments: list[Moment] = field(default_factory=list)
+    # Time travel may refuse earlier times: the metadata was imported, or a restore replaced the tables.
+    history_start_ms: int = 0
 
 
 class Model:
@@ -46,6 +63,12 @@ class Model:
         self.rotten_files = set()
         # No verification has seen the latest damage, so an incremental backup may reuse it.
         self.undetected_rot = False
+        # The moments of all copies of the cluster, including those that a metadata import undid.
+        self.moments: list[Moment] = []
+        # Changes when another state takes over the repository.
+        self.timeline = 0
+        # For each timeline, a time up to which the archive was reported complete.
+        self.archived_ms: dict[int, int] = {}
 
     def save(self):
         return copy.deepcopy(self.state)
@@ -57,6 +80,23 @@ class Model:
     def add_snapshot(self, label, tables, incremental):
         self.snapshots[label] = Snapshot(label, tables, exposed=incremental and self.undetected_rot)
         return self.snapshots[label]
+
+    def bases(self) -> frozenset[str]:
+        return frozenset(label for label, snapshot in self.snapshots.items() if snapshot.timeline == self.timeline)
+
+    def add_moment(self, at_ms: int) -> Moment:
+        moment = Moment(at_ms, dict(self.state.tables), self.timeline, self.bases())
+        self.moments.append(moment)
+        self.state.moments.append(moment)
+        return moment
+
+    def is_archived(self, moment: Moment) -> bool:
+        """Whether the archive must have this moment. An ended timeline only reaches to its last archived change."""
+        if not any(label in self.snapshots and not self.snapshots[label].damaged for label in moment.bases):
+            return False
+        end_ms = self.archived_ms.get(moment.timeline, 0)
+        later = (other for other in self.moments if moment.at_ms < other.at_ms <= end_ms)
+        return moment.timeline == self.timeline or any(other.tables != moment.tables for other in later)
 
     def add_rot(self, file_name, label=None):
         """A file was damaged: one of the snapshot `label`, or a pack that any snapshot may share."""

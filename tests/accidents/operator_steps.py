@@ -67,8 +67,7 @@ def restore_meets_scheduled_backup(world):
         require(world.sql.read(BACKUPS)[-1]["Activity"] == "YIELDED", "the scheduled backup did not give way")
     job = world.sql.job_end("SHOW RESTORE FROM shop")
     require(job["State"] == "FINISHED", f"snapshots: {snapshot.label} does not restore: {job['Status']}")
-    for table, rows in snapshot.tables.items():
-        world.model.set_rows(table, rows)
+    world.replaced_tables(snapshot.tables)
     finish()
 
 

@@ -100,10 +100,11 @@ def restore_in_place(world):
     snapshot = some_snapshot(world)
     error = world.restore(snapshot.label, "shop", properties='"atomic_restore" = "true", "force_replace" = "true"')
     require(not error or snapshot.exposed, f"snapshots: {snapshot.label} does not restore: {error}")
-    if not error:
+    if error:
+        world.found_damage()
+    else:
         invariants.check_restored_rows(world, snapshot, "shop")
-        for table in TABLES:
-            world.model.set_rows(table, snapshot.tables[table])
+        world.replaced_tables(snapshot.tables)
 
 
 @step()
@@ -118,11 +119,13 @@ def kill_during_load(world):
 
     # The delay only varies the moment; every outcome is valid.
     timer = threading.Timer(world.random.uniform(0, 0.05), crash)
+    world.crashing = True
     timer.start()
     try:
         load(world)
     finally:
         timer.join()
+    world.crashing = False
     cluster.wait_until_alive()
 
 

@@ -4,6 +4,7 @@ import random
 from dataclasses import dataclass
 
 ORDINARY_STEPS, ACCIDENTS = 6, 2
+SHARE_WITHOUT_ARCHIVE = 0.2
 
 STEPS = {}
 
@@ -18,13 +19,14 @@ class Step:
     weight: int
     accident: bool
     operator: bool
+    undo: bool
 
 
-def step(weight=1, accident=False, operator=False):
+def step(weight=1, accident=False, operator=False, undo=False):
     """Register a function of a `World` as a step. It must work in any state, and take all its choices from `world.random`."""
 
     def register(function):
-        STEPS[function.__name__] = Step(function, weight, accident, operator)
+        STEPS[function.__name__] = Step(function, weight, accident, operator, undo)
         return function
 
     return register
@@ -35,18 +37,24 @@ class Plan:
     backends: int
     brokers: int
     keep_last: int
+    continuous: bool
     steps: list
 
 
-def plan_of(seed):
+def plan_of(seed: int, with_undo: bool) -> Plan:
     choices = random.Random(seed)
 
-    def draw(count, accident=False, operator=False):
-        names = sorted(name for name, one in STEPS.items() if (one.accident, one.operator) == (accident, operator))
+    def draw(count, accident=False, operator=False, undo=False):
+        kind = (accident, operator, undo)
+        names = sorted(name for name, one in STEPS.items() if (one.accident, one.operator, one.undo) == kind)
         return choices.choices(names, [STEPS[name].weight for name in names], k=count)
 
     backends, brokers, keep_last = choices.choice([1, 1, 1, 2]), choices.choice([0, 0, 1]), choices.choice([1, 2])
     steps = draw(ORDINARY_STEPS) + draw(ACCIDENTS, accident=True)
     choices.shuffle(steps)
     steps.insert(choices.randrange(len(steps) + 1), *draw(1, operator=True))
-    return Plan(backends, brokers, keep_last, steps)
+    # Drawn last, so that the rest of the plan is the same for a release without undo.
+    if with_undo:
+        steps.insert(choices.randrange(len(steps) + 1), *draw(1, undo=True))
+    continuous = with_undo and choices.random() >= SHARE_WITHOUT_ARCHIVE
+    return Plan(backends, brokers, keep_last, continuous, steps)

@@ -1,5 +1,6 @@
 """Accidents that happen to the repository's files."""
 
+import contextlib
 import os
 import shutil
 import time
@@ -19,6 +20,12 @@ def age_packs(world):
     then = time.time() - OLD_S
     for path in (world.folder / "packs").rglob("*"):
         os.utime(path, (then, then))
+
+
+def copy_if_present(source: str, target: str) -> None:
+    """The cluster may remove a lease or a temporary file during a copy."""
+    with contextlib.suppress(FileNotFoundError):
+        shutil.copy(source, target)
 
 
 def two_snapshots(world):
@@ -51,6 +58,8 @@ def displaced_snapshot(world):
     home.unlink(missing_ok=True)
     place.rename(home)
     world.impaired = snapshot.displaced = False
+    if world.continuous:
+        world.resume_schedule()
     invariants.check_restore(world, snapshot)
 
 
@@ -73,7 +82,8 @@ def litter(world):
 def copied_repository(world):
     """Attach a copy of the repository, which has the same id. Restore from it, and delete in it."""
     snapshot, name = world.backup(), world.new_name("copy")
-    shutil.copytree(world.folder, world.cluster.repos / name / world.folder.name, copy_function=shutil.copy)
+    world.wait_for_archive()
+    shutil.copytree(world.folder, world.cluster.repos / name / world.folder.name, copy_function=copy_if_present)
     world.attach(name)
     if not snapshot.exposed:
         invariants.check_restore(world, snapshot, repository=name)
@@ -94,11 +104,14 @@ def full_storage(world):
     world.log(f"fill the repository's disk up to {free_pages} pages")
     with host.filled(world.cluster.repos, free_pages):
         world.impaired = True
+        if world.continuous:
+            world.insert("events")
         world.backup()
         world.random.choice([world.backup, world.prune, lambda: world.drop_snapshot(snapshot)])()
         invariants.check_cheaply(world)
         world.impaired = False
     world.run_schedule()
+    world.wait_for_archive()
 
 
 def damage(world, file):
@@ -130,3 +143,4 @@ def bit_rot(world):
     elif reaction == "repair" and world.verify(f"REPAIR SNAPSHOT {snapshot.label} ON safe")["Status"] == "[OK]":
         require(invariants.check_restore(world, snapshot), f"false OK: REPAIR passed {snapshot.label}, which does not restore")
     world.run_schedule()
+    world.wait_for_archive()

@@ -1,12 +1,14 @@
 """Operations that change the cluster and the model together. Steps are made of these."""
 
 import collections
+import contextlib
 import itertools
 import random
+from collections.abc import Iterator
 from decimal import Decimal
 
-from client import Failure, require, wait_for
-from model import Model, difference
+from client import Failure, now_ms, require, wait_for
+from model import Model, Moment, difference
 
 COLUMNS = "k, price, amount, note"
 BACKUPS = "SHOW BACKUP FROM shop"
@@ -28,6 +30,11 @@ class World:
         self.counts = collections.Counter()
         # The repository is full or partly unreadable, so jobs and deletions may fail.
         self.impaired = False
+        # The schedule also archives each commit.
+        self.continuous = False
+        # A process may die at any time, so a load may become visible only after it was acknowledged.
+        self.crashing = False
+        self._scheduled_labels: set[str] = set()
         self._keys = itertools.count(1)
         self._names = itertools.count(1)
 
@@ -40,6 +47,35 @@ class World:
         self.attach("safe")
         properties = f'PROPERTIES ("keep_last" = "{self.model.keep_last}")'
         self.sql.query(f"CREATE BACKUP SCHEDULE nightly FOR DATABASE shop TO safe EVERY 1 DAY {properties}")
+
+    def start_archive(self) -> None:
+        if not self.continuous:
+            self.log("make the schedule continuous")
+            self.sql.query('ALTER BACKUP SCHEDULE nightly SET ("continuous" = "1 SECOND")')
+            self.continuous = True
+            self.resume_schedule()
+            self.wait_for_archive()
+
+    def wait_for_archive(self) -> None:
+        """Wait until the archive, if any, is current, and record the snapshots that the schedule took for it."""
+        if self.continuous:
+            wait_for("the archive", lambda: (row := self.schedule())["ArchiveLag"] == "0" and row["Activity"] == "IDLE")
+            self._record_scheduled_backups()
+            self.model.archived_ms[self.model.timeline] = self.mark().at_ms
+
+    def mark(self) -> Moment:
+        """Remember the current time with the current rows."""
+        moment = self.model.add_moment(now_ms())
+        # The next commit must not share this millisecond.
+        while now_ms() == moment.at_ms:
+            pass
+        return moment
+
+    def replaced_tables(self, tables: dict) -> None:
+        """A restore or a metadata import gave the tables these rows, and a new history."""
+        for table, rows in tables.items():
+            self.model.set_rows(table, rows)
+        self.model.state.history_start_ms = self.mark().at_ms
 
     def attach(self, repository):
         access = "BROKER local_broker" if self.cluster.brokers else "LOCAL"
@@ -64,14 +100,14 @@ class World:
         new = {key: (key, Decimal(number(1, 99999)) / 100, number(1000), f"{number(1 << 64):x}") for key in keys}
         values = ", ".join(f"({key}, {price}, {amount}, '{note}')" for key, price, amount, note in new.values())
         self.log(f"insert keys {keys} into {table}")
-        self._write(table, f"INSERT INTO shop.{table} ({COLUMNS}) VALUES {values}", rows | new)
+        self.write(table, f"INSERT INTO shop.{table} ({COLUMNS}) VALUES {values}", rows | new)
 
     def delete(self, table, below):
         self.log(f"delete keys below {below} from {table}")
         left = {key: row for key, row in self.model.state.tables[table].items() if key >= below}
-        self._write(table, f"DELETE FROM shop.{table} WHERE k < {below}", left)
+        self.write(table, f"DELETE FROM shop.{table} WHERE k < {below}", left)
 
-    def _write(self, table, statement, result):
+    def write(self, table, statement, result):
         """Send a load until it has taken effect. One that fails must take effect entirely or not at all."""
         for _ in range(5):
             error = self.sql.attempt(statement)
@@ -82,6 +118,9 @@ class World:
                 found = self.rows("shop", table)
             if not error or not difference(result, found):
                 self.model.set_rows(table, result)
+                if self.crashing:
+                    wait_for("the acknowledged rows", lambda: not difference(result, self.rows("shop", table)))
+                self.mark()
                 return
             changed = difference(self.model.state.tables[table], found)
             require(not changed, f"acknowledged rows: a failed load changed {table}: {changed}")
@@ -141,31 +180,65 @@ class World:
     def run_schedule(self):
         self.begin_scheduled_backup()()
 
+    def pause_schedule(self) -> None:
+        self.sql.query("PAUSE BACKUP SCHEDULE nightly")
+        self.model.state.paused = True
+
+    def resume_schedule(self) -> None:
+        if self.model.state.paused:
+            self.listing()
+            self.sql.query("RESUME BACKUP SCHEDULE nightly")
+            self.model.state.paused = False
+            self.wait_for_archive()
+
+    @contextlib.contextmanager
+    def examining_damage(self) -> Iterator[None]:
+        """Keep a continuous schedule from replacing a damaged snapshot while it is checked."""
+        pauses = self.continuous and self.model.rotten_files and not self.model.state.paused
+        if pauses:
+            self.pause_schedule()
+        yield
+        if pauses:
+            self.resume_schedule()
+
+    def found_damage(self) -> None:
+        """A continuous schedule may now take a snapshot at any time. Take it here, where the model knows the rows."""
+        if self.continuous:
+            self.run_schedule()
+            self.wait_for_archive()
+
     def begin_scheduled_backup(self):
         """Queue a run. Returns a function that waits for its end."""
-        state = self.model.state
-        if state.paused:
-            self.sql.query("RESUME BACKUP SCHEDULE nightly")
-            state.paused = False
+        self.resume_schedule()
         self.listing()
         previous = self.schedule()["LastSnapshot"]
         self.sql.query("RUN BACKUP SCHEDULE nightly")
         return lambda: self._finish_scheduled_backup(previous)
 
     def _finish_scheduled_backup(self, previous):
-        """Record the new snapshot, and forget those that retention was allowed to remove and did."""
-        state = self.model.state
         row = wait_for("the schedule to be idle", lambda: (now := self.schedule())["Activity"] == "IDLE" and now)
-        label = row["LastSnapshot"]
-        if label == previous:
+        if row["LastSnapshot"] == previous:
             self.tolerate("the scheduled backup", row["LastError"])
+        elif row["LastError"] != "NULL":
+            self.log(f"last error of the schedule: {row['LastError']}")
+        self._record_scheduled_backups()
+
+    def _record_scheduled_backups(self) -> None:
+        """Record the new snapshots, and forget those that retention was allowed to remove and did."""
+        finished = [job["SnapshotName"] for job in self.sql.read(BACKUPS) if job["State"] == "FINISHED"]
+        labels = [label for label in finished if label.startswith("nightly_") and label not in self._scheduled_labels]
+        if not labels:
             return
-        self.model.add_snapshot(label, self.model.save().tables, incremental=True)
-        state.scheduled.append(label)
+        for label in labels:
+            snapshot = self.model.add_snapshot(label, dict(self.model.state.tables), incremental=True)
+            snapshot.timeline = self.model.timeline if self.continuous else None
+        self._scheduled_labels.update(labels)
+        self.model.state.scheduled += labels
+        self.mark()
         expirable = {old for old in self.model.expirable() if not self.model.snapshots[old].displaced}
         statuses = self.listing()
         gone = {old for old in expirable if old not in statuses or statuses[old] == PARTLY_DELETED}
-        self.log(f"scheduled backup {label}; expired {sorted(gone)}; last error {row['LastError']}")
+        self.log(f"scheduled backup {', '.join(labels)}; expired {sorted(gone)}")
         self.counts["expired"] += len(gone)
         for old in gone:
             del self.model.snapshots[old]
@@ -179,6 +252,9 @@ class World:
 
     def drop_snapshot(self, snapshot):
         self.log(f"drop {snapshot.label}")
+        if self.continuous and self.impaired:
+            # The drop may call for a new snapshot, which must wait until the step resumes the schedule.
+            self.pause_schedule()
         error = self.sql.attempt(f"DROP SNAPSHOT {snapshot.label} ON safe")
         if snapshot.held:
             require(error, f"snapshots: the held snapshot {snapshot.label} was dropped")
@@ -188,6 +264,9 @@ class World:
         # A drop that failed may have begun.
         if not error or self.listing().get(snapshot.label) != "OK":
             del self.model.snapshots[snapshot.label]
+        if self.continuous and not self.impaired:
+            self.wait_for_archive()
+            require(self.model.bases(), "false OK: ArchiveLag is 0, although no snapshot leads into the archive")
 
     def prune(self):
         self.log("prune")
