@@ -32,6 +32,7 @@ CORE = [
 ]
 ALL = [
     *CORE,
+    *(Section(f"undo-{name}", f"tests/bench/undo {name}") for name in ("loss", "requests", "throughput", "restore")),
     Section("one-percent", f"{SCENARIOS} one-percent --peers restic", "s3"),
     Section("protection", f"{BENCH} protection --size 256MiB --peers restic", "s3"),
     Section("growth", f"{SCENARIOS} growth --growth-size 128MiB --peers restic", "s3"),

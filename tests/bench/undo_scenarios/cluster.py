@@ -1,0 +1,210 @@
+"""Short-lived clusters with the database `shop` and the repository `safe`."""
+
+import base64
+import contextlib
+import http.client
+import itertools
+import json
+import re
+import secrets
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pymysql  # type: ignore[import-untyped, unused-ignore]
+
+HOST = "127.0.0.1"
+# Below the ports of the tests and of outgoing connections.
+PORTS = range(15_000, 20_000)
+TIMEOUT_S = 300
+POLL_INTERVAL_S = 0.02
+LOG_LINES = 10
+SqlError = pymysql.MySQLError
+
+
+def require(condition: object, message: str) -> None:
+    if not condition:
+        raise RuntimeError(message)
+
+
+class Cluster:
+    """One frontend with backends and at most one broker. Each thread has its own SQL session."""
+
+    def __init__(self, programs: Path, root: Path, repository: Path, port: Callable[[], int]) -> None:
+        self.programs, self.root, self.repository, self.port = programs, root, repository, port
+        self.mysql = port()
+        self.http: dict[str, int] = {}
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.sessions: dict[int, Any] = {}
+        self.peaks_mib: list[tuple[str, float]] = []
+
+    def start(self, backends: int, broker: bool) -> None:
+        (self.root / "secret").touch(mode=0o600)
+        (self.root / "secret").write_text(secrets.token_hex(24))
+        self.spawn(
+            "fe",
+            mysql_listen=f"{HOST}:{self.mysql}",
+            meta_dir=self.root / "fe",
+            metadata_key_file=self.root / "metadata.key",
+            storage_high_watermark_usage_percent=100,
+            # Keeps the periodic health check out of the counted requests.
+            repository_check_s=86_400,
+        )
+        nodes = [f'BACKEND "{self.spawn(f"be-{n}", data_dirs=[self.root / f"be-{n}"])}"' for n in range(backends)]
+        nodes += [f'BROKER counter "{self.spawn("broker", metrics_public=True)}"'] if broker else []
+        self.wait_for("the frontend", self.is_alive)
+        for node in nodes:
+            self.sql(f"ALTER SYSTEM ADD {node}")
+        self.wait_for("all nodes", self.is_alive)
+        access = "BROKER counter" if broker else "LOCAL"
+        self.sql(f'CREATE REPOSITORY safe WITH {access} ON LOCATION "file://{self.repository}"')
+
+    def spawn(self, node: str, **options: object) -> str:
+        """Starts a process, and returns its gRPC address."""
+        address, self.http[node], config = f"{HOST}:{self.port()}", self.port(), self.root / f"{node}.toml"
+        options |= {
+            "listen" if node == "broker" else "grpc_listen": address,
+            "http_listen": f"{HOST}:{self.http[node]}",
+            "cluster_secret_file": self.root / "secret",
+            "local_roots": [self.repository.parent],
+        }
+        config.write_text("".join(f"{key} = {json.dumps(value, default=str)}\n" for key, value in options.items()))
+        (self.root / node).mkdir()
+        with (self.root / f"{node}.log").open("w") as log:
+            command = [str(self.programs.resolve() / f"coffer-{node.split('-')[0]}"), "--config", str(config)]
+            self.processes[node] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        return address
+
+    def is_alive(self) -> bool:
+        try:
+            return all(row["Alive"] == "true" for row in self.sql("SHOW BACKENDS") + self.sql("SHOW BROKER"))
+        except SqlError:
+            self.sessions.clear()
+            return False
+
+    def wait_for(self, what: str, is_done: Callable[[], object]) -> None:
+        deadline = time.monotonic() + TIMEOUT_S
+        while not is_done():
+            for node, process in self.processes.items():
+                require(process.poll() is None, f"{node} exited with status {process.returncode}")
+            require(time.monotonic() < deadline, f"timed out after {TIMEOUT_S} s waiting for {what}")
+            time.sleep(POLL_INTERVAL_S)
+
+    def sql(self, statement: str) -> list[dict[str, Any]]:
+        thread = threading.get_ident()
+        if thread not in self.sessions:
+            self.sessions[thread] = pymysql.connect(
+                host=HOST, port=self.mysql, user="root", autocommit=True, ssl_disabled=True, read_timeout=TIMEOUT_S
+            )
+        with self.sessions[thread].cursor(pymysql.cursors.DictCursor) as cursor:
+            cursor.execute(statement)
+            return list(cursor.fetchall())
+
+    def request(self, node: str, method: str, path: str, body: bytes | None = None) -> str:
+        with contextlib.closing(http.client.HTTPConnection(HOST, self.http[node], timeout=TIMEOUT_S)) as connection:
+            connection.request(method, path, body, {"Authorization": f"Basic {base64.b64encode(b'root:').decode()}"})
+            response = connection.getresponse()
+            text = response.read().decode()
+        require(response.status == http.HTTPStatus.OK, f"{method} {path}: {response.status} {text}")
+        return text
+
+    def stream_load(self, table: str, body: bytes) -> None:
+        answer = json.loads(self.request("be-0", "PUT", f"/api/shop/{table}/_stream_load", body))
+        require(answer["Status"] == "Success", f"a load into {table} failed: {answer}")
+
+    def broker_metric(self, name: str) -> dict[str, int]:
+        """A counter's values by their labels."""
+        found = re.findall(rf"^coffer_broker_{name}(\S*) (\S+)$", self.request("broker", "GET", "/metrics"), re.MULTILINE)
+        require(found, f"the broker has no metric {name}")
+        return {labels: int(float(value)) for labels, value in found}
+
+    def start_archive(self, interval_s: int) -> str:
+        """Returns the label of the first snapshot, once it is complete."""
+        properties = f'PROPERTIES ("continuous" = "{interval_s} SECOND")'
+        self.sql(f"CREATE BACKUP SCHEDULE always FOR DATABASE shop TO safe EVERY 1 WEEK {properties}")
+        self.wait_for_archive()
+        self.wait_for("the first record", lambda: self.sql("SHOW ARCHIVE ON safe"))
+        return str(self.sql("SHOW BACKUP SCHEDULES")[0]["LastSnapshot"])
+
+    def wait_for_archive(self) -> None:
+        def is_current() -> bool:
+            row = self.sql("SHOW BACKUP SCHEDULES")[0]
+            require(row["LastError"] == "NULL", f"the schedule failed: {row['LastError']}")
+            return (row["ArchiveLag"], row["Activity"]) == ("0", "IDLE")
+
+        self.wait_for("the archive", is_current)
+
+    def restore(self, source: str = "DATABASE shop FROM safe") -> None:
+        def has_finished() -> bool:
+            job = self.sql("SHOW BRIEF RESTORE FROM shop")[-1]
+            require(job["State"] != "CANCELLED", f"RESTORE {source} failed: {job}")
+            return bool(job["State"] == "FINISHED")
+
+        self.sql(f'RESTORE {source} PROPERTIES ("force_download" = "true", "replication_num" = "1")')
+        self.wait_for("the restore", has_finished)
+
+    def note_memory(self, pid: int) -> None:
+        """Records the peak resident memory of a process and of its children, which are query workers."""
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if found := re.search(r"Name:\s+(\S+).*VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text(), re.DOTALL):
+                self.peaks_mib.append((found[1], int(found[2]) / 1024))
+            for children in Path(f"/proc/{pid}/task").glob("*/children"):
+                for child in children.read_text().split():
+                    self.note_memory(int(child))
+
+    def kill(self) -> None:
+        """kill -9 of every process."""
+        running = [process for process in self.processes.values() if process.poll() is None]
+        for process in running:
+            self.note_memory(process.pid)
+        for process in running:
+            process.kill()
+        for process in running:
+            process.wait()
+
+
+class Site:
+    """Gives out the directories and ports of one scenario, and collects the peak memory of its programs."""
+
+    def __init__(self, programs: Path, work: Path) -> None:
+        self.programs, self.work = programs, work
+        self.peaks_mib: dict[str, float] = {}
+        self.ports, self.lock = itertools.cycle(PORTS), threading.Lock()
+
+    def port(self) -> int:
+        with self.lock:
+            for port in itertools.islice(self.ports, len(PORTS)):
+                with socket.socket() as probe, contextlib.suppress(OSError):
+                    probe.bind((HOST, port))
+                    return port
+        raise OSError(f"no free port in {PORTS}")
+
+    @contextlib.contextmanager
+    def repository(self) -> Iterator[Path]:
+        with tempfile.TemporaryDirectory(prefix="storage-", dir=self.work) as storage:
+            yield Path(storage) / "safe"
+
+    @contextlib.contextmanager
+    def cluster(self, repository: Path, backends: int = 1, broker: bool = False) -> Iterator[Cluster]:
+        """A new cluster. Afterwards it is killed and its disks are deleted."""
+        cluster = Cluster(self.programs, Path(tempfile.mkdtemp(prefix="cluster-", dir=self.work)), repository, self.port)
+        try:
+            cluster.start(backends, broker)
+            yield cluster
+        except Exception:
+            for log in sorted(cluster.root.glob("*.log")):
+                print(f"the end of {log.name}:", *log.read_text().splitlines()[-LOG_LINES:], sep="\n", file=sys.stderr)
+            raise
+        finally:
+            cluster.kill()
+            shutil.rmtree(cluster.root)
+            with self.lock:
+                for program, mib in cluster.peaks_mib:
+                    self.peaks_mib[program] = max(mib, self.peaks_mib.get(program, 0))

@@ -1,0 +1,93 @@
+"""Three ways back to one data set: its snapshot, a later time in the archive, and the attached snapshot."""
+
+import argparse
+import os
+import statistics
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from .cluster import Cluster, Site, require
+from .table import MIB, ROW_BYTES, Table
+
+SAMPLE_ROWS = 4000
+BULK_WRITERS = 2
+
+
+def fill(cluster: Cluster, mib: int, partitions: int) -> Table:
+    """A table of about this stored size. A sample tells how well its rows compress."""
+    sample = Table(cluster, "probe")
+    sample.load(SAMPLE_ROWS, ROW_BYTES)
+    rows = mib * MIB * SAMPLE_ROWS // (sample.stored_bytes() * partitions) + 1
+    cluster.sql("DROP TABLE shop.probe FORCE")
+    table = Table(cluster, "facts", partitions)
+    with ThreadPoolExecutor(BULK_WRITERS) as pool:
+        list(pool.map(lambda partition: table.load(rows, ROW_BYTES, partition), range(partitions)))
+    return table
+
+
+class Backup:
+    """A snapshot and the archived commits after it. Each way back checks its rows and returns its seconds."""
+
+    def __init__(self, source: Cluster, args: argparse.Namespace) -> None:
+        source.sql("CREATE DATABASE shop")
+        self.table = table = fill(source, args.mib, args.partitions)
+        self.bytes, self.partition = table.stored_bytes(), args.partitions // 2
+        self.in_snapshot, self.in_partition = table.expected(), table.expected(self.partition)
+        self.label = source.start_archive(args.interval)
+        with ThreadPoolExecutor(args.writers) as pool:
+            list(pool.map(lambda number: table.load(partition=number % args.partitions), range(args.commits)))
+        self.before_mistake = table.expected()
+        source.sql("DELETE FROM shop.facts WHERE k >= 0")
+        self.time = source.sql("SHOW HISTORY FROM shop.facts")[0]["Before"]
+        source.wait_for_archive()
+        require(len(source.sql("SHOW SNAPSHOT ON safe")) == 1, "a second snapshot covers some commits; use fewer --commits")
+
+    def restore_snapshot(self, cluster: Cluster) -> float:
+        took = timed(lambda: cluster.restore(f"SNAPSHOT shop.{self.label} FROM safe"))
+        self.table.check(cluster, self.in_snapshot)
+        return took
+
+    def restore_time(self, cluster: Cluster) -> float:
+        took = timed(lambda: cluster.restore(f'DATABASE shop FROM safe AS OF "{self.time}"'))
+        self.table.check(cluster, self.before_mistake)
+        return took
+
+    def attach(self, cluster: Cluster) -> float:
+        took = timed(lambda: cluster.sql(f"CREATE DATABASE shop FROM SNAPSHOT {self.label} ON safe"))
+        return took + timed(lambda: self.table.check(cluster, self.in_partition, self.partition))
+
+
+def timed(action: Callable[[], object]) -> float:
+    begun = time.monotonic()
+    action()
+    return time.monotonic() - begun
+
+
+def seconds(site: Site, repository: Path, way: Callable[[Cluster], float]) -> float:
+    with site.cluster(repository) as cluster:
+        os.sync()
+        return way(cluster)
+
+
+def bytes_read(site: Site, repository: Path, way: Callable[[Cluster], float]) -> int:
+    with site.cluster(repository, broker=True) as cluster:
+        before = sum(cluster.broker_metric("sent_bytes_total").values())
+        way(cluster)
+        return sum(cluster.broker_metric("sent_bytes_total").values()) - before
+
+
+def run(site: Site, args: argparse.Namespace) -> None:
+    with site.repository() as repository:
+        with site.cluster(repository) as source:
+            backup = Backup(source, args)
+        ways = (backup.restore_snapshot, backup.restore_time, backup.attach)
+        rounds = [[seconds(site, repository, way) for way in ways] for _ in range(args.rounds)]
+        whole, part = (bytes_read(site, repository, way) for way in (backup.restore_snapshot, backup.attach))
+    snapshot, later, attached = map(statistics.median, zip(*rounds))
+    print(f"== restore: {backup.bytes / MIB:,.0f} MiB in {args.partitions} partitions, median of {args.rounds} rounds")
+    print(f"restore the snapshot: {snapshot:.2f} s, {whole / MIB:,.1f} MiB read")
+    print(f"restore to {args.commits:,} commits after it: {later:.2f} s, {later / snapshot:.2f} x as long")
+    print(f"attach it and query one partition: {attached:.2f} s, {attached / snapshot:.1%} of the restore")
+    print(f"read for the attachment and the query: {part / MIB:,.1f} MiB, {part / whole:.1%} of the restore")
