@@ -1,6 +1,6 @@
 //! Lists a repository's snapshot folders and classifies all other entries; see [`crate::format::stray`].
 
-use crate::format::layout::{SnapshotObject, repository_of};
+use crate::format::layout::{PackPrefix, SnapshotObject, repository_of};
 use crate::format::stray::{self, Stray};
 use crate::repository::Repository;
 use crate::repository::objects::{MAX_SMALL_OBJECTS, Stat, concurrently, unless_transient};
@@ -36,13 +36,17 @@ pub(crate) struct Census {
 }
 
 impl Repository {
-    /// Lists the top level with one request, without walking the packs.
+    /// Lists the top level, and that of the archive if there is one, without walking the packs.
     pub(crate) async fn top_level(&self) -> Result<TopLevel> {
         let (layout, mut top) = (&self.layout, TopLevel::default());
         for entry in self.entries_in(layout.root(), false).await? {
             let label = layout.parse_snapshot_folder(entry.path());
             match (&entry, label) {
                 (Entry::Folder(_), Some(label)) => top.labels.push(label.to_owned()),
+                (Entry::Folder(path), None) if *path == layout.archive() => {
+                    let found = unless_transient(self.foreign_in_archive().await)?;
+                    top.foreign.extend(found.unwrap_or_else(|_| vec![entry]));
+                }
                 (Entry::Folder(path), None) if layout.is_fixed_folder(path) => {}
                 // Some S3 tools mark a folder with an empty object.
                 (Entry::Object(object), Some(_)) if object.bytes == 0 => {}
@@ -52,6 +56,14 @@ impl Repository {
         }
         top.labels.sort();
         Ok(top)
+    }
+
+    /// The entries beside the segments. People also move old snapshots to a folder named `archive`.
+    async fn foreign_in_archive(&self) -> Result<Vec<Entry>> {
+        let is_segment = |path: &str| path.rsplit('/').next().is_some_and(|name| name.parse::<PackPrefix>().is_ok());
+        let mut entries = self.entries_in(&self.layout.archive(), false).await?;
+        entries.retain(|entry| !is_segment(entry.path()) && !stray::is_litter(self.layout.below_root(entry.path())));
+        Ok(entries)
     }
 
     /// Lists a label's folder with one request.
