@@ -76,7 +76,7 @@ async fn set_aside_rows_keep_their_columns_and_generated_ids() -> Outcome {
         db.run(statement).await?;
     }
     export(&site, "old").await?;
-    db.run("INSERT OVERWRITE TABLE u SELECT id, b + 1 FROM u").await?;
+    db.run("INSERT OVERWRITE TABLE u FORCE SELECT id, b + 1 FROM u").await?;
     db.run("INSERT INTO u (b) VALUES (3)").await?;
     import(&site, "old").await?;
     db.run("INSERT INTO u (b) VALUES (4)").await?;
