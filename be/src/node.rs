@@ -89,7 +89,7 @@ impl Node {
         };
         let agent = AgentService::new(deps, Process { start_time_ms, http_port });
         let attached = Attached { cluster: cluster.clone(), config: config.clone(), cache: cache.clone() };
-        let scans = ScanService::new(store.clone(), metrics.clone()).with_attached(attached);
+        let scans = ScanService::new(store.clone(), metrics.clone()).with_attached(Arc::new(attached));
         let compaction = Compaction {
             store: store.clone(),
             config: config.clone(),

@@ -34,7 +34,7 @@ pub struct Scan {
     layout: Option<Vec<(u64, u64)>>,
 }
 
-type Readable = (TabletMeta, Arc<dyn Origin>);
+pub(crate) type Readable = (TabletMeta, Arc<dyn Origin>);
 
 /// A tablet to read. Its files stay pinned until the scan has finished reading it.
 #[derive(Debug)]

@@ -3,10 +3,9 @@
 use crate::limits::{SCAN_QUEUE, SCANS};
 use crate::metrics::Metrics;
 use crate::scan::facts::facts;
-use crate::scan::read::Scan;
+use crate::scan::read::{Readable, Scan};
 use crate::tablet::TabletStore;
 use crate::task::blocking;
-use crate::transfer::attached::Attached;
 use arrow::array::RecordBatch;
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use arrow_flight::error::FlightError;
@@ -31,13 +30,19 @@ const READ_AHEAD: usize = 4;
 /// Maximum scans of attached snapshots that read at once.
 const ATTACHED_SCANS: usize = 8;
 
+/// Opens the tablet that a scan of an attached snapshot reads.
+#[tonic::async_trait]
+pub(crate) trait AttachedTablets: std::fmt::Debug + Send + Sync {
+    async fn open(&self, ticket: &coffer_proto::v1::ScanTicket) -> Result<Readable>;
+}
+
 #[derive(Debug, Clone)]
 pub struct ScanService {
     store: Arc<TabletStore>,
     metrics: Arc<Metrics>,
     permits: Arc<Semaphore>,
     /// With its own permits, so that a slow repository delays no other scan.
-    attached: Option<(Attached, Arc<Semaphore>)>,
+    attached: Option<(Arc<dyn AttachedTablets>, Arc<Semaphore>)>,
 }
 
 impl ScanService {
@@ -45,7 +50,7 @@ impl ScanService {
         ScanService { store, metrics, permits: Arc::new(Semaphore::new(SCANS)), attached: None }
     }
 
-    pub(crate) fn with_attached(self, attached: Attached) -> ScanService {
+    pub(crate) fn with_attached(self, attached: Arc<dyn AttachedTablets>) -> ScanService {
         ScanService { attached: Some((attached, Arc::new(Semaphore::new(ATTACHED_SCANS)))), ..self }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::scan::service::AttachedTablets;
 use crate::tablet::{DataFile, TabletMeta};
 use crate::transfer::cache::Cache;
 use crate::transfer::open_known;
@@ -26,8 +27,9 @@ pub(crate) struct Attached {
     pub(crate) cache: Arc<Cache>,
 }
 
-impl Attached {
-    pub(crate) async fn open(&self, ticket: &v1::ScanTicket) -> Result<(TabletMeta, Arc<dyn Origin>)> {
+#[tonic::async_trait]
+impl AttachedTablets for Attached {
+    async fn open(&self, ticket: &v1::ScanTicket) -> Result<(TabletMeta, Arc<dyn Origin>)> {
         let [tablet] = ticket.tablets[..] else {
             return Err(Error::invalid("a scan of an attached snapshot reads one tablet"));
         };
