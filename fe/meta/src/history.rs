@@ -57,7 +57,10 @@ impl State {
 
     /// The earliest time at which the table can be read.
     pub fn earliest_ms(&self, database: &Database, table: &Table, now_ms: u64) -> u64 {
-        let is_erased = |(id, version)| version > FIRST_VERSION && self.partition_of(table, id).is_none();
+        let is_erased = |(id, version)| {
+            version > FIRST_VERSION
+                && (self.partition_of(table, id).is_none() || self.history.renamed_keys(table, id).is_some())
+        };
         let mut changes = self.changes_of(database.id, table.id);
         let erasure = changes.find(|entry| entry.of_table(table.id).filter_map(Previous::version).any(is_erased));
         self.window_start_ms(database.id, table.id, now_ms).max(erasure.map_or(0, |entry| entry.at_ms))

@@ -255,6 +255,14 @@ async fn a_key_column_can_be_renamed_once_no_delete_is_stored() -> Outcome {
     sql.run("INSERT INTO d.t VALUES (1, 1, 1)").await?;
     sql.run("ALTER TABLE d.t RENAME COLUMN g h").await?;
     assert_eq!(line(&mut sql, "SELECT h FROM d.t").await?, "1");
+
+    let truncated = sql.query("SHOW HISTORY FROM d.t").await?.pop().unwrap();
+    assert_eq!((truncated.get("Kind"), truncated.get("Before")), ("TRUNCATE", "NULL"));
+    assert!(sql.error("RECOVER PARTITION t FROM d.t").await?.message.contains("(k, g); rename them back"));
+    sql.run("ALTER TABLE d.t RENAME COLUMN h g").await?;
+    sql.run("RECOVER PARTITION t FROM d.t").await?;
+    assert_eq!(line(&mut sql, "SELECT g FROM d.t").await?, "2");
+    assert!(sql.error("ALTER TABLE d.t RENAME COLUMN g h").await?.message.contains("TRUNCATE"));
     Ok(())
 }
 

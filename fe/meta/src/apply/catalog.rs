@@ -3,7 +3,7 @@
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
 use crate::catalog::recycle_bin::Dropped;
-use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
+use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet, key_names};
 use crate::command::{NewPartition, NewTable, Outcome, Placement};
 use crate::error::{self, Error, Result};
 use crate::state::State;
@@ -277,12 +277,20 @@ pub(super) fn known_table_mut(state: &mut State, db: DbId, table: TableId) -> Re
     known_database_mut(state, db)?.tables.get_mut(&table).ok_or_else(|| error::unknown_table(&table.to_string()))
 }
 
-/// After TRUNCATE, clear `had_deletes` if the table is empty and has no partitions in the recycle bin. No stored DELETE
-/// then names a key column, so key columns may be renamed again.
+/// After TRUNCATE, clear `had_deletes` if the table is empty, so that key columns may be renamed again. Its recycled
+/// partitions keep the names that their DELETEs use; under earlier rules they prevent this.
 pub(super) fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
-    let is_empty = known_table(state, db, table)?.partitions.values().all(|one| one.committed_version == FIRST_VERSION);
-    let in_bin = state.bin.values().any(|entry| entry.what.place().1 == Some(table));
-    if state.rules >= feature_version::RECOVERY && is_empty && !in_bin {
+    let known = known_table(state, db, table)?;
+    let (keys, is_empty) =
+        (key_names(&known.schema), known.partitions.values().all(|one| one.committed_version == FIRST_VERSION));
+    let recycled = state.bin.iter().filter(|(_, entry)| entry.what.place().1 == Some(table));
+    let mut recycled: Vec<PartitionId> = recycled.map(|(id, _)| PartitionId(*id)).collect();
+    let needed = if recycled.is_empty() { feature_version::RECOVERY } else { feature_version::UNDO };
+    if state.rules >= needed && is_empty && known.had_deletes {
+        recycled.retain(|id| !state.history.delete_keys.contains_key(id));
+        for id in recycled {
+            state.history.delete_keys.insert(id, keys.clone());
+        }
         known_table_mut(state, db, table)?.had_deletes = false;
     }
     Ok(())

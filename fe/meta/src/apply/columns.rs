@@ -3,14 +3,13 @@
 use super::catalog::{check_not_restoring, known_database, known_table, known_table_mut, set_properties};
 use super::partition::set_table_name;
 use super::recycle_bin;
-use crate::catalog::table::Table;
+use crate::catalog::table::{Table, key_names};
 use crate::command::Outcome;
 use crate::definition::TableChange;
 use crate::error::{Error, Result};
 use crate::feature_version;
 use crate::state::State;
 use coffer_proto::ids::{DbId, TableId};
-use coffer_table::Schema;
 
 pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome> {
     let place = (change.db, change.table);
@@ -21,10 +20,8 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
         return Err(Error::conflict(format!("table '{}' was changed concurrently; try again", known.name)));
     }
     // Stored DELETEs name key columns, and one may have committed since the leader validated this rename.
-    let keys = |schema: &Schema| {
-        schema.columns.iter().filter(|column| column.key).map(|column| column.name.clone()).collect::<Vec<_>>()
-    };
-    if state.rules >= feature_version::WHOLE_BIN && known.had_deletes && keys(before) != keys(&change.schema) {
+    if state.rules >= feature_version::WHOLE_BIN && known.had_deletes && key_names(before) != key_names(&change.schema)
+    {
         return Err(Error::conflict(format!(
             "cannot rename the key column: a concurrent DELETE on table '{}' uses it",
             known.name
@@ -100,7 +97,7 @@ mod tests {
     use coffer_table::{Column, ColumnType};
     use std::collections::BTreeMap;
 
-    fn changing(sample: &Sample, now_ms: u64, change: impl FnOnce(&mut Schema)) -> Command {
+    fn changing(sample: &Sample, now_ms: u64, change: impl FnOnce(&mut coffer_table::Schema)) -> Command {
         let mut schema = sample.table().schema.clone();
         let seen = schema.past.seen();
         change(&mut schema);

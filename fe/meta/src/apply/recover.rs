@@ -33,11 +33,21 @@ pub(super) fn recover(
         Dropped::Database(database) => recover_database(state, database, name)?,
         Dropped::Table { db, table } => recover_table(state, db, table, name)?,
         Dropped::Partition { db, table, partition } => {
+            let partition_id = partition.id;
+            if let Some(keys) = state.history.renamed_keys(known_table(state, db, table)?, partition_id) {
+                return Err(Error::conflict(format!(
+                    "Cannot recover the partition: its DELETEs use the key columns ({}); rename them back first",
+                    keys.join(", ")
+                )));
+            }
             // Log entries from earlier builds have `now_ms` 0, and must not swap partitions when they are replayed.
             if now_ms > 0 && known_table(state, db, table)?.partition_columns.is_empty() {
                 exchange(state, db, table, partition, name, now_ms)?;
             } else {
                 recover_partition(state, db, table, partition, name)?;
+            }
+            if state.history.delete_keys.remove(&partition_id).is_some() {
+                known_table_mut(state, db, table)?.had_deletes = true;
             }
         }
         Dropped::View { db, view } => recover_view(state, db, view, name)?,

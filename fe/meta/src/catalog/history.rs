@@ -3,7 +3,7 @@
 use crate::catalog::archive::Archive;
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
-use crate::catalog::table::{Partition, Table};
+use crate::catalog::table::{Partition, Table, key_names};
 use crate::catalog::view::View;
 use crate::duration::duration_or_zero_ms;
 use coffer_proto::ids::{DbId, PartitionId, TableId, TransactionId};
@@ -43,6 +43,9 @@ pub struct History {
     pub(crate) authors: Map<u64, Author>,
     /// For each INSERT OVERWRITE, the recycled copy of each partition. Kept as long as the transaction.
     pub(crate) recycled: Map<TransactionId, BTreeMap<PartitionId, PartitionId>>,
+    /// The key column names that a recycled partition's DELETEs use, if TRUNCATE has cleared its table's `had_deletes`.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) delete_keys: Map<PartitionId, Vec<String>>,
 }
 
 impl History {
@@ -68,6 +71,11 @@ impl History {
     pub fn unarchived_since(&self, db: DbId, archive: &Archive) -> Option<u64> {
         let (_, oldest) = self.journal(db)?.entries_from(archive.next_position()?).next()?;
         Some(oldest.at_ms)
+    }
+
+    /// The key column names that a recycled partition needs, if the table has other ones now.
+    pub(crate) fn renamed_keys(&self, table: &Table, partition: PartitionId) -> Option<&Vec<String>> {
+        self.delete_keys.get(&partition).filter(|keys| **keys != key_names(&table.schema))
     }
 
     /// Whether an INSERT OVERWRITE put this partition into the recycle bin.

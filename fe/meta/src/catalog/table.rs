@@ -91,6 +91,10 @@ pub fn reserve_periods(properties: &mut BTreeMap<String, String>, periods: &str)
     properties.insert(RESERVED_PERIODS.to_owned(), all);
 }
 
+pub(crate) fn key_names(schema: &Schema) -> Vec<String> {
+    schema.columns.iter().filter(|column| column.key).map(|column| column.name.clone()).collect()
+}
+
 impl Table {
     /// The table's colocation group.
     pub fn group(&self) -> Option<&str> {

@@ -207,7 +207,8 @@ fn trim_all(state: &mut State) {
     for db in state.history.journals.keys().copied().collect::<Vec<_>>() {
         trim(state, db);
     }
-    let State { history, transactions, restores, .. } = state;
+    let State { history, transactions, restores, bin, .. } = state;
+    history.delete_keys.retain(|id, _| bin.contains_key(&id.0));
     history.recycled.retain(|id, _| transactions.contains_key(id));
     history.authors.retain(|id, _| {
         transactions.get(&TransactionId(*id)).is_some_and(|load| !load.state.is_over())
