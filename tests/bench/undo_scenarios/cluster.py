@@ -26,6 +26,7 @@ PORTS = range(15_000, 20_000)
 TIMEOUT_S = 300
 POLL_INTERVAL_S = 0.02
 LOG_LINES = 10
+RESET_PEAK = "5"
 SqlError = pymysql.MySQLError
 
 
@@ -44,6 +45,7 @@ class Cluster:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.sessions: dict[int, Any] = {}
         self.peaks_mib: list[tuple[str, float]] = []
+        self.phase = ""
 
     def start(self, backends: int, broker: bool) -> None:
         (self.root / "secret").touch(mode=0o600)
@@ -151,13 +153,20 @@ class Cluster:
         self.wait_for("the restore", has_finished)
 
     def note_memory(self, pid: int) -> None:
-        """Records the peak resident memory of a process and of its children, which are query workers."""
+        """Records and resets the peak resident memory of a process and of its children, which are query workers."""
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             if found := re.search(r"Name:\s+(\S+).*VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text(), re.DOTALL):
-                self.peaks_mib.append((found[1], int(found[2]) / 1024))
+                self.peaks_mib.append((found[1] + self.phase, int(found[2]) / 1024))
+                Path(f"/proc/{pid}/clear_refs").write_text(RESET_PEAK)
             for children in Path(f"/proc/{pid}/task").glob("*/children"):
                 for child in children.read_text().split():
                     self.note_memory(int(child))
+
+    def begin(self, phase: str) -> None:
+        """Reports the peak memory from now on under this name. Memory that a process still holds counts again."""
+        for process in self.processes.values():
+            self.note_memory(process.pid)
+        self.phase = f" ({phase})"
 
     def kill(self) -> None:
         """kill -9 of every process."""

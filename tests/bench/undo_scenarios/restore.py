@@ -32,9 +32,11 @@ class Backup:
 
     def __init__(self, source: Cluster, args: argparse.Namespace) -> None:
         source.sql("CREATE DATABASE shop")
+        source.begin("bulk load")
         self.table = table = fill(source, args.mib, args.partitions)
         self.bytes, self.partition = table.stored_bytes(), args.partitions // 2
         self.in_snapshot, self.in_partition = table.expected(), table.expected(self.partition)
+        source.begin("snapshot and archived commits")
         self.label = source.start_archive(args.interval)
         with ThreadPoolExecutor(args.writers) as pool:
             list(pool.map(lambda number: table.load(partition=number % args.partitions), range(args.commits)))

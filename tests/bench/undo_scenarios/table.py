@@ -57,6 +57,8 @@ class Table:
 
     def check(self, cluster: Cluster, expected: Digest, partition: int | None = None) -> None:
         """Reads every column of the table, or of one partition, on any cluster."""
+        if partition is None:
+            cluster.begin("full scan that checks the rows")
         where = "" if partition is None else f" WHERE part = {partition}"
         [row] = cluster.sql(f"SELECT COUNT(*), SUM(k), SUM(LENGTH(note)), MAX(note) FROM shop.{self.name}{where}")
         *numbers, text = row.values()
