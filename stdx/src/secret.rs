@@ -45,13 +45,23 @@ pub fn is_secret_key(key: &str) -> bool {
     ["secret", "passw", "pasw", "pwd", "access_key", "accesskey", "access.key", "token", "keytab", "private"]
         .iter()
         .chain(&["passphr", "pasphr", "encryption.pas", "encryption.key", "encryption-key", "account.key"])
-        .chain(&["account_key", "shared_key"])
+        .chain(&["account_key", "accountkey", "shared_key", "azure.sas", "connection_string"])
         .any(|part| key.contains(part))
 }
 
 /// The range of `user:password` in `scheme://user:password@host`. S3 secret keys may contain slashes, so an `@` after a
-/// slash is taken as part of the path only if the text before the first slash ends in a port number.
+/// slash is taken as part of the path only if the text before the first slash ends in a port number. If the URL has an Azure
+/// SAS token, the range also covers its signature and the rest of the text.
 pub fn login_of_url(text: &str) -> Option<Range<usize>> {
+    let start = text.find("://")?;
+    let signature = ["?sig=", "&sig="].iter().filter_map(|name| Some(start + text[start..].find(name)? + name.len()));
+    match (user_and_password(text), signature.min()) {
+        (login, None) => login,
+        (login, Some(at)) => Some(login.map_or(at, |login| login.start)..text.len()),
+    }
+}
+
+fn user_and_password(text: &str) -> Option<Range<usize>> {
     let start = text.find("://")? + 3;
     let login = &text[start..start + text[start..].rfind('@')?];
     let authority = login.split('/').next()?;
@@ -99,6 +109,8 @@ mod tests {
             ("hdfs://u:1234@host:8020/a", Some("u:1234")),
             ("hdfs://host:8020/user/eve@REALM", None),
             ("s3://bucket/a:b@c", None),
+            ("wasbs://container@host:10000/a", None),
+            ("https://host/?sv=1&sig=abc&sp=r", Some("abc&sp=r")),
             ("hdfs://eve@host:8020/a", None),
         ] {
             assert_eq!(login_of_url(url).map(|at| &url[at]), login, "{url}");

@@ -11,7 +11,7 @@
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
 //! `path`, `entry`, `body`, `buffers`, `digest`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` |
-//! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` | `open` | `suite`.
+//! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `faulty` | `open` | `suite`.
 #![warn(missing_docs)]
 
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::Pin;
 
+pub mod azure;
 pub mod body;
 pub mod budget;
 pub mod buffers;

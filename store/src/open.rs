@@ -1,5 +1,6 @@
 //! Opens a store from a storage spec. This is the only module that selects a backend.
 
+use crate::azure::{self, AzureStore};
 pub use crate::compat::in_open::*;
 use crate::hdfs::HdfsStore;
 use crate::limited::Limited;
@@ -7,7 +8,7 @@ use crate::local::LocalStore;
 use crate::rate::Limits;
 use crate::remote::RemoteStore;
 use crate::retrying::Retrying;
-use crate::s3::{S3Store, SCHEMES};
+use crate::s3::{S3Store, SCHEMES, Scale};
 use crate::threads::Threads;
 use crate::{Budget, LocalAccess, Store};
 use coffer_proto::v1::StorageSpec;
@@ -68,6 +69,10 @@ fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Ar
     match location.split_once("://") {
         Some(("file", path)) => local(spec, path, access),
         None if location.starts_with('/') => local(spec, location, access),
+        Some(_) if azure::serves(location, &spec.properties) => {
+            let azure = AzureStore::open(spec, parts, Scale::default())?;
+            Ok(Arc::new(Retrying::new(Arc::new(azure), S3Store::RETRY)))
+        }
         Some((scheme, _)) if SCHEMES.contains(&scheme) => {
             let s3 = S3Store::open(spec, parts)?;
             Ok(Arc::new(Retrying::new(Arc::new(s3), S3Store::RETRY)))

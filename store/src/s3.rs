@@ -20,16 +20,16 @@ mod failure;
 mod listing;
 mod locks;
 mod names;
-mod parts;
-mod progress;
+pub(crate) mod parts;
+pub(crate) mod progress;
 mod renewal;
 mod schemes;
 mod settings;
-mod splitter;
+pub(crate) mod splitter;
 mod sweep;
-mod transport;
+pub(crate) mod transport;
 mod unbuffered;
-mod upload;
+pub(crate) mod upload;
 
 use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
@@ -59,11 +59,11 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use upload::Upload;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a request without a body, up to the response headers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time limit for retrying a small request. A retry that could not finish within it is not started.
-const RETRY_DEADLINE: Duration = Duration::from_secs(18);
+pub(crate) const RETRY_DEADLINE: Duration = Duration::from_secs(18);
 /// Timeout for requests in which the service copies an object or assembles parts.
 const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Default for [`Scale::stall`].
@@ -71,7 +71,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// S3's maximum number of objects per batch delete.
 const DELETE_BATCH_SIZE: usize = 1_000;
 /// Concurrent single deletes, for services without batch delete.
-const MAX_CONCURRENT_DELETES: usize = 16;
+pub(crate) const MAX_CONCURRENT_DELETES: usize = 16;
 /// The largest object S3 copies by one request.
 const LARGEST_COPY: u64 = 5 << 30;
 
@@ -113,7 +113,7 @@ impl S3Store {
     /// Retry policy for small requests. Fails in under 20 s against an unresponsive host.
     pub const RETRY: Policy = Policy { attempts: 4, first_ms: 200, max_ms: 2_000 };
     /// Retry policy for uploads and completions, long enough to outlast throttling.
-    const UPLOAD_RETRY: Policy = Policy { attempts: 7, first_ms: 200, max_ms: 5_000 };
+    pub(crate) const UPLOAD_RETRY: Policy = Policy { attempts: 7, first_ms: 200, max_ms: 5_000 };
 
     /// Opens the location of `spec`. Upload parts reserve their memory from `parts`.
     pub fn open(spec: &StorageSpec, parts: &Budget) -> Result<S3Store> {

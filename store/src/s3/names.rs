@@ -77,7 +77,7 @@ pub(super) const SSL: Property =
 /// Asks for the default credential chain, which is used anyway when no keys are given.
 pub(super) const DEFAULT_CHAIN: Property =
     property("aws.s3.use_instance_profile", &["use_instance_profile", "use_aws_sdk_default_behavior"]);
-/// Accepted but ignored, because every provider is reached over the S3 protocol.
+/// Accepted but ignored, because every provider but Azure, which has its own store, speaks the S3 protocol.
 const PROVIDER: Property = property("provider", &["provider"]);
 pub(super) const ENCRYPTION: Property = property(
     "s3.server_side_encryption",

@@ -16,7 +16,7 @@ const DOUBLE_EVERY: u32 = 640;
 pub(super) const MIB: u64 = 1 << 20;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sizes {
+pub(crate) struct Sizes {
     /// The object's length hint; 0 if unknown.
     announced: u64,
     /// The initial part size for an object without a length hint.
@@ -28,7 +28,7 @@ pub(super) struct Sizes {
 impl Sizes {
     /// Part sizes for an object of about `hint` bytes. `smallest` is the initial size, usually [`MIN_PART_BYTES`], and
     /// `memory` is the memory budget for the parts of all objects.
-    pub(super) fn new(hint: Option<u64>, smallest: usize, memory: u64) -> Sizes {
+    pub(crate) fn new(hint: Option<u64>, smallest: usize, memory: u64) -> Sizes {
         let half = usize::try_from(memory / 2).unwrap_or(MAX_PART_BYTES);
         Sizes { announced: hint.unwrap_or(0), smallest, largest: half.min(MAX_PART_BYTES).max(smallest) }
     }
@@ -44,7 +44,7 @@ impl Sizes {
     }
 
     /// The size of part `number`, counted from 1.
-    pub(super) fn of(&self, number: u32) -> usize {
+    pub(crate) fn of(&self, number: u32) -> usize {
         // Plan for only 90% of the maximum part count, because the hint may be a little short.
         let needed = self.announced.div_ceil(MAX_PARTS * 9 / 10).next_multiple_of(MIB);
         let even = self.smallest.max(usize::try_from(needed).unwrap_or(MAX_PART_BYTES)).min(self.largest);

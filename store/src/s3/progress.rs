@@ -80,8 +80,15 @@ impl UploadProgress {
     }
 }
 
+/// A request body for use without the SDK, and the timer that records its progress.
+pub(crate) fn tracked(chunk: Bytes) -> (SdkBody, Arc<StallTimer>) {
+    let stall_timer = Arc::new(StallTimer::new());
+    let pieces = Pieces { left: chunk.len() as u64, chunk, more: None, stall_timer: Arc::clone(&stall_timer) };
+    (if pieces.left == 0 { SdkBody::empty() } else { SdkBody::from_body_1_x(pieces) }, stall_timer)
+}
+
 /// Stall timeout for a request with a body of `bytes`, including the wait for its response.
-pub(super) fn stall_timeout(bytes: usize, stall: Duration) -> Duration {
+pub(crate) fn stall_timeout(bytes: usize, stall: Duration) -> Duration {
     let part = bytes.min(FULL_TIMEOUT_BYTES) as f64 / FULL_TIMEOUT_BYTES as f64;
     RESPONSE_TIMEOUT.min(stall) + stall.mul_f64(part)
 }

@@ -12,14 +12,14 @@ use futures::{StreamExt, TryStreamExt};
 static BUFFERS: Pool = Pool::new(MIN_PART_BYTES, 2);
 
 /// The memory reservation for the part being filled, held until the put ends.
-pub(super) struct PartMemory {
+pub(crate) struct PartMemory {
     taken: Vec<Permit>,
     bytes: usize,
 }
 
 impl PartMemory {
     /// Reserves `bytes`, waiting until they are available.
-    pub(super) async fn take(budget: &Budget, bytes: usize) -> PartMemory {
+    pub(crate) async fn take(budget: &Budget, bytes: usize) -> PartMemory {
         PartMemory { taken: vec![budget.take(bytes as u64).await], bytes }
     }
 
@@ -29,7 +29,7 @@ impl PartMemory {
     }
 
     /// Grows the reservation to `bytes` without waiting. Returns false if that memory is not available.
-    pub(super) fn grow(&mut self, budget: &Budget, bytes: usize) -> bool {
+    pub(crate) fn grow(&mut self, budget: &Budget, bytes: usize) -> bool {
         if bytes > self.bytes {
             let Some(more) = budget.try_take((bytes - self.bytes) as u64) else { return false };
             self.taken.push(more);
@@ -39,14 +39,14 @@ impl PartMemory {
     }
 }
 
-pub(super) struct PartSplitter {
+pub(crate) struct PartSplitter {
     body: Fuse<ByteStream>,
     // The remainder of the last chunk, past the end of the previous part.
     rest: Bytes,
 }
 
 impl PartSplitter {
-    pub(super) fn new(body: ByteStream) -> PartSplitter {
+    pub(crate) fn new(body: ByteStream) -> PartSplitter {
         PartSplitter { body: body.fuse(), rest: Bytes::new() }
     }
 
@@ -61,7 +61,7 @@ impl PartSplitter {
 
     /// Returns the next part, which has `bytes` bytes unless the body ended. A part that lies within one chunk is not
     /// copied; otherwise `expected` bytes are preallocated.
-    pub(super) async fn part(&mut self, bytes: usize, expected: usize) -> Result<Bytes> {
+    pub(crate) async fn part(&mut self, bytes: usize, expected: usize) -> Result<Bytes> {
         let mut whole = self.rest.split_to(self.rest.len().min(bytes));
         while whole.len() < bytes {
             let Some(chunk) = self.body.try_next().await? else { return Ok(whole) };

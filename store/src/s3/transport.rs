@@ -12,10 +12,15 @@ use aws_smithy_runtime_api::client::orchestrator::HttpRequest;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-/// A client with one connection pool that follows `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
-pub(super) fn for_service(connect_timeout: Duration) -> SharedHttpClient {
+/// A connection pool that follows `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
+pub(crate) fn pool(connect_timeout: Duration) -> SharedHttpConnector {
     let settings = HttpConnectorSettings::builder().connect_timeout(connect_timeout).build();
-    let shared = SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()));
+    SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()))
+}
+
+/// A client with one [`pool`].
+pub(super) fn for_service(connect_timeout: Duration) -> SharedHttpClient {
+    let shared = pool(connect_timeout);
     http_client_fn(move |_, _| shared.clone())
 }
 

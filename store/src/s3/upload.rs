@@ -34,9 +34,9 @@ use tokio::task::{JoinError, JoinSet};
 use uuid::Uuid;
 
 /// Maximum concurrent part uploads per object.
-const MAX_CONCURRENT_PARTS: usize = 4;
+pub(crate) const MAX_CONCURRENT_PARTS: usize = 4;
 /// Minimum memory reserved for a put, however small its length hint.
-const MIN_RESERVED_BYTES: u64 = 64 << 10;
+pub(crate) const MIN_RESERVED_BYTES: u64 = 64 << 10;
 /// Puts up to this size use the retry policy of small requests. The stall timeout of a larger put is too long to allow
 /// a second attempt within [`RETRY_DEADLINE`].
 const SMALL_PUT_BYTES: usize = 8 << 10;
@@ -333,7 +333,7 @@ impl Upload {
 }
 
 /// The retry policy and deadline for a request with a body of `bytes`.
-fn retry_policy(bytes: usize) -> (Policy, Duration) {
+pub(crate) fn retry_policy(bytes: usize) -> (Policy, Duration) {
     match bytes <= SMALL_PUT_BYTES {
         true => (S3Store::RETRY, RETRY_DEADLINE),
         false => (S3Store::UPLOAD_RETRY, Duration::MAX),

@@ -34,8 +34,14 @@ pub(crate) fn is_same(one: &Repository, other: &Repository) -> bool {
 /// The repository's folder as `bucket/prefix/__coffer_repository_name/`.
 fn folder(repository: &Repository) -> Result<String> {
     let layout = Layout::new(&repository.remote_name)?;
-    let place = repository.location.split_once("://").map_or(repository.location.as_str(), |(_, rest)| rest);
-    let segments = place.split('/').chain([layout.root()]).filter(|segment| !segment.is_empty());
+    let (scheme, place) = repository.location.split_once("://").unwrap_or(("", repository.location.as_str()));
+    let (authority, path) = place.split_once('/').unwrap_or((place, ""));
+    let bucket = match authority.split_once('@') {
+        Some((container, _)) if coffer_store::azure::SCHEMES.contains(&scheme) => container,
+        _ => authority,
+    };
+    let segments =
+        [bucket].into_iter().chain(path.split('/')).chain([layout.root()]).filter(|segment| !segment.is_empty());
     Ok(segments.map(|segment| format!("{segment}/")).collect())
 }
 
@@ -56,6 +62,7 @@ mod tests {
         let wanted = at("s3://b/p", "x");
         for other in [
             at("s3a://b//p/", "x"),
+            at("wasbs://b@account.blob.core.windows.net/p", "x"),
             at("s3://b/p/__coffer_repository_x", "y"),
             Repository { access: Access::Broker("k".to_owned()), ..at("s3://b/p", "x") },
         ] {

@@ -1,0 +1,215 @@
+//! A store backed by an Azure Blob Storage container, or a prefix of one. Open it with [`crate::open()`].
+//!
+//! `object_store` builds requests and parses responses, with its retries disabled. `service` signs and sends them, with
+//! the HTTP client and timeouts of the S3 store.
+//!
+//! Modules, bottom to top: `names`, `escape`, `failure` | `settings` | `service` | `upload`.
+
+mod escape;
+mod failure;
+mod names;
+mod service;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use crate::lock::Retention;
+use crate::s3::{MAX_CONCURRENT_DELETES, RETRY_DEADLINE, S3Store, Scale};
+use crate::{
+    Budget, ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, entry,
+    path,
+};
+use async_trait::async_trait;
+use coffer_proto::v1::StorageSpec;
+use coffer_stdx::{Error, Result};
+use failure::Failure;
+use futures::{StreamExt, TryStreamExt, stream};
+pub use names::{SCHEMES, same_property, serves};
+use object_store::azure::MicrosoftAzure;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{GetOptions, GetResult, HeaderMap, ObjectMeta, ObjectStore};
+use service::Service;
+use settings::Settings;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Entries per page of a listing.
+const PAGE_ENTRIES: usize = 1_000;
+/// An offset past the end of any blob. Azure cannot parse offsets as large as `u64::MAX`.
+const MAX_OFFSET: u64 = 1 << 50;
+
+#[derive(Clone)]
+pub(crate) struct AzureStore {
+    settings: Arc<Settings>,
+    service: Service,
+    client: MicrosoftAzure,
+    parts: Budget,
+    scale: Scale,
+}
+
+impl fmt::Debug for AzureStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("AzureStore").field(&self.settings).finish()
+    }
+}
+
+impl AzureStore {
+    /// Opens the location of `spec` without connecting. Upload blocks reserve their memory from `parts`.
+    pub(crate) fn open(spec: &StorageSpec, parts: &Budget, scale: Scale) -> Result<AzureStore> {
+        let settings = Arc::new(Settings::parse(spec)?);
+        let service = Service::new(Arc::clone(&settings), scale.stall);
+        Ok(AzureStore { client: service.client(HeaderMap::new())?, settings, service, parts: parts.clone(), scale })
+    }
+
+    fn blob(&self, path: &str) -> Result<Path> {
+        path::check(path)?;
+        // `Path::from` would store some characters percent-encoded.
+        Path::parse(format!("{}{}", self.settings.prefix, escape::escape(path)))
+            .map_err(|error| Error::invalid(format!("object path '{path}' is not a valid blob name: {error}")))
+    }
+
+    fn error(&self, operation: &str, blob: impl fmt::Display, failure: impl Into<Failure>) -> Error {
+        let Settings { endpoint, container, .. } = &*self.settings;
+        failure.into().explain(&format!("{operation} {endpoint}/{container}/{blob}"))
+    }
+
+    async fn head(&self, blob: &Path) -> Result<GetResult> {
+        let options = GetOptions { head: true, ..GetOptions::default() };
+        self.client.get_opts(blob, options).await.map_err(|error| self.error("look at", blob, error))
+    }
+
+    /// Deletes one blob. `object_store` deletes only in batches, and reports a missing container as a missing blob.
+    async fn delete_one(&self, path: &str) -> Result<()> {
+        let blob = self.blob(path)?;
+        match self.service.delete(&blob).await {
+            // With a hierarchical namespace, `path` may name a folder, which is not an object.
+            Err(failure) if matches!(failure.code(), "BlobNotFound" | "DirectoryIsNotEmpty") => Ok(()),
+            other => other.map_err(|failure| self.error("delete", &blob, failure)),
+        }
+    }
+
+    async fn delete_with_retries(&self, path: String) -> Result<()> {
+        S3Store::RETRY.run_within(RETRY_DEADLINE, || self.delete_one(&path)).await
+    }
+
+    /// One page of the entries in `folder`, which is a blob name prefix, and the marker of the next page.
+    async fn page(&self, folder: &str, recursive: bool, marker: Option<&str>) -> Result<(Vec<Entry>, Option<String>)> {
+        let options = PaginatedListOptions {
+            delimiter: (!recursive).then_some("/".into()),
+            max_keys: Some(PAGE_ENTRIES),
+            page_token: marker.map(str::to_owned),
+            ..PaginatedListOptions::default()
+        };
+        let page = self.client.list_paginated(Some(folder).filter(|folder| !folder.is_empty()), options).await;
+        let page = page.map_err(|error| self.error("list", folder, error))?;
+        if marker.is_some() && page.page_token.as_deref() == marker {
+            return Err(self.error("list", folder, Failure::Malformed("the listing does not advance".to_owned())));
+        }
+        let folders = page.result.common_prefixes.iter().filter_map(|name| self.entry(name, None));
+        let objects = page.result.objects.iter().filter_map(|meta| self.entry(&meta.location, Some(meta)));
+        Ok((folders.chain(objects).collect(), page.page_token))
+    }
+
+    /// The entry for a listed blob or, without `meta`, folder.
+    fn entry(&self, name: &Path, meta: Option<&ObjectMeta>) -> Option<Entry> {
+        let name = name.as_ref().strip_prefix(&self.settings.prefix)?;
+        match (escape::unescape(name), meta) {
+            (Some(path), Some(meta)) => Entry::checked(Child::Object(info(path, meta))),
+            (Some(path), None) => Entry::checked(Child::Folder(path)),
+            (None, _) => Some(Entry::Unreadable {
+                path: name.to_owned(),
+                is_leaf: meta.is_some(),
+                reason: "its name has a backslash, a trailing dot or a malformed escape".to_owned(),
+            }),
+        }
+    }
+}
+
+fn info(path: String, meta: &ObjectMeta) -> ObjectInfo {
+    ObjectInfo { path, bytes: meta.size, modified_ms: meta.last_modified.timestamp_millis().try_into().unwrap_or(0) }
+}
+
+#[async_trait]
+impl Store for AzureStore {
+    fn may_be_mount_point(&self) -> bool {
+        false
+    }
+
+    async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        upload::Upload::new(self, path, options)?.run(body).await
+    }
+
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
+        let blob = self.blob(path)?;
+        let range = range.map(|range| range.start..range.end.min(MAX_OFFSET)).filter(|range| *range != (0..MAX_OFFSET));
+        if range.as_ref().is_some_and(Range::is_empty) {
+            return self.head(&blob).await.map(|_| stream::empty().boxed());
+        }
+        let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
+        let failure = match self.client.get_opts(&blob, options).await {
+            Ok(found) => {
+                let store = self.clone();
+                return Ok(found.into_stream().map_err(move |error| store.error("get", &blob, error)).boxed());
+            }
+            Err(error) => Failure::from(error),
+        };
+        // For a range that starts at the end, Azure answers 416 and Azurite sends an invalid Content-Range.
+        if let (Some(range), Failure::Rejected { status: 416, .. } | Failure::Malformed(_)) = (range, &failure)
+            && range.start >= self.head(&blob).await?.meta.size
+        {
+            return Ok(stream::empty().boxed());
+        }
+        Err(self.error("get", &blob, failure))
+    }
+
+    async fn stat(&self, path: &str) -> Result<ObjectInfo> {
+        Ok(info(path.to_owned(), &self.head(&self.blob(path)?).await?.meta))
+    }
+
+    async fn list(&self, prefix: &str) -> Result<ObjectStream> {
+        self.entries(prefix, true).await.map(entry::objects)
+    }
+
+    async fn children(&self, prefix: &str) -> Result<ChildStream> {
+        self.entries(prefix, false).await.map(entry::children)
+    }
+
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        let folder = if prefix.is_empty() { self.settings.prefix.clone() } else { format!("{}/", self.blob(prefix)?) };
+        // Only a page without a marker ends the listing. Azure may send empty pages before it.
+        let pages = stream::try_unfold(Some((self.clone(), folder, None::<String>)), move |next| async move {
+            let Some((store, folder, marker)) = next else { return Ok(None) };
+            let page = || store.page(&folder, recursive, marker.as_deref());
+            let (entries, marker) = S3Store::RETRY.run_within(RETRY_DEADLINE, page).await?;
+            Ok::<_, Error>(Some((stream::iter(entries).map(Ok), marker.is_some().then_some((store, folder, marker)))))
+        });
+        Ok(pages.try_flatten().boxed())
+    }
+
+    async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
+        self.delete_one(path).await?;
+        if !recursive {
+            return Ok(());
+        }
+        let objects = self.list(path).await?;
+        objects.try_for_each_concurrent(MAX_CONCURRENT_DELETES, |object| self.delete_with_retries(object.path)).await
+    }
+
+    /// Downloads, uploads, then deletes. Azure's Copy Blob is not atomic, and may still fail after it has answered.
+    async fn rename(&self, from: &str, to: &str) -> Result<()> {
+        let bytes = S3Store::RETRY.run_within(RETRY_DEADLINE, || self.stat(from)).await?.bytes;
+        if from == to {
+            return Ok(());
+        }
+        self.put(to, self.get(from, None).await?, PutOptions { create_new: false, length_hint: Some(bytes) }).await?;
+        self.delete_with_retries(from.to_owned()).await
+    }
+
+    async fn lock(&self, path: &str, _retention: Retention) -> Result<()> {
+        Err(Error::not_supported(format!("cannot lock '{path}'"))
+            .with_lead("Object Lock is not supported on Azure Blob Storage; omit its properties, or use an S3 bucket"))
+    }
+}
