@@ -28,8 +28,8 @@ use std::sync::Arc;
 /// First and last version of a rowset.
 pub type Range = (u64, u64);
 
-/// Approximate batch size in bytes for a read without a merge.
-const BATCH_BYTES: usize = 8 << 20;
+/// Approximate batch size in bytes for a read without a merge. A scan holds up to nine batches.
+const BATCH_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub struct RowReader {

@@ -100,7 +100,7 @@ impl FileWriter {
             };
             let mut output = encoder.into_inner().map_err(from_parquet)?;
             output.flush()?;
-            let blake3 = output.hasher.finalize().to_hex().to_string();
+            let blake3 = output.hash();
             Ok(DataFile { name: self.name.clone(), bytes: output.bytes, rows: self.rows as u64, blake3 })
         };
         finish().context(|| format!("write rows to {}", self.path.display()))
@@ -118,7 +118,7 @@ impl FileWriter {
     /// Create the encoder and pass it the buffered rows.
     fn start(&mut self, properties: WriterProperties) -> Result<Encoder> {
         let file = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Arc::clone(&self.file));
-        let output = Hashing { inner: file, hasher: blake3::Hasher::new(), bytes: 0 };
+        let output = Hashing::new(file);
         let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
         let mut encoder =
             ArrowWriter::try_new_with_options(output, self.schema.clone(), options).map_err(from_parquet)?;
@@ -135,11 +135,23 @@ fn encode(encoder: &mut Encoder, batch: &RecordBatch) -> Result<()> {
     Ok(())
 }
 
+/// A writer that hashes what passes through it.
 #[derive(Debug)]
-struct Hashing<W> {
+pub struct Hashing<W> {
     inner: W,
     hasher: blake3::Hasher,
     bytes: u64,
+}
+
+impl<W> Hashing<W> {
+    pub fn new(inner: W) -> Hashing<W> {
+        Hashing { inner, hasher: blake3::Hasher::new(), bytes: 0 }
+    }
+
+    /// The BLAKE3 of the bytes written so far, in hex.
+    pub fn hash(&self) -> String {
+        self.hasher.finalize().to_hex().to_string()
+    }
 }
 
 impl<W: Write> Write for Hashing<W> {

@@ -38,10 +38,17 @@ pub fn sync_filesystem(path: &Path) -> Result<()> {
 
 /// Reads exactly `length` bytes at `offset`, without zeroing the buffer first.
 pub fn read_at(file: &File, offset: u64, length: usize) -> std::io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(length);
+    let mut bytes = Vec::new();
+    read_at_into(file, offset, length, &mut bytes).map(|()| bytes)
+}
+
+/// Like [`read_at`], but replaces the content of `bytes`.
+pub fn read_at_into(file: &File, offset: u64, length: usize, bytes: &mut Vec<u8>) -> std::io::Result<()> {
+    bytes.clear();
+    bytes.reserve_exact(length);
     while bytes.len() < length {
         let at = offset + bytes.len() as u64;
-        match rustix::io::pread(file, spare_capacity(&mut bytes), at) {
+        match rustix::io::pread(file, spare_capacity(bytes), at) {
             Ok(0) => return Err(std::io::ErrorKind::UnexpectedEof.into()),
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -49,7 +56,7 @@ pub fn read_at(file: &File, offset: u64, length: usize) -> std::io::Result<Vec<u
     }
     // The buffer's capacity may exceed `length`, so more may have been read.
     bytes.truncate(length);
-    Ok(bytes)
+    Ok(())
 }
 
 /// Hints the kernel to start writing back a range of a file, so that the final sync has less to do.

@@ -14,6 +14,7 @@ mod temp_owner;
 mod walk;
 mod write;
 
+use crate::buffers::CHUNKS;
 use crate::threads::{DropOnThread, Threads};
 use crate::{
     ByteStream, ChildStream, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, body, entry, path,
@@ -213,9 +214,11 @@ impl Store for LocalStore {
         let chunks = stream::iter(starts).map(move |start| {
             let (opened, shown, threads) = (Arc::clone(&opened), shown.clone(), threads.clone());
             let length = (range.end - start).min(READ_BYTES) as usize;
+            // Allocated here: the heap of each blocking thread would keep the chunks that other threads free.
+            let mut chunk = CHUNKS.take(length);
             let read = move || {
-                let chunk =
-                    fsx::read_at(opened.get()?, start, length).context(|| format!("read {shown} at {start}"))?;
+                fsx::read_at_into(opened.get()?, start, length, &mut chunk)
+                    .context(|| format!("read {shown} at {start}"))?;
                 Ok(Bytes::from(chunk))
             };
             async move { threads.run(read).await }

@@ -81,7 +81,7 @@ struct Remote {
 }
 
 impl Remote {
-    async fn download(&self, blob: &FileRecord, out: &mut File) -> Result<()> {
+    async fn download(&self, blob: &FileRecord, out: &mut dyn Write) -> Result<()> {
         let mut body =
             self.repository.read_pack(&blob.pack_id()?, blob.offset..blob.offset.saturating_add(blob.length)).await?;
         while let Some(chunk) = body.try_next().await? {

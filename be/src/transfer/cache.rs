@@ -5,10 +5,12 @@
 use crate::config::Config;
 use crate::sync;
 use crate::tablet::{DataFile, TabletStore, hash_file};
+use coffer_rowset::write::Hashing;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use std::collections::HashMap;
 use std::fs::File;
+use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tempfile::{NamedTempFile, TempPath};
@@ -43,7 +45,7 @@ impl Cache {
     }
 
     /// Opens a copy of `file` that matches its hash. If the cache has none, `download` writes one. Blocking.
-    pub(super) fn open(&self, file: &DataFile, download: impl FnOnce(&mut File) -> Result<()>) -> Result<File> {
+    pub(super) fn open(&self, file: &DataFile, download: impl FnOnce(&mut dyn Write) -> Result<()>) -> Result<File> {
         let known = sync::lock(&self.files).get_mut(&file.blake3).map(|cached| {
             cached.used = Instant::now();
             Arc::clone(&cached.path)
@@ -52,8 +54,9 @@ impl Cache {
             return Ok(File::open(&*path)?);
         }
         let mut copy = self.create(file.bytes)?;
-        download(copy.as_file_mut())?;
-        if hash_file(copy.path())? != file.blake3 {
+        let mut out = Hashing::new(copy.as_file_mut());
+        download(&mut out)?;
+        if out.hash() != file.blake3 {
             return Err(Error::corrupt("it does not match its checksum"));
         }
         let opened = copy.reopen()?;
@@ -95,7 +98,7 @@ impl Cache {
 mod tests {
     use super::*;
     use coffer_stdx::options::Live;
-    use std::io::{Read, Write};
+    use std::io::Read;
 
     #[test]
     fn the_cache_is_bounded_and_never_serves_damaged_bytes() {
@@ -113,7 +116,7 @@ mod tests {
                 rows: 1,
                 blake3: blake3::hash(&content).to_string(),
             };
-            let download = |out: &mut File| {
+            let download = |out: &mut dyn Write| {
                 downloaded = true;
                 Ok(out.write_all(&vec![sent; kib << 10])?)
             };
