@@ -1,6 +1,7 @@
 //! `cofferctl migrate --follow`, `--cutover` and `--promote` between two real clusters.
 
 mod cutover;
+mod failback;
 mod failover;
 mod follow;
 mod pair;

@@ -16,6 +16,8 @@ use tokio::process::{Child, Command};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for one `cofferctl migrate` process. A cutover runs up to eleven backups and restores, and a cleanup.
 const RUN_TIMEOUT: Duration = Duration::from_secs(480);
+/// The default `--dir`.
+const TOOL_DIR: &str = "coffer-migrate-shop";
 /// The MySQL error for a write to a read-only or standby database.
 pub(super) const READ_ONLY: u16 = 1290;
 /// Rows of `shop.sales` at the start, with ids from 0.
@@ -57,6 +59,12 @@ impl Pair {
         Ok(Pair { source, target, dir })
     }
 
+    /// Swaps source and target, and removes the files of the runs so far. The names for `hold` stay as they were.
+    pub(super) fn reverse(&mut self) -> Outcome {
+        std::mem::swap(&mut self.source, &mut self.target);
+        Ok(std::fs::remove_dir_all(self.dir.path().join(TOOL_DIR))?)
+    }
+
     /// A location that the brokers of both clusters may use.
     pub(super) fn location(&self, name: &str) -> String {
         format!("file://{}/place/{name}", self.dir.path().display())
@@ -90,7 +98,7 @@ impl Pair {
 
     /// A JSON file in the tool's directory.
     pub(super) fn file(&self, name: &str) -> anyhow::Result<Value> {
-        let path = self.dir.path().join("coffer-migrate-shop").join(name);
+        let path = self.dir.path().join(TOOL_DIR).join(name);
         Ok(serde_json::from_slice(&std::fs::read(&path).with_context(|| name.to_owned())?)?)
     }
 
