@@ -20,10 +20,12 @@ use crate::task::blocking;
 use crate::transfer::archive::VersionsService;
 use crate::transfer::attached::Attached;
 use crate::transfer::cache::Cache;
+use crate::transfer::copy::CopiesService;
 use arrow_flight::flight_service_server::FlightServiceServer;
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::agent_server::AgentServer;
+use coffer_proto::v1::copies_server::CopiesServer;
 use coffer_proto::v1::options_server::OptionsServer;
 use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
@@ -113,14 +115,14 @@ impl Node {
         notify::ready(&shutdown);
         let replicas = ReplicasService::new(store.clone());
         let versions = VersionsService::new(store.clone(), config.clone());
+        let (copies, tablets) = (CopiesService::new(store.clone(), config.clone()), TabletsService::new(load));
         let options = options::service(config.clone(), apply_changed_options);
         let routes = http::routes(streams.clone(), config.metrics_public);
         let scrubber = shutdown.spawn(scrub::run(store.clone(), config.clone(), shutdown.clone()));
         shutdown.spawn(expiry::run(compaction.clone(), cluster));
         let compactor = shutdown.spawn(compaction.run());
         let sweeper = shutdown.spawn(sweep(store, cache, config.clone(), shutdown.clone()));
-        let grpc_services =
-            GrpcServices { agent, tablets: TabletsService::new(load), replicas, versions, options, scans, streams };
+        let grpc_services = GrpcServices { agent, tablets, replicas, versions, copies, options, scans, streams };
         // Shutdown also waits for the servers: their open connections keep the store alive, and with it the data
         // directory locks, which must be released before a backend can restart in this process.
         let services = [
@@ -176,13 +178,14 @@ struct GrpcServices {
     tablets: TabletsService,
     replicas: ReplicasService,
     versions: VersionsService,
+    copies: CopiesService,
     options: OptionsServer<options::Service<Config>>,
     scans: ScanService,
     streams: StreamDeps,
 }
 
 async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
-    let GrpcServices { agent, tablets, replicas, versions, options, scans, streams } = services;
+    let GrpcServices { agent, tablets, replicas, versions, copies, options, scans, streams } = services;
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
         .layer(secret::guard())
@@ -190,6 +193,7 @@ async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shu
         .add_service(AgentServer::new(agent).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(TabletsServer::new(tablets).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(ReplicasServer::new(replicas).max_encoding_message_size(limit))
+        .add_service(CopiesServer::new(copies).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(VersionsServer::new(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(options)
         .add_service(broker::service(streams))

@@ -13,7 +13,7 @@ pub(crate) use import::ImportArgs;
 pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
 pub(crate) use migrate::MigrateArgs;
 pub(crate) use operate::{CompletionArgs, DoctorArgs};
-pub(crate) use repository::{ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
+pub(crate) use repository::{CopyArgs, ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
 use std::ffi::OsString;
 use std::path::PathBuf;
 

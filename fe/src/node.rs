@@ -143,6 +143,7 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
         Context { meta, backends, loads, engine, jobs, login, audit, config, dynamics, processes, started_ms };
     shutdown.spawn(forward::follow(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::partition_scheduler::run(context.clone(), shutdown.clone()));
+    shutdown.spawn(crate::exec::resilience::run_drills(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::purge::run(context.clone(), shutdown.clone()));
     shutdown.spawn(coffer_fe_backup::schedule::runner::run(context.backup(), shutdown.clone()));
     Ok(Parts { context, metrics })

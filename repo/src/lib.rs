@@ -17,11 +17,12 @@
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
 //! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `archive` |
-//! `delete` | `verify`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are
-//! exported here.
+//! `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
+//! modules are exported here.
 #![warn(missing_docs)]
 
 pub mod archive;
+pub mod copy;
 pub mod crypto;
 mod delete;
 mod format;

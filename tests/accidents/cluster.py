@@ -6,6 +6,7 @@ import os
 import secrets
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 from client import TIMEOUT_S, Client, require, wait_for
@@ -68,6 +69,9 @@ class Cluster:
         for node in self.nodes:
             self.spawn(node)
         self.wait_until_alive()
+        self._register()
+
+    def _register(self) -> None:
         for node in self.backends:
             self.sql.query(f'ALTER SYSTEM ADD BACKEND "{self.addresses[node]}"')
         for node in self.brokers:
@@ -151,3 +155,13 @@ class Cluster:
             parked = self.data.rename(self.root / "parked")
             folder.rename(self.data)
             parked.rename(folder)
+
+    @contextlib.contextmanager
+    def replaced(self, folder: Path) -> Iterator[None]:
+        """Run a new, empty cluster meanwhile. This one waits in the new `folder`."""
+        for node in self.nodes:
+            (folder / node).mkdir(parents=True)
+        self.swap_with(folder)
+        self._register()
+        yield
+        self.swap_with(folder)

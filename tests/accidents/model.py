@@ -57,6 +57,8 @@ class Model:
         self.keep_last = keep_last
         self.state = ClusterState()
         self.snapshots = {}
+        # The snapshots that have reached the second repository.
+        self.copies: dict[str, Snapshot] = {}
         # For each table, every content that it has had, oldest first.
         self.history = {table: [{}] for table in TABLES}
         # The names of the repository files that the test damaged.

@@ -8,6 +8,7 @@ import time
 import host
 import invariants
 import ordinary_steps as ordinary
+import resilience
 from client import require
 from plan import Skipped, step
 
@@ -53,6 +54,8 @@ def displaced_snapshot(world):
     world.prune()
     if world.random.random() < 0.5:
         world.run_schedule()
+    if world.can_copy:
+        resilience.copy_everything(world)
     invariants.check_listing(world)
 
     home.unlink(missing_ok=True)

@@ -17,7 +17,7 @@ PARTLY_DELETED = "ERROR: No info file found"
 
 
 class World:
-    """The database `shop`, the repository `safe` and the schedule `nightly`, with their model."""
+    """The database `shop`, the repositories `safe` and `offsite`, and the schedule `nightly`, with their model."""
 
     def __init__(self, cluster, keep_last):
         self.cluster = cluster
@@ -32,6 +32,8 @@ class World:
         self.impaired = False
         # The schedule also archives each commit.
         self.continuous = False
+        # The build has COPY and restore drills.
+        self.can_copy = False
         # A process may die at any time, so a load may become visible only after it was acknowledged.
         self.crashing = False
         self._scheduled_labels: set[str] = set()
@@ -45,6 +47,7 @@ class World:
             self.sql.query(f"CREATE TABLE shop.{table} ({columns}) {key} KEY (k) DISTRIBUTED BY HASH (k) BUCKETS {buckets}")
             self.insert(table)
         self.attach("safe")
+        self.attach("offsite")
         properties = f'PROPERTIES ("keep_last" = "{self.model.keep_last}")'
         self.sql.query(f"CREATE BACKUP SCHEDULE nightly FOR DATABASE shop TO safe EVERY 1 DAY {properties}")
 

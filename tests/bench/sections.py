@@ -18,6 +18,7 @@ BENCH = "cofferctl bench"
 SCENARIOS = f"{BENCH} incremental --scenarios"
 BIG = f"{BENCH} backup --tablets 0 --links 0 --rounds 3 --big"
 STORE = f"{BENCH} store --files 8"
+RECOVERY = "tests/bench/recovery"
 
 CORE = [
     Section("unchanged", f"{SCENARIOS} unchanged --tablet-files 4", "local"),
@@ -32,7 +33,9 @@ CORE = [
 ]
 ALL = [
     *CORE,
-    *(Section(f"undo-{name}", f"tests/bench/undo {name}") for name in ("loss", "requests", "throughput", "restore")),
+    *(Section(f"undo-{name}", f"tests/bench/undo {name}") for name in ("loss", "requests", "restore")),
+    Section("undo-throughput", "tests/bench/undo throughput --rounds 2"),
+    *(Section(f"recovery-{name}", f"{RECOVERY} {name}") for name in ("copy", "disaster")),
     Section("one-percent", f"{SCENARIOS} one-percent --peers restic", "s3"),
     Section("protection", f"{BENCH} protection --size 256MiB --peers restic", "s3"),
     Section("growth", f"{SCENARIOS} growth --growth-size 128MiB --peers restic", "s3"),

@@ -10,6 +10,7 @@ mod base;
 mod blob_writer;
 pub(crate) mod cache;
 mod checkpoint;
+pub(crate) mod copy;
 pub mod download;
 pub mod estimate;
 mod flush;

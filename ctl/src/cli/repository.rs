@@ -5,9 +5,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
-These commands need no cluster and only read the storage. Properties are those of CREATE REPOSITORY. Other users of this
-machine can see arguments, so pass secrets with --property-file or --property-env; COFFER_PASSPHRASE is the default of
-encryption.passphrase.
+These commands need no cluster, and all but `copy` only read the storage. Properties are those of CREATE REPOSITORY. Other
+users of this machine can see arguments, so pass secrets with --property-file or --property-env; COFFER_PASSPHRASE is the
+default of encryption.passphrase, except for the target of a copy.
 
 Exit codes: 0 done, no damage found; 1 failed, for example because the storage is unreachable; 2 the request is wrong, or the
 repository, snapshot or table does not exist; 4 damage found; 5 the passphrase or key file is missing or wrong.
@@ -16,6 +16,7 @@ Examples:
   cofferctl repository list --location file:///mnt/backups
   cofferctl repository show --location s3://bucket/backups --property-file s3.properties --snapshot nightly
   cofferctl repository verify --location file:///mnt/backups --sample 5% --output json
+  cofferctl repository copy --location file:///mnt/backups --to s3://bucket/backups --to-property-file s3.properties
   COFFER_PASSPHRASE=... cofferctl repository export --location file:///mnt/backups --snapshot nightly --to /tmp/rows";
 
 #[derive(Debug, Subcommand)]
@@ -28,6 +29,8 @@ pub(crate) enum RepositoryCommand {
     Verify(VerifyArgs),
     /// Write the rows of a snapshot's tables as Parquet files, with their CREATE statements.
     Export(ExportArgs),
+    /// Copy snapshots to another repository, moving only the packs that it lacks.
+    Copy(CopyArgs),
 }
 
 /// The options that all `repository` commands share.
@@ -67,6 +70,50 @@ pub(crate) struct ShowArgs {
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long)]
     pub(crate) timestamp: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CopyArgs {
+    #[command(flatten)]
+    pub(crate) at: LocationArgs,
+    /// Only the snapshot with this label. May be repeated; without it, all snapshots.
+    #[arg(long = "snapshot", value_name = "LABEL")]
+    pub(crate) snapshots: Vec<String>,
+    /// The target's location.
+    #[arg(long, visible_alias = "to-location", value_name = "URL")]
+    to: String,
+    /// The target's name; it is created if it does not exist. By default the only repository there, or the source's name.
+    #[arg(long, value_name = "NAME")]
+    to_repository: Option<String>,
+    /// Like --property, for the target.
+    #[arg(long, value_name = "KEY=VALUE")]
+    to_property: Vec<String>,
+    /// Like --property-env, for the target.
+    #[arg(long, value_name = "KEY=VARIABLE")]
+    to_property_env: Vec<String>,
+    /// Like --property-file, for the target.
+    #[arg(long, value_name = "FILE")]
+    to_property_file: Vec<PathBuf>,
+    /// Allow creating an unencrypted target for an encrypted source.
+    #[arg(long)]
+    pub(crate) decrypt: bool,
+    /// Only list what would be copied.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+impl CopyArgs {
+    pub(crate) fn target(&self) -> LocationArgs {
+        LocationArgs {
+            location: self.to.clone(),
+            repository: self.to_repository.clone(),
+            properties: self.to_property.clone(),
+            property_variables: self.to_property_env.clone(),
+            property_files: self.to_property_file.clone(),
+            hadoop_conf_dir: self.at.hadoop_conf_dir.clone(),
+            output: self.at.output,
+        }
+    }
 }
 
 /// How much `verify` reads.

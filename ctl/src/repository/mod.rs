@@ -1,5 +1,6 @@
-//! `cofferctl repository`: read-only commands that access a repository's storage directly, without a cluster.
+//! `cofferctl repository`: commands that access a repository's storage directly, without a cluster.
 
+mod copy;
 mod export;
 mod list;
 mod open;
@@ -24,6 +25,7 @@ pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
         RepositoryCommand::Show(args) => &args.at,
         RepositoryCommand::Verify(args) => &args.at,
         RepositoryCommand::Export(args) => &args.of.at,
+        RepositoryCommand::Copy(args) => &args.at,
     };
     match interrupt::run_until_signal(execute(command, at)).await {
         Ok(outcome) => {
@@ -47,6 +49,7 @@ async fn execute(command: &RepositoryCommand, at: &LocationArgs) -> Result<Outco
         RepositoryCommand::Show(args) => show::run(&repository, args).await,
         RepositoryCommand::Verify(args) => verify::run(&repository, args).await,
         RepositoryCommand::Export(args) => export::run(&repository, args).await,
+        RepositoryCommand::Copy(args) => copy::run(&repository, args).await,
     }
 }
 

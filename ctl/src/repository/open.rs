@@ -1,28 +1,70 @@
 //! Opens the repository that the options name.
 
 use super::properties;
-use crate::cli::LocationArgs;
+use crate::cli::{CopyArgs, LocationArgs};
 use crate::screen;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::places::misplaced;
 use coffer_repo::{Credential, Repository, repositories_at};
 use coffer_stdx::{Error, Result};
-use coffer_store::LocalAccess;
+use coffer_store::memory::MemoryStore;
+use coffer_store::{LocalAccess, Store};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const PASSPHRASE: &str = "encryption.passphrase";
 const KEY_FILE: &str = "encryption.key_file";
 const PASSPHRASE_VARIABLE: &str = "COFFER_PASSPHRASE";
 
-pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
+async fn connect(args: &LocationArgs, passphrase: Option<String>) -> Result<(Arc<dyn Store>, Credential)> {
     let mut properties = properties::collect(args)?;
-    let credential = credential(&mut properties, std::env::var(PASSPHRASE_VARIABLE).ok())?;
+    let credential = credential(&mut properties, passphrase)?;
     let properties = properties.into_iter().collect();
     let spec = StorageSpec { location: args.location.clone(), properties, ..StorageSpec::default() };
     // Allow every local path: `local_roots` only confines SQL users, and here the caller's file permissions apply.
     let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
-    let store = coffer_store::open_nonblocking(&spec, &access).await?;
+    Ok((coffer_store::open_nonblocking(&spec, &access).await?, credential))
+}
+
+/// Opens or creates the target of a copy. A dry run creates it in memory.
+pub(super) async fn target(args: &CopyArgs, source: &Repository) -> Result<Repository> {
+    let at = args.target();
+    let (mut store, credential) = connect(&at, None).await?;
+    let names = repositories_at(&*store).await?;
+    let name = match (at.repository, &names[..]) {
+        (Some(name), _) => name,
+        (None, []) => source.info().name.clone(),
+        (None, [only]) => only.clone(),
+        (None, _) => {
+            return Err(Error::invalid(format!(
+                "--to has several repositories; choose one with --to-repository: {}",
+                names.join(", ")
+            )));
+        }
+    };
+    let lists_by_folder = at.location.starts_with("hdfs:");
+    if names.contains(&name) {
+        let target = Repository::open_with(store, &name, &credential).await?;
+        return target.check_not_downgraded().await.map(|()| target.listing_by_folder(lists_by_folder));
+    }
+    if let Some(problem) = misplaced(&*store, &at.location).await? {
+        return Err(Error::invalid(format!("cannot create the target: {problem}")));
+    }
+    if source.is_encrypted() && matches!(credential, Credential::None) && !args.decrypt {
+        return Err(Error::invalid(format!(
+            "cannot create the target: it would not be encrypted, but the source is. Give it {PASSPHRASE}, or add --decrypt"
+        )));
+    }
+    if args.dry_run {
+        store = Arc::new(MemoryStore::new());
+    }
+    let (target, _) = Repository::create_with(store, &name, coffer_stdx::time::now_ms(), &credential).await?;
+    Ok(target.listing_by_folder(lists_by_folder))
+}
+
+pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
+    let (store, credential) = connect(args, std::env::var(PASSPHRASE_VARIABLE).ok()).await?;
     let names = repositories_at(&*store).await?;
     match misplaced(&*store, &args.location).await? {
         Some(problem) if names.is_empty() => {

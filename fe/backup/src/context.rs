@@ -7,8 +7,11 @@ use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{Purpose, Repositories};
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::command::{Command, Outcome, ResilienceChange};
+use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
-use coffer_stdx::Result;
+use coffer_proto::ids::{BackendId, RepositoryId};
+use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 
 /// Frontend handles for statements, schedules and jobs; see [`Jobs::context`](crate::Jobs::context). Cheap to clone.
@@ -26,6 +29,36 @@ pub struct Context {
 }
 
 impl Context {
+    pub(crate) async fn propose(&self, change: ResilienceChange) -> Result<Outcome> {
+        self.meta.propose(Command::Resilience { change: Box::new(change), now_ms: coffer_stdx::time::now_ms() }).await
+    }
+
+    pub(crate) fn repository(&self, id: RepositoryId) -> Result<Repository> {
+        let found = self.meta.view(|state| state.repositories.get(&id).cloned());
+        found.ok_or_else(|| Error::not_found(format!("Repository {id} does not exist")))
+    }
+
+    /// The live backends. A new leader first waits for them to connect.
+    pub(crate) async fn live_backends(&self) -> Vec<BackendId> {
+        let mut backends: Vec<BackendId> = self.meta.view(|state| state.backends.keys().copied().collect());
+        self.backends.acquainted(&backends, self.config.heartbeat_timeout()).await;
+        backends.retain(|backend| self.backends.alive(*backend));
+        backends
+    }
+
+    /// Waits until `look` finds something in the metadata.
+    pub(crate) async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
+        let mut applied = self.meta.applied();
+        loop {
+            if let Some(found) = self.meta.view(&look) {
+                return found;
+            }
+            if applied.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     pub(crate) fn repositories(&self) -> Repositories<'_> {
         Repositories::new(&self.meta, &self.backends, &self.config)
     }

@@ -5,20 +5,24 @@
 //! after every event and executes the actions; `scheduler::runner` runs the tasks. Each state is logged before its
 //! tasks run, and every task is idempotent. A proposal names the state it was made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job`, `prunes` | `context`, `backup`, `restore` | `repository` | `submit` | `global` |
-//! `schedule` | `verify`, `status` | `scheduler`, `notification`, `archive` | `attachment` | `history`.
+//! Modules, bottom to top: `job`, `prunes` | `context`, `backup`, `restore` | `repository`, `supervisor` | `submit` |
+//! `global` | `schedule`, `recover` | `verify`, `status`, `drill` | `copy` | `scheduler`, `notification`, `archive` |
+//! `attachment` | `history`.
 
 mod archive;
 pub mod attachment;
 pub mod backup;
 mod compat;
 mod context;
+pub mod copy;
+pub mod drill;
 pub mod global;
 mod handover;
 pub mod history;
 pub mod job;
 pub mod notification;
 mod prunes;
+pub mod recover;
 pub mod repository;
 pub mod restore;
 #[cfg(test)]
@@ -29,6 +33,7 @@ mod scheduler;
 mod simulation;
 pub mod status;
 pub mod submit;
+mod supervisor;
 pub mod verify;
 
 pub use compat::*;
@@ -67,6 +72,7 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
     let context = jobs.context(meta, backends, config);
     shutdown.spawn(archive::run(context.clone(), shutdown.clone()));
     shutdown.spawn(attachment::run(context.clone(), shutdown.clone()));
+    shutdown.spawn(copy::run(context.clone(), shutdown.clone()));
     shutdown.spawn(history::run(context.clone(), shutdown.clone()));
     shutdown.spawn(notification::run(context.clone(), jobs.monitor.clone(), shutdown.clone()));
     shutdown.spawn(scheduler::driver::supervise(context, jobs.board.clone(), shutdown.clone()));

@@ -23,6 +23,7 @@ mod account;
 mod notification;
 mod protection;
 mod recovery;
+mod resilience;
 mod standby;
 mod undo;
 mod weight;
@@ -32,6 +33,7 @@ pub use account::AccountChange;
 pub use notification::NotificationChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 pub use recovery::{LedgerChange, RollForward, Settlement};
+pub use resilience::{CopyEnd, ResilienceChange};
 pub use undo::{ArchiveStep, UndoChange};
 
 /// A change to the replicated state.
@@ -291,6 +293,10 @@ pub enum Command {
     /// Several proposals batched into one log entry. They are applied in order, each with its own outcome.
     Group(Vec<Command>),
     Undo(UndoChange),
+    Resilience {
+        change: Box<ResilienceChange>,
+        now_ms: u64,
+    },
     /// Gives the journal the leader's time and the author of a command.
     Stamped {
         now_ms: u64,

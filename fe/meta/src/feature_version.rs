@@ -5,9 +5,11 @@
 //! with [`Command::UseRules`], which the leader writes once every frontend supports it (`raft::upgrade`). A frontend
 //! stops if the active version is newer than it supports.
 
+use crate::catalog::copy::COPY_PREFIX;
+use crate::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
 use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, VERIFY_EVERY};
 use crate::catalog::{database, partition_retention, rate};
-use crate::command::{Command, DrainChange, NewRestore, ScheduleChange};
+use crate::command::{Command, DrainChange, GlobalRestore, NewRestore, ScheduleChange};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -16,7 +18,7 @@ use coffer_table::{Column, Schema};
 use std::collections::BTreeMap;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = UNDO;
+pub const KNOWN: u32 = RESILIENCE;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -52,9 +54,14 @@ pub const SHARED_METADATA: u32 = 11;
 /// The journal of changes, continuous backup, attached snapshots, and recycling by TRUNCATE and INSERT OVERWRITE.
 pub const UNDO: u32 = 12;
 
+/// Copies between repositories, restore drills, and RESTORE ALL DATABASES.
+pub const RESILIENCE: u32 = 13;
+
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn required_version(state: &State, command: &Command) -> u32 {
     match command {
+        Command::Resilience { .. } => RESILIENCE,
+        Command::RestoreGlobal { restore, .. } => global_version(restore),
         Command::Undo(_) | Command::Stamped { .. } => UNDO,
         Command::JobCondition { .. } => UNATTENDED,
         Command::CreateRepository(new) if rate::has_hours(&new.properties) => UNATTENDED,
@@ -73,13 +80,12 @@ fn required_version(state: &State, command: &Command) -> u32 {
             ADOPTION
         }
         Command::CreateRestore(new) if new.standby_owner().is_some() => STANDBY,
-        Command::RestoreGlobal { restore, .. } if restore.has_copies() => STANDBY,
         Command::CreateRestore(new) if new.options.needs_standby_rules() => STANDBY,
         Command::CreateRestore(new) if needs_column_history(state, new) => COLUMN_HISTORY,
         Command::CreateBackup(new) if new.incremental => INCREMENTAL,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
-        Command::Verify { .. } | Command::RestoreGlobal { .. } => PROTECTION,
+        Command::Verify { .. } => PROTECTION,
         Command::Schedule { change, .. } => schedule_version(change),
         Command::CreateRepository(new) if new.properties.keys().any(|name| is_protection_property(name)) => PROTECTION,
         Command::AlterRepository(change) if change.properties.keys().any(|name| is_protection_property(name)) => {
@@ -133,8 +139,20 @@ fn required_version(state: &State, command: &Command) -> u32 {
     }
 }
 
+fn global_version(restore: &GlobalRestore) -> u32 {
+    if restore.schedules.iter().any(|one| copies_or_drills(&one.spec.properties)) {
+        RESILIENCE
+    } else if restore.has_copies() {
+        STANDBY
+    } else {
+        PROTECTION
+    }
+}
+
 fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
+        ScheduleChange::Create(spec) if copies_or_drills(&spec.properties) => RESILIENCE,
+        ScheduleChange::Alter { properties, .. } if copies_or_drills(properties) => RESILIENCE,
         ScheduleChange::Create(spec) if concerns_archive(&spec.properties) => UNDO,
         ScheduleChange::Alter { properties, .. } if concerns_archive(properties) => UNDO,
         ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
@@ -152,6 +170,10 @@ fn schedule_version(change: &ScheduleChange) -> u32 {
         | ScheduleChange::NotStarted { .. }
         | ScheduleChange::Retained { .. } => INCREMENTAL,
     }
+}
+
+fn copies_or_drills(properties: &BTreeMap<String, String>) -> bool {
+    properties.keys().any(|key| key.starts_with(COPY_PREFIX) || key == DRILL_EVERY || key == DRILL_SPACE_LIMIT)
 }
 
 fn concerns_archive(properties: &BTreeMap<String, String>) -> bool {

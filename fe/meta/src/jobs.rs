@@ -248,6 +248,8 @@ impl State {
             bin: _,
             history: _,
             attachments: _,
+            // COPY jobs involve no database or tablet, and have a runner of their own.
+            resilience: _,
         } = self;
         let kinds: [Box<dyn Iterator<Item = JobRef<'_>> + Send + '_>; JobKind::ALL.len()] = [
             Box::new(backups.values().map(JobRef::Backup)),

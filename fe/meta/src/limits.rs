@@ -57,6 +57,13 @@ pub const TABLETS_PER_JOB_CEILING: usize = 1_000_000;
 /// Ended backup and restore jobs kept per database, for SHOW.
 pub const MAX_ENDED_JOBS_PER_DATABASE: usize = 10;
 pub const MAX_RUNNING_VERIFICATIONS: usize = 16;
+pub(crate) const MAX_RUNNING_DRILLS: usize = 2;
+/// Maximum running COPY jobs that statements started, and again that schedules started.
+pub(crate) const MAX_RUNNING_COPIES: usize = 16;
+/// Ended COPY jobs that are kept, of statements and of schedules each.
+pub(crate) const MAX_ENDED_COPIES: usize = 50;
+/// Maximum backups per database that wait for a schedule's copy.
+pub(crate) const MAX_PENDING_COPIES: usize = 1_000;
 /// Ended VERIFY and REPAIR jobs kept for SHOW: this many manual ones, and this many scheduled ones.
 pub const MAX_ENDED_VERIFICATIONS: usize = 50;
 /// Maximum extra records of cancelled backups kept per database while their repository cleanup must be repeated.

@@ -48,6 +48,10 @@ impl State {
 
     /// Fails with MySQL error 1290 if the database is an attached snapshot.
     pub fn check_not_attached(&self, db: DbId) -> Result<()> {
+        if let Some(hidden) = self.databases.get(&db).filter(|database| database.is_hidden()) {
+            let text = format!("Database '{}' belongs to a restore drill; CANCEL VERIFY removes it", hidden.name);
+            return Err(Error::invalid(text).numbered(error::number::READ_ONLY_DATABASE));
+        }
         let Some((database, attachment)) = self.databases.get(&db).zip(self.attachments.get(&db)) else {
             return Ok(());
         };
@@ -103,7 +107,12 @@ impl State {
 
     /// Whether the database has tables or views to back up.
     pub fn has_own_objects(&self, database: &Database) -> bool {
-        database.tables.len() + database.views.len() > 0 && !self.attachments.contains_key(&database.id)
+        database.tables.len() + database.views.len() > 0 && !self.is_transient(database)
+    }
+
+    /// Whether the database only shows a snapshot: it is attached, or belongs to a restore drill.
+    pub fn is_transient(&self, database: &Database) -> bool {
+        self.attachments.contains_key(&database.id) || database.is_hidden()
     }
 
     pub fn table_by_id(&self, db: DbId, table: TableId) -> Option<(&Database, &Table)> {

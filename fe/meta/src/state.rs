@@ -13,6 +13,7 @@ use crate::catalog::map::Map;
 use crate::catalog::notification::Notifications;
 use crate::catalog::recovery::Recovery;
 use crate::catalog::recycle_bin::BinEntry;
+use crate::catalog::resilience::Resilience;
 use crate::catalog::schedule::Schedule;
 use crate::catalog::transaction::Transaction;
 use crate::catalog::verify::{RepositoryHealth, UnrecordedDamage, VerifyJob};
@@ -92,6 +93,9 @@ pub struct State {
     /// Attached snapshots, by the id of their database.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub attachments: Map<DbId, Attachment>,
+    /// Empty before feature version 13.
+    #[serde(default, skip_serializing_if = "Resilience::is_empty")]
+    pub resilience: Resilience,
 }
 
 /// The first id that is allocated. Lower ids are reserved for objects outside this state.
@@ -127,11 +131,19 @@ impl Default for State {
             bin: Map::new(),
             history: History::default(),
             attachments: Map::new(),
+            resilience: Resilience::default(),
         }
     }
 }
 
 impl State {
+    /// Whether a snapshot with this cluster's id belongs to a diverged history: that of a copy of the cluster, or the one
+    /// before a rollback.
+    pub fn lacks_backup(&self, repository: &Repository, db: DbId, label: &str, timestamp: &str) -> bool {
+        self.backup_history.get(&db).is_some_and(|history| history.lacks(repository, label, timestamp))
+            && !self.backups.values().any(|job| job.label == label && job.timestamp == timestamp)
+    }
+
     /// The snapshots that `schedule` owns; `None` before feature version 10.
     pub fn ledger(&self, schedule: &Schedule) -> Option<&Ledger> {
         self.ledgers.get(&schedule.id)

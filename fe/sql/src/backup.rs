@@ -116,15 +116,16 @@ fn restore_database(cursor: &mut Cursor<'_>) -> Result<RestoreDatabase> {
     names::check_database(&target)?;
     cursor.need("FROM")?;
     let repository = cursor.name("a repository name")?;
-    let mut as_of = None;
-    if cursor.eat("AS") {
-        cursor.need("OF")?;
-        as_of = Some(cursor.string("a quoted time")?);
-    }
+    let as_of = as_of(cursor)?;
     let objects = objects(cursor)?;
     check_aliases(&objects)?;
     let properties = cursor.optional_properties()?;
     Ok(RestoreDatabase { source, target, repository, as_of, objects, properties })
+}
+
+/// `[AS OF "time"]`
+pub(super) fn as_of(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
+    cursor.eat("AS").then(|| cursor.need("OF").and_then(|()| cursor.string("a quoted time"))).transpose()
 }
 
 /// Qualifies a label with the database of the DATABASE clause. Naming the database twice is an error.
@@ -216,6 +217,17 @@ pub(super) fn alter_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
 
 /// The label, repository and timestamp of `SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`.
 pub(super) fn stored_snapshot(cursor: &mut Cursor<'_>, verb: &str) -> Result<(String, String, Option<String>)> {
+    let ((label, repository), mut timestamp) = (label_in_repository(cursor, verb)?, None);
+    if cursor.eat("WHERE") {
+        cursor.need("TIMESTAMP")?;
+        cursor.need_token(&Token::Eq)?;
+        timestamp = Some(cursor.string("a quoted timestamp")?);
+    }
+    Ok((label, repository, timestamp))
+}
+
+/// `SNAPSHOT label {ON | FROM} repository`
+pub(super) fn label_in_repository(cursor: &mut Cursor<'_>, verb: &str) -> Result<(String, String)> {
     let label = label(cursor)?;
     if let Some(database) = label.database {
         return Err(Error::invalid(format!(
@@ -225,13 +237,7 @@ pub(super) fn stored_snapshot(cursor: &mut Cursor<'_>, verb: &str) -> Result<(St
     }
     cursor.need_one_of(&["ON", "FROM"])?;
     let repository = cursor.name("a repository name")?;
-    let mut timestamp = None;
-    if cursor.eat("WHERE") {
-        cursor.need("TIMESTAMP")?;
-        cursor.need_token(&Token::Eq)?;
-        timestamp = Some(cursor.string("a quoted timestamp")?);
-    }
-    Ok((label.name, repository, timestamp))
+    Ok((label.name, repository))
 }
 
 fn label(cursor: &mut Cursor<'_>) -> Result<ObjectName> {

@@ -33,6 +33,7 @@ mod partition_by;
 mod query;
 mod recycle_bin;
 mod repository;
+mod resilience;
 mod rows;
 mod schedule;
 mod session;
@@ -146,6 +147,9 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let first = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
     if matches!(first.as_str(), "SET" | "DELETE" | "UPDATE" | "SHOW") {
         cursor.check_cost()?;
+    }
+    if let Some(statement) = resilience::parse(cursor)? {
+        return Ok(Statement::Resilience(statement));
     }
     match first.as_str() {
         "SHOW" => show::parse(cursor),

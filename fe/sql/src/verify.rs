@@ -25,14 +25,17 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
 
 /// `[ON repo] [WHERE JobId = n]`, after CANCEL VERIFY.
 pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
-    let repository = on_repository(cursor)?;
-    let mut job = None;
-    if cursor.eat("WHERE") {
-        cursor.need("JOBID")?;
-        cursor.need_token(&Token::Eq)?;
-        job = Some(cursor.number("a job id")?);
+    Ok(Statement::Backup(BackupStatement::CancelVerify { repository: on_repository(cursor)?, job: where_job(cursor)? }))
+}
+
+/// `[WHERE JobId = n]`
+pub(super) fn where_job(cursor: &mut Cursor<'_>) -> Result<Option<u64>> {
+    if !cursor.eat("WHERE") {
+        return Ok(None);
     }
-    Ok(Statement::Backup(BackupStatement::CancelVerify { repository, job }))
+    cursor.need("JOBID")?;
+    cursor.need_token(&Token::Eq)?;
+    cursor.number("a job id").map(Some)
 }
 
 /// `[ON repo] [WHERE ...] [ORDER BY ...] [LIMIT n]`, after SHOW VERIFY.
@@ -40,6 +43,6 @@ pub(super) fn show(cursor: &mut Cursor<'_>) -> Result<BackupStatement> {
     Ok(BackupStatement::ShowVerify { repository: on_repository(cursor)?, filter: rows::filter(cursor)? })
 }
 
-fn on_repository(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
+pub(super) fn on_repository(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
     cursor.eat_one_of(&["ON", "FROM"]).then(|| cursor.name("a repository name")).transpose()
 }

@@ -6,7 +6,8 @@ use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
     account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, notification,
-    privilege, query, recycle_bin, repository, restore, schedule, settings, show, undo, variables, verify, view,
+    privilege, query, recycle_bin, repository, resilience, restore, schedule, settings, show, undo, variables, verify,
+    view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
@@ -59,6 +60,7 @@ async fn run(context: &Context, session: &mut Session, statement: Statement) -> 
         Statement::Session(statement) => run_session(context, session, statement),
         Statement::Table(statement) => run_table(context, session, statement).await,
         Statement::Undo(statement) => undo::execute(context, session, statement).await,
+        Statement::Resilience(statement) => Box::pin(resilience::execute(context, session, statement)).await,
         Statement::View(statement) => run_view(context, session, statement).await,
     }
 }

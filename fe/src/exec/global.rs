@@ -4,7 +4,7 @@ use crate::exec::answer::{Answer, RowSet};
 use crate::exec::backup::accepted;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use coffer_fe_backup::global::execute;
+use coffer_fe_backup::global::{Change, execute};
 use coffer_fe_meta::error::Result;
 use coffer_fe_sql::ast::GlobalSnapshot;
 
@@ -19,10 +19,13 @@ pub(super) async fn restore(
     statement: &GlobalSnapshot,
     explain: bool,
 ) -> Result<Answer> {
-    let changes = execute::restore(&context.backup(), &session.who(), statement, explain).await?;
+    execute::restore(&context.backup(), &session.who(), statement, explain).await.map(rows)
+}
+
+pub(super) fn rows(changes: Vec<Change>) -> Answer {
     let mut set = RowSet::new(["Action", "Type", "Name", "Detail"]);
     for change in changes {
         set.push([change.action.to_owned(), change.kind.to_owned(), change.name, change.detail]);
     }
-    Ok(Answer::Rows(set))
+    Answer::Rows(set)
 }

@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 126] = files![
+pub(super) static FILES: [&str; 130] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -35,10 +35,12 @@ pub(super) static FILES: [&str; 126] = files![
     "begin",
     "broker-load",
     "cancel-backup",
+    "cancel-copy",
     "cancel-decommission-backend",
     "cancel-load",
     "cancel-restore",
     "cancel-verify",
+    "copy",
     "create-backup-schedule",
     "create-database",
     "create-database-from-snapshot",
@@ -75,6 +77,7 @@ pub(super) static FILES: [&str; 126] = files![
     "recover",
     "repair-snapshot",
     "restore",
+    "restore-all-databases",
     "restore-global-snapshot",
     "resume-backup",
     "resume-backup-schedule",
@@ -95,6 +98,7 @@ pub(super) static FILES: [&str; 126] = files![
     "show-character-set",
     "show-collation",
     "show-columns",
+    "show-copy",
     "show-create-backup-schedule",
     "show-create-database",
     "show-create-repository",

@@ -28,6 +28,7 @@ pub(crate) mod purge;
 pub mod query;
 mod recycle_bin;
 pub mod repository;
+pub(crate) mod resilience;
 pub mod restore;
 #[cfg(test)]
 mod sample;

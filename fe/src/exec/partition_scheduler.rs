@@ -6,6 +6,7 @@
 //! is its own command that `apply` validates again, so losing the leadership midway is harmless.
 
 use crate::exec::context::Context;
+use coffer_fe_meta::catalog::database::{Database, PAUSE_PARTITION_DROPS};
 use coffer_fe_meta::catalog::partition_retention;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Command;
@@ -54,11 +55,11 @@ async fn check_due_tables(context: &Context, looked: &mut LastChecks) {
             continue;
         }
         match looked.remove(&table.id) {
-            Some((properties, last)) if properties == settings(table) && now < last + every => {
+            Some((properties, last)) if properties == settings(&state.databases[&db], table) && now < last + every => {
                 known.insert(table.id, (properties, last));
             }
             _ => {
-                known.insert(table.id, (settings(table), now));
+                known.insert(table.id, (settings(&state.databases[&db], table), now));
                 due.push((db, table.id));
             }
         }
@@ -72,16 +73,19 @@ async fn check_due_tables(context: &Context, looked: &mut LastChecks) {
 }
 
 /// The table's properties without the AUTO_INCREMENT counter, which would make the table look altered after each load.
-fn settings(table: &Table) -> BTreeMap<String, String> {
+fn settings(database: &Database, table: &Table) -> BTreeMap<String, String> {
     let mut properties = table.properties.clone();
     properties.remove(coffer_ddl::properties::NEXT_ID);
+    properties.insert(PAUSE_PARTITION_DROPS.to_owned(), database.pauses_partition_drops().to_string());
     properties
 }
 
 /// Moves the partitions beyond the table's retention count to the recycle bin.
 async fn expire(context: &Context, db: DbId, table: TableId) {
-    let expired =
-        |state: &State| state.table_by_id(db, table).map(|(_, table)| partition_retention::expired(table, now_ms()));
+    let expired = |state: &State| {
+        let (_, table) = state.table_by_id(db, table).filter(|(database, _)| !database.pauses_partition_drops())?;
+        Some(partition_retention::expired(table, now_ms()))
+    };
     for partition in context.meta.view(expired).unwrap_or_default() {
         let drop = Definition::DropPartition { db, table, partition, recycle_ms: Some(now_ms()) };
         if let Err(error) = context.meta.propose(Command::Define(drop)).await {
@@ -92,7 +96,7 @@ async fn expire(context: &Context, db: DbId, table: TableId) {
 
 async fn maintain_table(context: &Context, db: DbId, id: TableId) {
     let state = context.meta.view(State::clone);
-    let Some((_, table)) = state.table_by_id(db, id) else { return };
+    let Some((database, table)) = state.table_by_id(db, id) else { return };
     let Some(spec) = spec::read(&table.properties).ok().flatten().filter(|spec| spec.enable) else { return };
     context.dynamics.update(id, |seen| seen.checked_ms = now_ms());
     if let Some(job) = state.restore_into(id) {
@@ -104,10 +108,13 @@ async fn maintain_table(context: &Context, db: DbId, id: TableId) {
         return;
     }
     let most = context.config.max_dynamic_partition_num.get();
-    let Some(planned) = plan_for_table(table, &spec, most) else { return };
+    let Some(mut planned) = plan_for_table(table, &spec, most) else { return };
     let mut changed = false;
     let mut create_error = planned.conflict.clone().unwrap_or_default();
     let mut drop_error = String::new();
+    if database.pauses_partition_drops() && !std::mem::take(&mut planned.drop).is_empty() {
+        drop_error = format!("old partitions are kept while the database has the property {PAUSE_PARTITION_DROPS}");
+    }
     match add_partitions(context, &state, db, id, &spec, &planned).await {
         Ok(made) => changed |= made,
         Err(error) => error.message().clone_into(&mut create_error),

@@ -69,6 +69,7 @@ fn need(statement: &Statement) -> Need<'_> {
         Statement::Undo(UndoStatement::ForceOverwrite(rewrite)) => Need::OnTable(Load, rewrite.table()),
         Statement::Undo(UndoStatement::ShowHistory { table, .. }) => Need::OnTable(Select, table),
         Statement::Undo(UndoStatement::Attach(_) | UndoStatement::ShowArchive { .. }) => Need::Global(&[Admin]),
+        Statement::Resilience(_) => Need::Global(&[Admin]),
         Statement::View(statement) => need_of_view(statement),
     }
 }

@@ -36,7 +36,9 @@ pub(super) fn of(statement: &Statement) -> Place {
         Statement::Load(LoadStatement::Show { .. }) => Place::Reader,
         Statement::RecycleBin(statement) => of_recycle_bin(statement),
         Statement::Repository(statement) => of_repository(statement),
-        Statement::Notification(_) | Statement::Schedule(_) | Statement::Undo(_) => Place::Leader,
+        Statement::Notification(_) | Statement::Schedule(_) | Statement::Undo(_) | Statement::Resilience(_) => {
+            Place::Leader
+        }
         Statement::Session(statement) => of_session(statement),
         Statement::Table(statement) => of_table(statement),
         Statement::View(statement) => of_view(statement),

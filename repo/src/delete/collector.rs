@@ -270,6 +270,7 @@ impl<'a> Collector<'a> {
             match &found.content {
                 _ if found.remaining_ms == 0 => {}
                 Ok(lease) => {
+                    found.copies.iter().for_each(|job| garbage.keep_packs_of(job));
                     if let Some(new) = &lease.writes {
                         garbage.keep_packs_of(&new.pack_prefix);
                         garbage.keep_objects(&new.snapshot, |found| found.jobs.contains(&new.pack_prefix));

@@ -267,8 +267,8 @@ fn check_not_leased(snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>, leases: 
         })?;
         if uses(lease, snapshot, jobs) {
             return Err(Error::conflict(format!(
-                "snapshot {snapshot} is in use by {}. Wait for the job or cancel it; if its cluster is gone, its lease \
-                 expires in {} s",
+                "snapshot {snapshot} is in use by {}. Wait for the job or cancel it, or drop the attached database; \
+                 if its cluster is gone, its lease expires in {} s",
                 lease.holder,
                 found.remaining_ms.div_ceil(1_000)
             )));

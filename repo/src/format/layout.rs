@@ -4,6 +4,7 @@
 //! __coffer_repository_<name>/
 //!   __repo_info
 //!   __probe_locks                                  only in a repository that uses Object Lock
+//!   __probe_copies                                 only in the target of a copy
 //!   keys/<b3>                                      only in an encrypted repository
 //!   packs/<prefix>/<aa>/<pack id>                  pack id = <prefix> <aa> <random>, 32 hex digits
 //!   __ss_<label>/__manifest_<timestamp>.<n>.<b3>
@@ -293,6 +294,11 @@ impl Layout {
     /// The path of the marker object that records that the repository uses Object Lock.
     pub(crate) fn lock_probe(&self) -> String {
         self.probe("locks")
+    }
+
+    /// The path of the object that marks the target of a copy.
+    pub(crate) fn copy_probe(&self) -> String {
+        self.probe("copies")
     }
 
     /// The part of `path` below the root.

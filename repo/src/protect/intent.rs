@@ -86,12 +86,16 @@ impl Repository {
         Ok(all)
     }
 
-    /// Removes intents whose objects are all gone. An `unfinished` one must also be a week old at `store_ms`.
+    /// Removes intents whose objects are all gone. If a resumed backup or a copy could write them again, the intent
+    /// must also be a week old at `store_ms`.
     pub(crate) async fn remove_spent_intents(&self, store_ms: Option<u64>) -> Result<()> {
         for object in self.intents().await? {
             let intent = self.read_intent(&object.path).await?;
             let is_old = store_ms.is_some_and(|now| now.saturating_sub(object.modified_ms) > ABANDONED_MS);
-            if (is_old || !intent.unfinished) && self.targets_are_gone(&intent).await? {
+            if (is_old || !intent.unfinished)
+                && self.targets_are_gone(&intent).await?
+                && (is_old || !self.exists(&self.layout.copy_probe()).await?)
+            {
                 self.delete(object.path, false).await?;
             }
         }

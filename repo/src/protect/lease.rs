@@ -48,16 +48,30 @@ struct StoredLease<T> {
     format: u32,
     #[serde(flatten)]
     lease: T,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    copies: BTreeSet<PackPrefix>,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct FoundLease {
     pub(crate) path: String,
     pub(crate) content: Result<Lease>,
+    /// The prefixes under which a copy writes and reuses packs. The lease `reads` the snapshots that it writes.
+    pub(crate) copies: BTreeSet<PackPrefix>,
     /// The time left on the lease; zero once it has expired.
     pub(crate) remaining_ms: u64,
     /// Whether the job is known to be over. If its lease has merely expired, it may be paused.
     pub(crate) has_ended: bool,
+}
+
+impl FoundLease {
+    /// Whether a backup or a copy is, or was, writing this snapshot.
+    pub(crate) fn writes(&self, id: &SnapshotId) -> bool {
+        self.content.as_ref().is_ok_and(|lease| {
+            lease.writes.as_ref().is_some_and(|new| new.snapshot == *id)
+                || !self.copies.is_empty() && lease.reads.contains(id)
+        })
+    }
 }
 
 /// The state of the cluster that runs a drop or prune, used to decide which leases have expired.
@@ -72,7 +86,12 @@ pub struct Remover {
 impl Repository {
     /// Takes or renews a lease. `name` is unique to the job.
     pub async fn put_lease(&self, name: &str, lease: &Lease) -> Result<()> {
-        let bytes = to_json_within(&StoredLease { format: FORMAT_VERSION, lease }, MAX_LEASE_BYTES, "the lease")?;
+        self.put_copy_lease(name, lease, BTreeSet::new()).await
+    }
+
+    pub(crate) async fn put_copy_lease(&self, name: &str, lease: &Lease, copies: BTreeSet<PackPrefix>) -> Result<()> {
+        let bytes =
+            to_json_within(&StoredLease { format: FORMAT_VERSION, lease, copies }, MAX_LEASE_BYTES, "the lease")?;
         self.put_small(&self.layout.lease(name), bytes).await
     }
 
@@ -95,6 +114,7 @@ impl Repository {
                     found.push(FoundLease {
                         path,
                         content: Err(Error::invalid(reason)),
+                        copies: BTreeSet::new(),
                         remaining_ms: u64::MAX,
                         has_ended: false,
                     });
@@ -108,6 +128,7 @@ impl Repository {
             };
             let Some(bytes) = read.transpose() else { continue };
             let stored = bytes.and_then(|bytes| parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION));
+            let copies = stored.as_ref().map(|stored| stored.copies.clone()).unwrap_or_default();
             let content = stored.map(|stored| stored.lease);
             if !may_be_lease && content.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
                 continue;
@@ -119,7 +140,7 @@ impl Repository {
                 true => 0,
                 false => object.modified_ms.saturating_add(duration_ms).saturating_sub(self.store_time(clock).await?),
             };
-            found.push(FoundLease { path, content, remaining_ms, has_ended });
+            found.push(FoundLease { path, content, copies, remaining_ms, has_ended });
         }
         Ok(found)
     }

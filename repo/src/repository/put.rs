@@ -23,10 +23,22 @@ impl Repository {
         options: PutOptions,
         failure: impl FnOnce() -> Option<Error>,
     ) -> Result<()> {
+        self.put_as(path, body, options, self.layout.parse_pack(path).is_none(), failure).await
+    }
+
+    /// Like [`Repository::put`]. Metadata does not get the storage class of data.
+    pub(crate) async fn put_as(
+        &self,
+        path: &str,
+        body: ByteStream,
+        options: PutOptions,
+        is_metadata: bool,
+        failure: impl FnOnce() -> Option<Error>,
+    ) -> Result<()> {
         let write = async {
-            let stored = match self.layout.parse_pack(path) {
-                Some(_) => self.store.put(path, body, options).await,
-                None => self.store.put_metadata(path, body, options).await,
+            let stored = match is_metadata {
+                false => self.store.put(path, body, options).await,
+                true => self.store.put_metadata(path, body, options).await,
             };
             Ok(stored?.bytes)
         };

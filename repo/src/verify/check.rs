@@ -43,6 +43,27 @@ impl PackContents {
     }
 }
 
+/// The end of a pack, which is read first because the trailer tells how to check the rest.
+pub(super) struct Tail {
+    pub(super) start: u64,
+    bytes: Vec<u8>,
+    /// Must be fed the bytes before `start`.
+    pub(super) hasher: RangeHasher,
+}
+
+impl Tail {
+    /// Returns the tail's bytes if the whole pack is intact.
+    pub(super) fn finish(mut self) -> Result<Vec<u8>> {
+        self.hasher.feed(&self.bytes);
+        match self.hasher.results().find(|(_, matches)| *matches != Some(true)) {
+            None => Ok(self.bytes),
+            Some((BlobEntry { offset, length, .. }, _)) => {
+                Err(Error::corrupt(format!("the {length} bytes at offset {offset} do not match their BLAKE3")))
+            }
+        }
+    }
+}
+
 impl Repository {
     /// The packs that fail their check. An intact pack is read once.
     pub async fn check_packs(
@@ -76,13 +97,22 @@ impl Repository {
 
     async fn check_pack(&self, pack: &PackContents, depth: Depth, progress: Progress<'_>) -> Result<()> {
         let path = self.layout.pack(&pack.id);
-        let mut tail_start = pack.bytes.saturating_sub(if depth == Depth::Full { TAIL_BYTES } else { FOOTER_BYTES });
-        let mut tail = self.slice(&path, tail_start..pack.bytes).await?;
-        let footer = footer_in(&tail, pack, &path)?;
         if depth == Depth::Quick {
+            footer_in(&self.slice(&path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await?, pack, &path)?;
             progress(pack.bytes);
             return Ok(());
         }
+        let mut tail = self.read_tail(pack).await?;
+        self.hash_range(&path, 0..tail.start, &mut tail.hasher, progress).await?;
+        progress(tail.bytes.len() as u64);
+        tail.finish().map(drop)
+    }
+
+    pub(super) async fn read_tail(&self, pack: &PackContents) -> Result<Tail> {
+        let path = self.layout.pack(&pack.id);
+        let mut tail_start = pack.bytes.saturating_sub(TAIL_BYTES);
+        let mut tail = self.slice(&path, tail_start..pack.bytes).await?;
+        let footer = footer_in(&tail, pack, &path)?;
         if footer.trailer_offset < tail_start {
             tail = [self.slice(&path, footer.trailer_offset..tail_start).await?, tail].concat();
             tail_start = footer.trailer_offset;
@@ -91,16 +121,7 @@ impl Repository {
         let mut ranges = pack::parse_trailer(&pack::header(), tail.get(trailer).unwrap_or_default(), &footer, &path)?;
         ranges.push(BlobEntry { checksum: Checksum::of(&pack::header()), offset: 0, length: HEADER_BYTES });
         ranges.extend(&pack.blobs);
-        let mut hasher = RangeHasher::new(ranges);
-        self.hash_range(&path, 0..tail_start, &mut hasher, progress).await?;
-        hasher.feed(&tail);
-        progress(tail.len() as u64);
-        match hasher.results().find(|(_, matches)| *matches != Some(true)) {
-            None => Ok(()),
-            Some((BlobEntry { offset, length, .. }, _)) => {
-                Err(Error::corrupt(format!("the {length} bytes at offset {offset} do not match their BLAKE3")))
-            }
-        }
+        Ok(Tail { start: tail_start, bytes: tail, hasher: RangeHasher::new(ranges) })
     }
 
     async fn lost_blobs(&self, path: &str, pack: &PackContents) -> Result<Vec<BlobEntry>> {

@@ -146,9 +146,7 @@ impl Repository {
     /// it commits, and leaves its lease behind if it fails in between.
     async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
         let leases = self.leases(&Remover::default(), &mut Some(0)).await?;
-        let mut writes = leases.iter().filter_map(|found| found.content.as_ref().ok()?.writes.as_ref());
-        // List again: the job may have committed and released its lease since the first listing.
-        Ok(!writes.any(|new| new.snapshot == *id) && lacks_info(&self.listing(id.label()).await?, id))
+        Ok(!leases.iter().any(|found| found.writes(id)) && lacks_info(&self.listing(id.label()).await?, id))
     }
 
     /// Checks the objects in each snapshot's `others` against the hashes in their names, and records any damage.
@@ -166,7 +164,7 @@ impl Repository {
         Ok(())
     }
 
-    async fn check_hash(&self, path: &str, checksum: Checksum) -> Result<()> {
+    pub(crate) async fn check_hash(&self, path: &str, checksum: Checksum) -> Result<()> {
         let (mut body, mut hasher) = (self.store.get(path, None).await?, blake3::Hasher::new());
         while let Some(chunk) = body.try_next().await? {
             hasher.update(&chunk);
@@ -193,7 +191,7 @@ impl Repository {
         stream::iter(named).map(read).buffered(MAX_CONCURRENT_PARTS).boxed()
     }
 
-    async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
+    pub(super) async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
         let mut reader = self.manifest(id, name).await?;
         let mut part = match read_records(&mut reader).await {
             read if reader.layers().is_empty() => read?,

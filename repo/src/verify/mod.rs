@@ -8,7 +8,7 @@
 //! drop is not mistaken for damage.
 //!
 //! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `archive` | `inventory`, `impact`,
-//! `rebuild` | `conclusion`.
+//! `rebuild` | `conclusion`, `second_copy`.
 
 mod archive;
 mod check;
@@ -20,11 +20,13 @@ mod metadata;
 mod rebuild;
 mod report;
 mod request;
+mod second_copy;
 
 pub use crate::read::health::PackDamage;
 pub use check::{Examiner, PackContents};
 pub use conclusion::{Stamp, Verified};
 pub use inventory::{Inventory, SelectedPack};
+pub(crate) use report::MISSING;
 pub use report::{Finding, Report};
 pub use request::{Depth, Request, Scope, Selection};
 

@@ -74,4 +74,4 @@ pub(super) fn damage_of<T>(result: Result<T>) -> Result<std::result::Result<T, S
     }
 }
 
-pub(super) const MISSING: &str = "the object is missing";
+pub(crate) const MISSING: &str = "the object is missing";

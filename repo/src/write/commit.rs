@@ -196,10 +196,10 @@ impl Repository {
         Ok(folder)
     }
 
-    async fn references_in(&self, info: &SnapshotInfo) -> Result<References> {
+    pub(crate) async fn references_in(&self, info: &SnapshotInfo) -> Result<References> {
         let (id, mut all) = (&info.id()?, References::default());
         let read = |part: ManifestRef| async move { self.references_of(id, &part.name, |_| ()).await }.boxed();
-        let parts = concurrently(info.manifests.clone(), read).await.context(|| format!("commit snapshot {id}"))?;
+        let parts = concurrently(info.manifests.clone(), read).await.context(|| format!("read snapshot {id}"))?;
         parts.iter().for_each(|part| all.include(part));
         Ok(all)
     }

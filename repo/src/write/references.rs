@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
     /// Whether the blobs are manifest layers instead of files.
-    is_metadata: bool,
+    pub(crate) is_metadata: bool,
     /// Where the last referenced blob ends.
     end: u64,
 }
@@ -40,6 +40,13 @@ pub(crate) struct Listing {
 pub(crate) struct Unusable {
     pub(crate) deletions: Intent,
     health: Health,
+}
+
+impl Usage {
+    /// Whether a pack of this size can hold the referenced blobs.
+    pub(crate) fn fits(&self, bytes: u64) -> bool {
+        bytes > self.end.saturating_add(FOOTER_BYTES)
+    }
 }
 
 impl References {
@@ -85,7 +92,7 @@ impl References {
         let is_usable = |pack, usage: &Usage| {
             !known.deletions.covers(pack)
                 && !known.health.packs.contains_key(pack)
-                && stored.get(pack).is_some_and(|stat| stat.bytes > usage.end.saturating_add(FOOTER_BYTES))
+                && stored.get(pack).is_some_and(|stat| usage.fits(stat.bytes))
         };
         self.packs.iter().filter(|(pack, usage)| !is_usable(*pack, usage)).map(|(pack, _)| *pack).collect()
     }

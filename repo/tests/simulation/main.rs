@@ -1,10 +1,11 @@
 //! Runs the real repository code on a simulated store: seeded interleavings of two clusters in `safety`, and fixed
 //! scenarios in `prune`. `COFFER_SIMULATION_SEEDS=7..8` replays one seed.
 //!
-//! Modules, bottom to top: `store`, `tablet` | `task`, `job` | `world` | `scheduler` | `safety`, `prune`.
+//! Modules, bottom to top: `store`, `tablet` | `task`, `job` | `copies` | `world` | `scheduler` | `safety`, `prune`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod copies;
 mod job;
 mod prune;
 mod safety;

@@ -120,3 +120,26 @@ fn first_loss(hidden: &'static [&'static str]) -> String {
 fn a_snapshot_is_lost_without_deletion_intents() {
     println!("{}", first_loss(&["deleting"]));
 }
+
+#[test]
+fn finished_copies_survive_drops_and_prunes_on_both_sides() {
+    let (mut runs, mut copied, mut refused) = (0, 0, 0);
+    for seed in coffer_stdx::testing::seeds(600) {
+        let run = Run::in_world(seed, World::new(seed).with_copies());
+        run.assert_safe();
+        runs += 1;
+        copied += run.events.get(&Event::Copied).unwrap_or(&0);
+        refused += run.events.get(&Event::CopyRefused).unwrap_or(&0);
+    }
+    println!("{runs} seeds, {copied} copies, {refused} refused");
+    assert!(runs < SEEDS_FOR_COVERAGE || copied > 0 && refused > 0);
+}
+
+#[test]
+fn a_copy_is_lost_without_deletion_intents() {
+    assert!((0..600).any(|seed| {
+        let world = World::new(seed).with_copies();
+        world.observer.bucket().hidden = &["deleting"];
+        Run::in_world(seed, world).violations.iter().any(|(violation, _)| *violation == Violation::CopyLost)
+    }));
+}

@@ -47,7 +47,7 @@ pub(crate) enum Target {
 
 impl Target {
     fn of(path: &str) -> Target {
-        match below(path, ROOT).and_then(|path| path.split_once('/')) {
+        match path.split_once('/').and_then(|(_, path)| path.split_once('/')) {
             Some(("packs", _)) => Target::Pack,
             Some(("deleting", _)) => Target::Intent,
             Some(("leases", name)) if name.starts_with("clock-") => Target::ClockProbe,
@@ -81,7 +81,7 @@ pub(crate) struct Request {
 /// Leaves out random names, so that two runs of a seed print the same.
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (verb, path) = (self.verb, below(&self.path, ROOT).unwrap_or("/"));
+        let (verb, path) = (self.verb, below(&self.path, ROOT).unwrap_or(&self.path));
         let stem = path.rsplit_once('.').map_or(path, |(stem, _)| stem);
         match (self.target, self.marker) {
             (Target::Intent | Target::ClockProbe, _) => write!(f, "{verb:?} {:?}", self.target),
@@ -136,7 +136,7 @@ impl Bucket {
     }
 
     pub(crate) fn list(&self, folder: &str) -> Vec<ObjectInfo> {
-        if self.hidden.iter().any(|name| below(folder, ROOT) == Some(*name)) {
+        if self.hidden.iter().any(|name| folder.split_once('/').is_some_and(|(_, folder)| folder == *name)) {
             return Vec::new();
         }
         let inside = self.objects.iter().filter(|(info, _)| below(&info.path, folder).is_some());

@@ -1,5 +1,6 @@
 //! Two clusters that share a repository: their operations, what their users were told, and the invariants.
 
+use crate::copies::{Copies, second};
 use crate::job::{Job, LEASE_MS};
 use crate::store::{Client, DAY_MS, complete};
 use crate::tablet::Tablet;
@@ -26,6 +27,9 @@ pub(crate) enum Operation {
     Drop(usize),
     Expire(usize),
     Prune,
+    Copy(usize),
+    DropCopy(usize),
+    PruneCopies,
 }
 
 /// An event that the seeds must cover.
@@ -48,12 +52,16 @@ pub(crate) enum Event {
     Pruned,
     Crashed,
     DroppedWhileFull,
+    Copied,
+    CopyRefused,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Violation {
     /// A FINISHED snapshot that is held, or was not dropped, does not restore to its rows.
     SnapshotLost,
+    /// The same for a finished copy.
+    CopyLost,
     /// A restore returned wrong rows, or lost its snapshot while its lease was valid.
     RestoreFailed,
     /// Objects remain after everything was dropped and pruned.
@@ -107,6 +115,7 @@ pub(crate) struct World {
     restores: Cell<usize>,
     /// Whether the storage is full at times.
     pub(crate) fills_up: Cell<bool>,
+    copies: Option<Copies>,
 }
 
 impl World {
@@ -122,10 +131,24 @@ impl World {
             backups: RefCell::default(),
             restores: Cell::new(0),
             fills_up: Cell::new(false),
+            copies: None,
         };
         let first = world.backup(world.submit_backup(0));
         complete(world.drive(&world.observer, &first)).unwrap();
         world
+    }
+
+    /// Adds a second backup, and a second repository with a copy of the first. That copy has often expired, so that a
+    /// prune and the next copy compete for its packs.
+    pub(crate) fn with_copies(mut self) -> World {
+        let (copies, observer, first) = (Copies::create(&self.observer), &self.observer, self.backup(0));
+        complete(self.drive(observer, &self.backup(self.submit_backup(0)))).unwrap();
+        complete(copies.copy(observer, &first.job)).unwrap();
+        if !self.one_in(3) {
+            complete(copies.remove(observer, &first.job, &self.remover(0), false)).unwrap();
+        }
+        self.copies = Some(copies);
+        self
     }
 
     pub(crate) fn pick(&self, count: usize) -> usize {
@@ -163,6 +186,14 @@ impl World {
     }
 
     pub(crate) fn next_operation(&self, cluster: usize) -> Operation {
+        if self.copies.is_some() && !self.one_in(4) {
+            let finished = self.pick_backup(|backup| backup.progress.finished.get());
+            return match self.pick(8) {
+                0..4 => Operation::Copy(finished),
+                4..7 => Operation::PruneCopies,
+                _ => Operation::DropCopy(finished),
+            };
+        }
         match self.pick(16) {
             0..6 => Operation::Backup(self.submit_backup(cluster)),
             6..10 => Operation::Prune,
@@ -230,12 +261,29 @@ impl World {
             Operation::Drop(number) => self.remove(repository, cluster, &self.backup(number), true).await,
             Operation::Expire(number) => self.remove(repository, cluster, &self.backup(number), false).await,
             Operation::Prune => self.prune(repository, cluster).await,
+            Operation::PruneCopies => self.prune(&second(client), cluster).await,
+            Operation::Copy(number) => {
+                let copied = self.copies.as_ref().unwrap().copy(client, &self.backup(number).job).await;
+                self.count(Event::Copied, copied.is_ok());
+                self.count(Event::CopyRefused, copied.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict));
+                copied
+            }
+            Operation::DropCopy(number) => {
+                self.check(&self.backup(number));
+                self.copies
+                    .as_ref()
+                    .unwrap()
+                    .remove(client, &self.backup(number).job, &self.remover(cluster), self.one_in(2))
+                    .await
+            }
         };
         let Err(error) = result else { return };
         let is_expected = match error.kind() {
             ErrorKind::Unavailable => true,
             ErrorKind::NoSpace => self.fills_up.get() && !matches!(operation, Operation::Prune | Operation::Cancel(_)),
-            ErrorKind::NotFound | ErrorKind::Conflict => !matches!(operation, Operation::Prune | Operation::Cancel(_)),
+            ErrorKind::NotFound | ErrorKind::Conflict => {
+                !matches!(operation, Operation::Prune | Operation::PruneCopies | Operation::Cancel(_))
+            }
             ErrorKind::Corrupt => matches!(operation, Operation::Backup(_)),
             _ => false,
         };
@@ -360,6 +408,9 @@ impl World {
     /// Checks that a FINISHED backup can be restored, unless it was dropped and has no hold. Unfinished backups are
     /// skipped: a cancelled job deletes its snapshot despite a hold.
     fn check(&self, backup: &Backup) {
+        if let Some(Err(error)) = self.copies.as_ref().map(|copies| copies.check(&self.observer, &backup.job)) {
+            self.report(Violation::CopyLost, format!("{}: {error}", backup.job.id));
+        }
         let held = backup.progress.held.get();
         let repository = &self.observer.repository;
         let restore = || match &*backup.progress.stored.borrow() {
@@ -382,15 +433,28 @@ impl World {
         }
         self.observer.bucket().quota = None;
         self.observer.bucket().now_ms += 8 * DAY_MS;
-        let emptied = complete(self.remove_everything());
+        let emptied = complete(self.remove_everything(&self.observer.repository));
         let paths = self.observer.paths();
         if emptied.is_err() || paths != ["__repo_info"] {
             self.report(Violation::Leak, format!("the cleanup returned {emptied:?} and left {paths:?}"));
         }
+        if self.copies.is_some() {
+            let copies = second(&self.observer);
+            let emptied = complete(self.remove_everything(&copies));
+            let mut left = self.observer.bucket().list(copies.layout().root());
+            left.retain(|object| {
+                !["/__repo_info", "/__probe_copies", "/verification/"].iter().any(|kept| object.path.contains(kept))
+            });
+            if emptied.is_err() || !left.is_empty() {
+                self.report(
+                    Violation::Leak,
+                    format!("the cleanup of the copies returned {emptied:?} and left {left:?}"),
+                );
+            }
+        }
     }
 
-    async fn remove_everything(&self) -> Result<()> {
-        let repository = &self.observer.repository;
+    async fn remove_everything(&self, repository: &Repository) -> Result<()> {
         let remover = Remover { now_ms: self.observer.now_ms(), ..Remover::default() };
         // Release the holds of all backups, not only listed ones: a failed `set_hold` can leave one after a drop.
         let backups: Vec<Rc<Backup>> = self.backups.borrow().clone();

@@ -344,7 +344,7 @@ pub(crate) fn number(row: &Row, column: &str) -> Result<u64> {
     row.get(column).parse().with_context(|| format!("{column} of {row:?}"))
 }
 
-fn files(dir: &Path) -> BTreeSet<PathBuf> {
+pub(crate) fn files(dir: &Path) -> BTreeSet<PathBuf> {
     let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { BTreeSet::from([path]) }).collect()
 }

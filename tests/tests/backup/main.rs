@@ -3,6 +3,8 @@
 mod azure;
 mod backup_statements;
 mod brokers;
+mod copies;
+mod drills;
 mod explain_and_as_of;
 mod full_storage;
 mod hdfs;
@@ -19,6 +21,7 @@ mod prune;
 mod recovery;
 mod repository;
 mod rescue;
+mod restore_all;
 mod restore_options;
 mod restore_sources;
 mod round_trip;

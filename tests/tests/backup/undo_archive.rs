@@ -268,3 +268,22 @@ async fn on_hdfs() -> Outcome {
     ))
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_base_that_another_cluster_drops_is_replaced() -> Outcome {
+    let site = Site::start(coffer_tests::Cluster::builder().brokers(0).config("fe", "repository_check_s = 1")).await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.load_and_back_up("early").await?;
+    let before_archive = db.moment().await?;
+    db.start_archive("1 SECOND").await?;
+    let base = db.sql().query("SHOW BACKUP SCHEDULES").await?[0].get("LastSnapshot").to_owned();
+    other.cluster.sql().run(&db.create_repository).await?;
+    other.cluster.sql().run(&format!("DROP SNAPSHOT {base} ON d")).await?;
+    db.load("t", 1).await?;
+    db.wait_for_schedule(|row| row.get("LastSnapshot") != base && row.get("ArchiveLag") == "0").await?;
+    db.check_moments(&other, &[db.moment().await?]).await?;
+
+    let plan = format!("{:?}", db.sql().query(&format!("EXPLAIN {}", db.restore_to(&before_archive.time))).await?);
+    assert!(plan.contains("no archive of that time"), "{plan}");
+    Ok(())
+}

@@ -60,6 +60,25 @@ impl Database<'_> {
         .await
     }
 
+    /// Runs the schedule with the database's name until it is idle again, and returns its new snapshot.
+    pub(crate) async fn run_schedule(&self) -> Result<String> {
+        self.run(&format!("RUN BACKUP SCHEDULE {}", self.name)).await?;
+        self.wait_for_schedule(|row| row.get("Activity") == "IDLE").await?;
+        Ok(self.sql().job_finished("SHOW BACKUP").await?.get("SnapshotName").to_owned())
+    }
+
+    /// The database's row of SHOW PROC '/protection'.
+    pub(crate) async fn protection(&self) -> Result<Row> {
+        let rows = self.sql().query("SHOW PROC '/protection'").await?;
+        rows.into_iter().find(|row| row.get("DbName") == self.name).ok_or_else(|| anyhow::anyhow!("no such database"))
+    }
+
+    /// The labels of a repository's snapshots.
+    pub(crate) async fn labels_in(&self, repository: &str) -> Result<std::collections::BTreeSet<String>> {
+        let rows = self.sql().query(&format!("SHOW SNAPSHOT ON {repository}")).await?;
+        Ok(rows.iter().map(|row| row.get("Snapshot").to_owned()).collect())
+    }
+
     pub(crate) async fn wait_for_archive(&self) -> Outcome {
         self.wait_for_schedule(|row| (row.get("ArchiveLag"), row.get("Activity")) == ("0", "IDLE")).await
     }

@@ -40,7 +40,12 @@ pub(crate) async fn run(context: Context, shutdown: Shutdown) {
     context
         .meta
         .while_leading(&shutdown, || async {
-            futures::join!(write_changes(&context), request_snapshots(&context), audit::after_verifications(&context));
+            futures::join!(
+                write_changes(&context),
+                request_snapshots(&context),
+                audit::after_verifications(&context),
+                audit::watch_bases(&context)
+            );
         })
         .await;
 }

@@ -1,6 +1,6 @@
 //! BACKUP GLOBAL SNAPSHOT and RESTORE GLOBAL SNAPSHOT. They move little data, so they run to completion without a job.
 
-use super::{Change, Content, Options};
+use super::{Change, Content, Options, Plan};
 use crate::context::Context;
 use crate::repository::check_writable;
 use crate::submit::backup::properties::{lower_keys, none_left};
@@ -90,12 +90,7 @@ pub async fn restore(context: &Context, who: &Who, statement: &GlobalSnapshot, e
     let options = Options { overwrite, holds_node, now_ms };
     let mut plan =
         if accounts_only { content.plan_copy(&state, &source, options) } else { content.plan(&state, options) };
-    for new in &mut plan.restore.repositories {
-        new.properties = context.backends.keyring().seal(&new.properties)?;
-    }
-    // Assign new ids: with its old id, a schedule would expire the snapshots of the source cluster's schedule, which
-    // may still be running.
-    plan.restore.schedules.iter_mut().for_each(|schedule| schedule.id = uuid::Uuid::new_v4().simple().to_string());
+    complete(context, &mut plan)?;
     let command = Command::RestoreGlobal { restore: Box::new(plan.restore), now_ms };
     if explain {
         simulate(&mut state, &command)?;
@@ -119,4 +114,15 @@ async fn read(context: &Context, statement: &GlobalSnapshot, timestamp: Option<&
         Ok((open.read_global(&info).await?, info.cluster_id))
     })
     .await
+}
+
+/// Seals the credentials of a plan and gives its schedules their ids.
+pub(crate) fn complete(context: &Context, plan: &mut Plan) -> Result<()> {
+    for new in &mut plan.restore.repositories {
+        new.properties = context.backends.keyring().seal(&new.properties)?;
+    }
+    // Assign new ids: with its old id, a schedule would expire the snapshots of the source cluster's schedule, which
+    // may still be running.
+    plan.restore.schedules.iter_mut().for_each(|schedule| schedule.id = uuid::Uuid::new_v4().simple().to_string());
+    Ok(())
 }

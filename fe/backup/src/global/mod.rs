@@ -4,14 +4,17 @@ pub mod execute;
 
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::database::{Database, portable};
+use coffer_fe_meta::catalog::job::RestoreState;
 use coffer_fe_meta::catalog::schedule::ScheduleSpec;
 use coffer_fe_meta::command::{AccountChange, GlobalRestore, NewRepository, RestoredSchedule};
 use coffer_fe_meta::error::Result;
+use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::Properties;
 use coffer_stdx::secret::is_secret_key;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns a repository's properties in plain text.
 pub type Decrypt<'a> = &'a dyn Fn(&Properties) -> Result<Properties>;
@@ -23,6 +26,21 @@ pub struct Content {
     roles: BTreeMap<String, Role>,
     repositories: Vec<SavedRepository>,
     schedules: Vec<SavedSchedule>,
+    /// `None` before feature version 13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) databases: Option<Vec<SavedDatabase>>,
+    /// The ids of the clusters that this one was recovered from.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) predecessors: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct SavedDatabase {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) properties: Properties,
+    /// Whether it has no tables or views.
+    pub(crate) empty: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -37,6 +55,8 @@ struct SavedRepository {
 struct SavedSchedule {
     repository: String,
     spec: ScheduleSpec,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 /// The action that a restore takes on one object.
@@ -83,12 +103,39 @@ impl Content {
             }
             content.repositories.push(SavedRepository { definition, omitted });
         }
+        let is_recoverable = state.rules >= feature_version::RESILIENCE;
         for schedule in state.schedules.values() {
             let repository =
                 state.repositories.get(&schedule.spec.repository).map(|one| one.name.clone()).unwrap_or_default();
-            content.schedules.push(SavedSchedule { repository, spec: schedule.spec.clone() });
+            let id = is_recoverable.then(|| schedule.id.clone());
+            content.schedules.push(SavedSchedule { repository, spec: schedule.spec.clone(), id });
         }
+        let saved = |db: &Database| SavedDatabase {
+            id: db.id.0,
+            name: db.name.clone(),
+            properties: portable(&db.properties),
+            // A database whose restore is running or has failed must not be recovered as empty.
+            empty: !state.has_own_objects(db)
+                && state
+                    .restores
+                    .values()
+                    .rfind(|job| job.db == db.id)
+                    .is_none_or(|job| job.state == RestoreState::Finished),
+        };
+        content.databases =
+            is_recoverable.then(|| state.databases.values().filter(|db| !state.is_transient(db)).map(saved).collect());
+        content.predecessors.clone_from(&state.resilience.predecessors);
         Ok(content)
+    }
+
+    /// The id that the schedule had, if it was saved.
+    pub(crate) fn schedule_id(&self, name: &str) -> Option<String> {
+        self.schedules.iter().find(|saved| saved.spec.name == name)?.id.clone()
+    }
+
+    /// Whether the schedule of this name leaves out tables with EXCLUDE.
+    pub(crate) fn excludes(&self, schedule: &str) -> bool {
+        self.schedules.iter().any(|saved| saved.spec.name == schedule && saved.spec.selection.exclude)
     }
 
     pub fn plan(&self, state: &State, options: Options) -> Plan {
@@ -214,7 +261,7 @@ impl Plan {
     }
 
     fn add_schedule(&mut self, state: &State, saved: &SavedSchedule) {
-        let SavedSchedule { repository, spec } = saved.clone();
+        let SavedSchedule { repository, spec, .. } = saved.clone();
         let created = self.restore.repositories.iter().find(|new| new.name == repository).map(|new| new.read_only);
         let read_only = created.or_else(|| state.find_repository(&repository).map(|old| old.read_only));
         let is_namesake =

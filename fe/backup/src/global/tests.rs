@@ -144,3 +144,11 @@ fn copied_accounts_are_synced_with_their_source_and_others_are_kept() {
     assert!(!state.users.contains_key("app") && state.roles.is_empty());
     assert!(state.repositories.is_empty() && state.schedules.is_empty());
 }
+
+#[test]
+fn the_additions_of_feature_version_13_are_still_read() {
+    let content: Content = serde_json::from_str(include_str!("golden-rules-13.json")).unwrap();
+    let [empty] = &content.databases.as_ref().unwrap()[..] else { panic!("one database") };
+    assert_eq!((empty.id, empty.name.as_str(), empty.empty, content.predecessors.len()), (7, "d", true, 1));
+    assert_eq!(content.schedule_id("s").unwrap(), "a1");
+}

@@ -14,12 +14,15 @@ use tokio::sync::watch;
 pub(crate) fn name(state: &State, job: JobRef<'_>) -> Option<String> {
     match job {
         JobRef::Backup(job) => Some(format!("backup-{}", job.pack_prefix)),
-        JobRef::Restore(job) => {
-            let identity = format!("{} {} {}", state.cluster_id, job.id, job.times.created);
-            Some(format!("restore-{:.16}", Checksum::of(identity.as_bytes()).to_string()))
-        }
+        JobRef::Restore(job) => Some(format!("restore-{}", unique(state, job.id, job.times.created))),
         JobRef::Verify(_) => None,
     }
+}
+
+/// Identifies a job among those of all clusters. A rolled-back cluster may reuse job ids.
+pub(crate) fn unique(state: &State, job: JobId, created_ms: u64) -> String {
+    let identity = format!("{} {job} {created_ms}", state.cluster_id);
+    format!("{:.16}", Checksum::of(identity.as_bytes()).to_string())
 }
 
 pub(crate) fn content(state: &State, job: JobRef<'_>, bases: &[SnapshotId], duration_ms: u64) -> Result<Lease> {
@@ -34,10 +37,10 @@ pub(crate) fn content(state: &State, job: JobRef<'_>, bases: &[SnapshotId], dura
 
 /// A `Remover` for DROP SNAPSHOT and PRUNE. It lists the leases of this cluster's ended jobs, which can be ignored.
 pub fn remover(state: &State, now_ms: u64) -> Remover {
-    Remover {
-        now_ms,
-        ended_leases: state.jobs().filter(|job| !job.is_active()).filter_map(|job| name(state, job)).collect(),
-    }
+    let jobs = state.jobs().filter(|job| !job.is_active()).filter_map(|job| name(state, job));
+    let copies = state.resilience.copies.values().filter(|job| job.is_over());
+    let copies = copies.flat_map(|job| coffer_repo::copy::Leases::names(&unique(state, job.id, job.created_ms)));
+    Remover { now_ms, ended_leases: jobs.chain(copies).collect() }
 }
 
 /// Maximum jobs remembered in [`LeaseAttempts`].

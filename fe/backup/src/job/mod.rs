@@ -4,6 +4,7 @@ pub mod action;
 pub(crate) mod carried;
 pub mod cluster_status;
 pub(crate) mod common;
+pub(crate) mod failpoint;
 pub(crate) mod lease;
 pub(crate) mod links;
 pub(crate) mod placement;

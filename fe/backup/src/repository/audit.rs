@@ -71,3 +71,39 @@ pub(crate) async fn after_verifications(context: &Context) {
         }
     }
 }
+
+/// Audits a repository if an archive is growing on a snapshot that another cluster has dropped. An idle archive causes
+/// no request.
+pub(crate) async fn watch_bases(context: &Context) {
+    let mut checked = BTreeMap::new();
+    loop {
+        tokio::time::sleep(Duration::from_secs(context.config.repository_check_s.max(1))).await;
+        let state = context.meta.view(State::clone);
+        for repository in state.repositories.values() {
+            let open = state
+                .archives_in(repository.id)
+                .filter_map(|(.., archive)| archive.segment.as_ref().filter(|_| archive.has_base));
+            let records: BTreeMap<String, u64> =
+                open.map(|segment| (segment.anchor.label.clone(), segment.number)).collect();
+            if records.is_empty() || checked.get(&repository.id) == Some(&records) {
+                continue;
+            }
+            let check = async {
+                let listed = context.open(repository).await?.summaries(records.keys().cloned().collect()).await?;
+                let is_running =
+                    |label: &&String| state.backups.values().any(|job| job.label == **label && !job.state.is_over());
+                let expected = records.len() - records.keys().filter(is_running).count();
+                if listed.iter().filter(|one| one.summary.is_some()).count() < expected {
+                    audit(context, repository.id).await?;
+                }
+                Ok(())
+            };
+            match within_more("the repository", LISTING_TIMEOUT, check).await {
+                Ok(()) => drop(checked.insert(repository.id, records)),
+                Err(error) => {
+                    tracing::warn!(repository = repository.name, %error, "cannot check the snapshots of the archive")
+                }
+            }
+        }
+    }
+}

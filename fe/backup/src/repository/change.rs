@@ -23,7 +23,7 @@ use coffer_fe_sql::ast::{CreateRepository, Properties, RepositoryAccess};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::{Credential, Opened, probe_object_lock};
 use coffer_stdx::time::now_ms;
-use coffer_store::{Store, hdfs, s3};
+use coffer_store::{Store, azure, hdfs, s3};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,6 +174,7 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     let scheme = location.split_once("://").map_or("file", |(scheme, _)| scheme);
     let (kind, schemes): (&str, &[&str]) = match access {
         Access::Broker(_) => return Ok(()),
+        Access::S3 if azure::SCHEMES.contains(&scheme) => return Ok(()),
         Access::S3 => ("S3", s3::SCHEMES),
         // Accept `viewfs` here, because opening the store gives a more specific "unsupported" error.
         Access::Hdfs if scheme == "viewfs" => return Ok(()),
@@ -239,7 +240,11 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     let mut properties = translated(&repository.location, properties)?;
     check_properties(&properties)?;
     // Setting a property removes its aliases.
-    let same_property = if repository.location.starts_with("hdfs:") { hdfs::same_property } else { s3::same_property };
+    let same_property = match repository.location.as_str() {
+        location if location.starts_with("hdfs:") => hdfs::same_property,
+        location if azure::serves(location, &repository.properties) => azure::same_property,
+        _ => s3::same_property,
+    };
     for (name, _) in properties.clone() {
         let others = repository.properties.keys().filter(|other| **other != name && same_property(&name, other));
         let others: Vec<String> = others.filter(|other| !properties.contains_key(*other)).cloned().collect();

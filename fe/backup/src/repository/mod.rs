@@ -37,6 +37,17 @@ pub(crate) fn check_writable(repository: &Repository) -> Result<()> {
     Ok(())
 }
 
+/// Fails unless snapshots can be copied from `source` to `target`.
+pub(crate) fn check_copy_target(source: &Repository, target: &Repository) -> Result<()> {
+    if source.id == target.id || overlap::is_same(source, target) {
+        let (source, target) = (&source.name, &target.name);
+        return Err(Error::invalid(format!(
+            "Cannot copy from {source} to {target}: they are the same repository; choose another"
+        )));
+    }
+    check_writable(target)
+}
+
 /// Lists all snapshots. The timeout grows with the number of labels, so an unresponsive repository still fails quickly.
 pub async fn list_all(
     context: &Context,

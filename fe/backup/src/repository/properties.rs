@@ -87,19 +87,25 @@ fn bytes_per_second(key: &str, text: &str) -> Result<u64> {
     if text.is_empty() {
         return Ok(0);
     }
-    let (digits, shift) = match text.chars().next_back().map(|last| last.to_ascii_uppercase()) {
-        Some('K') => (&text[..text.len() - 1], 10),
-        Some('M') => (&text[..text.len() - 1], 20),
-        Some('G') => (&text[..text.len() - 1], 30),
-        _ => (text, 0),
-    };
-    let number = digits.trim().parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
-    number.ok_or_else(|| {
+    bytes(text).ok_or_else(|| {
         Error::invalid(format!(
             "Invalid {key}: '{text}'; write bytes per second as a whole number, optionally with K, M or G; 0 means \
              unlimited"
         ))
     })
+}
+
+/// A whole number, optionally with K, M, G or T.
+fn bytes(text: &str) -> Option<u64> {
+    let unit = text.chars().next_back().and_then(|last| "KMGT".find(last.to_ascii_uppercase()));
+    let (digits, shift) = unit.map_or((text, 0), |unit| (&text[..text.len() - 1], 10 * (unit + 1)));
+    digits.trim().parse::<u64>().ok()?.checked_mul(1 << shift)
+}
+
+/// The disk space that a restore drill may use.
+pub(crate) fn space_limit(text: &str) -> Result<u64> {
+    let limit = bytes(text.trim()).filter(|limit| *limit > 0);
+    limit.ok_or_else(|| Error::invalid("use a positive number of bytes, optionally with K, M, G or T"))
 }
 
 #[cfg(test)]
@@ -120,7 +126,7 @@ mod tests {
         assert_eq!(limits(properties(&pairs)).unwrap().0, RateChange { upload: Some(0), download: Some(1 << 20) });
         assert!(limits(properties(&[])).unwrap().0.is_empty());
         assert_eq!(limits(properties(&[(DOWNLOAD, "")])).unwrap().0.download, Some(0));
-        for wrong in ["x", "-1", "1T", "1.5M", "18446744073709551615K", "K", "é"] {
+        for wrong in ["x", "-1", "1P", "1.5M", "18446744073709551615K", "K", "é"] {
             let error = limits(properties(&[(DOWNLOAD, wrong)])).unwrap_err();
             assert!(error.message().starts_with("Invalid max_download_bytes_per_second"), "{error}");
         }

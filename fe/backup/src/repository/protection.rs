@@ -65,6 +65,12 @@ pub(super) fn key_file_warning(properties: &Properties, credential: &Credential)
 
 /// Checks that the Object Lock properties are valid and that the location supports them.
 pub(super) fn check_lock(repository: &Repository) -> Result<()> {
+    let is_azure = coffer_store::azure::serves(&repository.location, &repository.properties);
+    if is_azure && object_lock(&repository.properties)?.is_some() {
+        return Err(Error::not_supported(format!(
+            "{LOCK_RETENTION} is not supported on Azure Blob Storage; omit it, or use an S3 bucket"
+        )));
+    }
     let scheme = repository.location.split_once("://").map_or("", |(scheme, _)| scheme);
     if object_lock(&repository.properties)?.is_some() && !coffer_store::s3::SCHEMES.contains(&scheme) {
         return Err(Error::not_supported(format!(

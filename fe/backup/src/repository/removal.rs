@@ -184,9 +184,10 @@ fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Resu
     let same_place =
         |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));
     let uses = |job: &JobRef<'_>| {
-        job.uses_snapshot()
+        let is_drill = job.is_active() && state.resilience.drills.contains_key(&job.id());
+        job.label() == id.label()
+            && (is_drill || job.uses_snapshot() && job.timestamp() == id.timestamp())
             && same_place(job.repository())
-            && (job.label(), job.timestamp()) == (id.label(), id.timestamp())
     };
     // If several jobs use it, the message names a restore.
     let user = state.jobs().filter(uses).min_by_key(|job| job.kind() != JobKind::Restore);

@@ -3,9 +3,11 @@
 use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, retention_pass, timing};
 use crate::context::Context;
+use crate::repository::check_copy_target;
 use crate::submit::backup::objects;
 use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::catalog::schedule::ScheduleSpec;
+use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
+use coffer_fe_meta::catalog::schedule::{CONTINUOUS, ScheduleSpec};
 use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
@@ -26,9 +28,24 @@ pub async fn alter(
         timing::check(timing, now_ms())?;
     }
     let properties = properties::for_alter(properties)?;
-    let warnings = timing::warnings(timing.as_ref(), &properties);
+    let mut warnings = timing::warnings(timing.as_ref(), &properties);
+    let state = context.meta.view(State::clone);
+    warnings.extend(check_copies(&state, &state.find_schedule(name).ok_or_else(|| unknown(name))?.spec, &properties)?);
     propose(context, name, ScheduleChange::Alter { timing, properties }).await?;
     Ok(warnings)
+}
+
+/// Checks the `given` properties that concern the second repository, and returns a warning about them.
+fn check_copies(state: &State, spec: &ScheduleSpec, given: &Properties) -> Result<Option<String>> {
+    let set = |key: &str| given.get(key).or(spec.properties.get(key)).filter(|value| !value.is_empty());
+    if let Some(key) = given.keys().find(|key| key.starts_with(COPY_PREFIX) && set(key).is_some()) {
+        let target =
+            set(COPY_TO).ok_or_else(|| Error::invalid(format!("{key} has no effect without {COPY_TO}; set both")))?;
+        check_copy_target(&state.repositories[&spec.repository], state.repository(target)?)?;
+    }
+    let keys = [COPY_TO, CONTINUOUS];
+    let has_both = keys.iter().all(|key| set(key).is_some()) && keys.iter().any(|key| given.contains_key(*key));
+    Ok(has_both.then(|| format!("{COPY_TO} copies the snapshots, but not the archive between them")))
 }
 
 /// Creates a schedule. Returns the warnings.
@@ -51,6 +68,7 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
     warnings.extend(timing::warnings(Some(&timing), &properties));
     let (name, database) = (statement.name.clone(), statement.database.clone());
     let spec = ScheduleSpec { name, database, repository, selection, timing, properties };
+    warnings.extend(check_copies(&state, &spec, &spec.properties)?);
     let id = uuid::Uuid::new_v4().simple().to_string();
     let change = ScheduleChange::Create(Box::new(spec));
     context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;

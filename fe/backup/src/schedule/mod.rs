@@ -7,7 +7,7 @@ pub mod planner;
 pub mod properties;
 pub mod renames;
 pub mod retention;
-mod retention_pass;
+pub(crate) mod retention_pass;
 pub mod rotation;
 pub mod runner;
 pub mod statement;

@@ -7,7 +7,7 @@ use coffer_fe_meta::feature_version;
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
 use coffer_fe_meta::state::State;
 use coffer_repo::{Listed, SnapshotSummary};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether retention may expire the snapshot.
 pub(super) fn owns(state: &State, schedule: &Schedule, snapshot: &SnapshotSummary) -> bool {
@@ -18,6 +18,30 @@ pub(super) fn owns(state: &State, schedule: &Schedule, snapshot: &SnapshotSummar
         }
         None => state.rules < feature_version::RECOVERY && tag.id == schedule.id,
     }
+}
+
+/// The labels of a lost cluster's snapshots that the schedule has taken over. There are none if that cluster has made
+/// a backup since the recovery, and none that is newer than, or of another database than, what was restored.
+pub(super) fn taken_over(state: &State, schedule: &Schedule, listed: &[Listed]) -> BTreeSet<String> {
+    let Some(takeover) = state.resilience.takeovers.get(&schedule.id).filter(|takeover| takeover.is_active) else {
+        return BTreeSet::new();
+    };
+    let snapshots = listed.iter().filter_map(|one| one.summary.as_ref());
+    let tagged = snapshots.filter(|one| one.schedule.as_ref().is_some_and(|tag| tag.id == takeover.schedule_id));
+    if tagged.clone().any(|one| one.backup_time_ms > takeover.recovered_ms) {
+        return BTreeSet::new();
+    }
+    let recovered = state.resilience.recovered.iter();
+    let by_name: BTreeMap<_, _> =
+        recovered.filter_map(|(db, from)| Some((&state.databases.get(db)?.name, from))).collect();
+    let is_covered = |one: &&SnapshotSummary| match by_name.get(&one.database) {
+        Some(from) => {
+            (&one.cluster_id, one.database_id) == (&from.cluster_id, from.database_id)
+                && one.backup_time_ms <= from.at_ms
+        }
+        None => one.is_global() && one.backup_time_ms <= takeover.global_ms,
+    };
+    tagged.filter(is_covered).map(|one| one.id.label().to_owned()).collect()
 }
 
 /// The labels and sequence numbers of unowned snapshots of this schedule's databases that were taken by a schedule of

@@ -1,7 +1,10 @@
 //! Validation and meaning of a schedule's PROPERTIES. Each key is valid on its own, so concurrent ALTERs merge safely.
 
 use super::retention::{Period, Policy};
+use crate::repository::properties::space_limit;
 use crate::submit::backup::properties::timeout;
+use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
+use coffer_fe_meta::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
 use coffer_fe_meta::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, TIME_ZONE, Target, VERIFY_EVERY};
 use coffer_fe_meta::duration::duration_ms;
 use coffer_fe_meta::error::{Context as _, Error, Result};
@@ -12,7 +15,7 @@ const MAX_COUNT: u64 = 100_000;
 const MAX_VALUE_BYTES: usize = 64;
 /// A full backup is due 1% early, up to this much, so that start-time jitter does not postpone it by a whole run.
 const MAX_FULL_EARLY_MS: u64 = 600_000;
-const KEYS: [&str; 13] = [
+const KEYS: [&str; 22] = [
     TIME_ZONE,
     "type",
     "full_every",
@@ -26,6 +29,15 @@ const KEYS: [&str; 13] = [
     "keep_yearly",
     CONTINUOUS,
     CONTINUOUS_RETENTION,
+    COPY_TO,
+    "copy_keep_last",
+    "copy_keep_hourly",
+    "copy_keep_daily",
+    "copy_keep_weekly",
+    "copy_keep_monthly",
+    "copy_keep_yearly",
+    DRILL_EVERY,
+    DRILL_SPACE_LIMIT,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +53,10 @@ pub struct Options {
     /// Continuous verification reads every byte once in this period.
     pub verify_every_ms: Option<u64>,
     always_full: bool,
+    /// The retention rules of the repository that `copy_to` names.
+    pub(crate) copy_policy: Policy,
+    pub(crate) drill_every_ms: Option<u64>,
+    pub(crate) drill_space_limit: Option<u64>,
     full_every: Option<FullEvery>,
 }
 
@@ -80,13 +96,13 @@ impl Options {
             VERIFY_EVERY => self.verify_every_ms = Some(duration_ms(value)?),
             CONTINUOUS | CONTINUOUS_RETENTION => _ = duration_ms(value)?,
             "timeout" => self.timeout_s = Some(timeout(Some(value.to_owned()), 0)?),
-            "keep_last" => self.policy.push((Period::Run, count(value)?)),
-            "keep_hourly" => self.policy.push((Period::Hour, count(value)?)),
-            "keep_daily" => self.policy.push((Period::Day, count(value)?)),
-            "keep_weekly" => self.policy.push((Period::Week, count(value)?)),
-            "keep_monthly" => self.policy.push((Period::Month, count(value)?)),
-            "keep_yearly" => self.policy.push((Period::Year, count(value)?)),
-            _ => return Err(unknown(key)),
+            DRILL_EVERY => self.drill_every_ms = Some(duration_ms(value)?),
+            DRILL_SPACE_LIMIT => self.drill_space_limit = Some(space_limit(value)?),
+            COPY_TO => {}
+            _ => match key.strip_prefix(COPY_PREFIX) {
+                Some(rule) => self.copy_policy.push((period(rule)?, count(value)?)),
+                None => self.policy.push((period(key)?, count(value)?)),
+            },
         }
         Ok(())
     }
@@ -117,6 +133,18 @@ fn normalize(given: &Properties) -> Result<Properties> {
         }
     }
     Ok(properties)
+}
+
+fn period(key: &str) -> Result<Period> {
+    Ok(match key {
+        "keep_last" => Period::Run,
+        "keep_hourly" => Period::Hour,
+        "keep_daily" => Period::Day,
+        "keep_weekly" => Period::Week,
+        "keep_monthly" => Period::Month,
+        "keep_yearly" => Period::Year,
+        _ => return Err(unknown(key)),
+    })
 }
 
 fn unknown(key: &str) -> Error {

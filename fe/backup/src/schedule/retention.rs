@@ -1,13 +1,14 @@
 //! Which snapshots of a schedule have expired. The current time is not an input, so a clock jump cannot age them.
 
-use super::ownership::owns;
+use super::ownership::{owns, taken_over};
 use super::timing::{seconds, to_local};
 use chrono::{DateTime, Datelike};
+use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::{Schedule, Success};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use coffer_repo::{Listed, SnapshotId, SnapshotStatus};
+use coffer_repo::{Listed, SnapshotId, SnapshotStatus, SnapshotSummary};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,16 +43,40 @@ pub struct Candidate {
 
 /// The complete, readable snapshots that the schedule owns, grouped by their database's current name, newest first.
 pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeMap<String, Vec<Candidate>> {
+    owned_series(state, schedule, listed, state.ledger(schedule), |summary| owns(state, schedule, summary))
+}
+
+/// Like [`series`], for the copies in `ledger`.
+pub(super) fn copied_series(
+    state: &State,
+    schedule: &Schedule,
+    listed: Vec<Listed>,
+    ledger: &Ledger,
+) -> BTreeMap<String, Vec<Candidate>> {
+    let is_copy =
+        |one: &SnapshotSummary| one.schedule.as_ref().is_some_and(|tag| ledger.has(one.id.label(), tag.sequence));
+    owned_series(state, schedule, listed, Some(ledger), is_copy)
+}
+
+fn owned_series(
+    state: &State,
+    schedule: &Schedule,
+    listed: Vec<Listed>,
+    ledger: Option<&Ledger>,
+    is_own: impl Fn(&SnapshotSummary) -> bool,
+) -> BTreeMap<String, Vec<Candidate>> {
+    let inherited = taken_over(state, schedule, &listed);
+    let is_owned = |summary: &SnapshotSummary| is_own(summary) || inherited.contains(summary.id.label());
     let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
     for one in listed {
         let intact = one.entry.status == SnapshotStatus::Complete && one.damage.is_none();
-        let Some(summary) = one.summary.filter(|summary| intact && owns(state, schedule, summary)) else { continue };
+        let Some(summary) = one.summary.filter(|summary| intact && is_owned(summary)) else { continue };
         let Some(tag) = summary.schedule else { continue };
         let current =
             state.databases.get(&DbId(summary.database_id)).filter(|_| summary.cluster_id == state.cluster_id);
         let current = current.map(|database| &database.name);
         let database = schedule.spec.database.as_ref().or(current).cloned().unwrap_or(summary.database);
-        let all_deleted = state.ledger(schedule).is_some_and(|ledger| ledger.is_all_deleted(summary.id.label()));
+        let all_deleted = ledger.is_some_and(|ledger| ledger.is_all_deleted(summary.id.label()));
         let has_rows = summary.new_bytes + summary.reused_bytes > 0 && !all_deleted;
         let candidate = Candidate {
             has_rows,

@@ -1,20 +1,23 @@
 //! One retention pass of a schedule: list, expire, prune and record the result. Safe to interrupt and repeat.
 
 use super::properties::Options;
-use super::retention::{expired, series};
+use super::retention::{copied_series, expired, series};
 use super::{ownership, statement, timing};
 use crate::context::Context;
 use crate::repository::removal;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::cluster;
+use coffer_fe_meta::catalog::copy::GLOBAL_DB;
 use coffer_fe_meta::catalog::ledger::Ledger;
-use coffer_fe_meta::catalog::schedule::Schedule;
-use coffer_fe_meta::command::{Command, ScheduleChange};
+use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
+use coffer_fe_meta::command::{Command, ResilienceChange, ScheduleChange};
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
+use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
 use coffer_fe_meta::state::State;
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
 use coffer_repo::{Listed, Repository, SnapshotId};
 use coffer_stdx::time::now_ms;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Added to the repository timeout for each label that is read.
@@ -84,6 +87,60 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
         let (id, change) = (schedule.id.clone(), ScheduleChange::Ledger(news));
         context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
     }
+    expire_all(context, schedule, record, &open, ids, report).await
+}
+
+/// Applies the `copy_keep_` rules to a schedule's second repository. Returns whether the pass is complete.
+pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool> {
+    let state = context.meta.view(State::clone);
+    let Some((schedule, copies)) = state.schedules.get(&id).zip(state.resilience.schedule_copies.get(&id)) else {
+        return Ok(true);
+    };
+    let (mut report, mut gone) = (Report::default(), Vec::new());
+    let pass = async {
+        let (record, policy) =
+            (state.repository(&copies.target)?, Options::parse(&schedule.spec.properties)?.copy_policy);
+        let open = within(REPOSITORY, context.open(record)).await?;
+        let listed = list(&open, schedule).await?;
+        let present: BTreeSet<&str> = listed.iter().map(|one| one.entry.label.as_str()).collect();
+        gone.extend(
+            copies.ledger.labels().filter(|label| !present.contains(label)).take(MAX_LEDGER_CHANGE).map(str::to_owned),
+        );
+        let (mut by_database, mut ids) = (copied_series(&state, schedule, listed, &copies.ledger), Vec::new());
+        for (db, (newest, _)) in &copies.newest {
+            let name =
+                if *db == GLOBAL_DB { Some(GLOBAL) } else { state.databases.get(db).map(|found| found.name.as_str()) };
+            let Some(name) = name else { continue };
+            let mut found =
+                expired(&by_database.remove(name).unwrap_or_default(), newest, &policy, timing::zone_of(schedule));
+            found = check_drills(&state, schedule, name).and(found);
+            if found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
+                found = check_intact(&open, &newest.label).await.and(found);
+            }
+            ids.extend(found.inspect_err(|error| report.add(error)).unwrap_or_default());
+        }
+        expire_all(context, schedule, record, &open, ids, &mut report).await
+    };
+    if let Err(error) = pass.await {
+        report.add(&error);
+    }
+    // After an error, the listing may be that of an unmounted folder.
+    gone.retain(|_| report.error.is_none());
+    let (target, retry) =
+        (copies.target.clone(), report.retry || !context.meta.view(|state| is_current(state, schedule)));
+    let error = report.error.map(|error| format!("in repository {target}: {error}"));
+    context.propose(ResilienceChange::CopiesRetained { schedule: id, target, gone, error, retry }).await.map(|_| !retry)
+}
+
+/// Expires these snapshots, and then prunes the repository.
+async fn expire_all(
+    context: &Context,
+    schedule: &Schedule,
+    record: &cluster::Repository,
+    open: &Repository,
+    ids: Vec<SnapshotId>,
+    report: &mut Report,
+) -> Result<()> {
     for id in ids {
         check_unchanged(context, schedule).await?;
         // An attachment or an S3 Object Lock can last for days, so leave the snapshot to the next run instead of retrying.
@@ -94,7 +151,7 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
             tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
             continue;
         }
-        let expiring = removal::expire(context, record, &open, &id);
+        let expiring = removal::expire(context, record, open, &id);
         let result = within_more(REPOSITORY, EXPIRE_TIMEOUT, expiring).await;
         match result.context(|| format!("expire snapshot {id}")) {
             Ok(()) => tracing::info!(schedule = %schedule.spec.name, snapshot = %id, "snapshot expired"),
@@ -139,6 +196,7 @@ async fn choose(
     for (database, success) in schedule.pending_retention() {
         let candidates = by_database.remove(database).unwrap_or_default();
         let mut found = expired(&candidates, success, &policy, timing::zone_of(schedule));
+        found = check_drills(state, schedule, database).and(found);
         if is_late && found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
             found = check_intact(open, &success.label).await.and(found);
         }
@@ -172,4 +230,15 @@ async fn check_unchanged(context: &Context, schedule: &Schedule) -> Result<()> {
 
 fn is_current(state: &State, schedule: &Schedule) -> bool {
     state.schedules.get(&schedule.id).is_some_and(|current| current.spec.properties == schedule.spec.properties)
+}
+
+/// Fails while a drill has found wrong rows: an older snapshot may be the last with the right ones.
+fn check_drills(state: &State, schedule: &Schedule, database: &str) -> Result<()> {
+    let records = state.find_database(database).and_then(|found| state.resilience.drilled.get(&found.id));
+    if records.and_then(|records| records.get(&schedule.spec.repository)).is_none_or(|record| !record.had_wrong_rows) {
+        return Ok(());
+    }
+    Err(Error::corrupt(format!(
+        "older snapshots of database '{database}' were kept, because a drill found wrong rows; take a full backup and drill that"
+    )))
 }

@@ -169,6 +169,6 @@ fn selection_text(selection: &Selection) -> String {
     format!("{} ({})", if selection.exclude { "EXCLUDE" } else { "ON" }, items.join(", "))
 }
 
-fn identifier(name: &str) -> String {
+pub(crate) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

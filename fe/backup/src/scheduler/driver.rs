@@ -6,13 +6,13 @@
 //!
 //! Losing leadership stops all drivers and cancels their tasks on the backends. The next leader restarts them.
 
-use super::failpoint;
 use super::runner::Runner;
 use super::watchdog;
 use crate::backup::snapshot;
 use crate::context::Context;
 use crate::job::action::{Action, Event, Key};
 use crate::job::cluster_status::{Facts, Health};
+use crate::job::failpoint;
 use crate::job::runtime_state::Memory;
 use crate::job::stall::StallDetector;
 use crate::status::progress::ProgressBoard;
@@ -105,7 +105,8 @@ fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
 }
 
 fn open_jobs(state: &State) -> Vec<JobId> {
-    state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id).collect()
+    let open = state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id);
+    open.filter(|job| !state.resilience.drills.contains_key(job)).collect()
 }
 
 /// A summary of a job record, compared to detect changes that need a new plan: state, progress count, cleanup flag.

@@ -2,7 +2,6 @@
 
 pub(crate) mod clock;
 pub(crate) mod driver;
-pub(crate) mod failpoint;
 pub(crate) mod manifest_index;
 pub(crate) mod runner;
 mod watchdog;

@@ -146,8 +146,7 @@ impl Runner {
     }
 
     fn repository(&self, id: RepositoryId) -> Result<cluster::Repository> {
-        let found = self.context.meta.view(|state| state.repositories.get(&id).cloned());
-        found.ok_or_else(|| Error::not_found(format!("Repository {id} does not exist")))
+        self.context.repository(id)
     }
 
     /// The storage spec through which `backend` reaches a repository for a task, and the repository's remote name.

@@ -3,9 +3,10 @@
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
 use super::cause::Cause;
-use super::{archive, runs};
+use super::{archive, resilience, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
+use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::BackupState;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
@@ -127,7 +128,7 @@ impl Health {
 #[derive(Debug)]
 pub(crate) struct Observed<'a> {
     pub(crate) newest: Option<Newest>,
-    /// Those of the [`supplements`] that no longer exist.
+    /// Those of the [`supplements`] and [`copies`] that no longer exist.
     pub(crate) gone: Vec<Candidate>,
     /// The errors of the repositories that failed their last check.
     pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
@@ -168,9 +169,26 @@ pub(super) fn supplements(state: &State, database: &Database, newest: &Newest) -
     last.map(|past| Candidate::of(&past)).filter(|backup| *backup != newest.backup).collect()
 }
 
+/// The newest copy of a database by each of its schedules.
+pub(super) fn copies(state: &State, database: &Database) -> Vec<Candidate> {
+    let newest = |schedule: &Schedule| {
+        let copies = state.resilience.schedule_copies.get(&schedule.id)?;
+        let ((backup, timestamp), repository) =
+            (copies.newest.get(&database.id)?.clone(), state.find_repository(&copies.target)?.id);
+        Some(Candidate { finished_ms: backup.finished_ms, repository, label: backup.label, timestamp })
+    };
+    schedules(state, database).filter_map(newest).collect()
+}
+
+/// The repositories that a schedule writes to.
+fn repositories(state: &State, schedule: &Schedule) -> impl Iterator<Item = RepositoryId> + use<> {
+    let second = schedule.spec.properties.get(COPY_TO).and_then(|name| state.find_repository(name));
+    [schedule.spec.repository].into_iter().chain(second.map(|found| found.id))
+}
+
 /// The schedules that cover a database, paused ones included.
 pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = &'a Schedule> {
-    let all = state.schedules.values().filter(|_| !state.attachments.contains_key(&database.id));
+    let all = state.schedules.values().filter(|_| !state.is_transient(database));
     all.filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
 }
 
@@ -193,6 +211,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
     }));
     findings.extend(unreachable_repositories(state, database, faults));
+    findings.extend(copies_and_drills(state, database, &gone, now_ms));
     match &newest {
         None if state.attachments.contains_key(&database.id) => {
             findings.push(Finding::note(Status::Empty, "It is an attached snapshot"));
@@ -219,6 +238,34 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     }
     findings.sort();
     Health { findings, newest }
+}
+
+fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now_ms: u64) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for schedule in schedules(state, database) {
+        let subject = format!("The copy of schedule {}", schedule.spec.name);
+        if let Some((cause, text)) = resilience::copy_problem(state, schedule, Some(database.id), now_ms) {
+            found.push(Finding::new(Status::Warning, cause, format!("{subject} {text}")));
+        } else if resilience::copy_lag_ms(state, schedule, Some(database.id), now_ms) > Some(0) {
+            found.push(Finding::note(Status::Ok, format!("{subject} does not have the newest backup yet")));
+        }
+    }
+    for copy in copies(state, database).iter().filter(|copy| gone.contains(copy)) {
+        let repository = &state.repositories[&copy.repository].name;
+        let text =
+            format!("The copy of {} in repository {repository} is gone or unreadable; use COPY SNAPSHOT", copy.label);
+        found.push(Finding::new(Status::Warning, Cause::Incomplete, text));
+    }
+    if let Some(error) = resilience::last_drill(state, database.id).and_then(|record| record.error.as_ref()) {
+        found.push(Finding::new(Status::Warning, Cause::Failing, format!("A restore drill failed: {}", error.message)));
+    }
+    if database.pauses_partition_drops() {
+        found.push(Finding::note(
+            Status::Ok,
+            "Old partitions are not dropped while it has the property pause_partition_drops",
+        ));
+    }
+    found
 }
 
 /// A stalled or paused job. A restore counts too, because no backup can start beside it.
@@ -282,7 +329,7 @@ fn unreachable_repositories(
 ) -> Vec<Finding> {
     let finding = |schedule: &Schedule| {
         let (repository, fault) =
-            (state.repositories.get(&schedule.spec.repository)?, faults.get(&schedule.spec.repository)?);
+            repositories(state, schedule).find_map(|id| state.repositories.get(&id).zip(faults.get(&id)))?;
         let text = format!("Schedule {} cannot use repository {}: {fault}", schedule.spec.name, repository.name);
         Some(Finding::new(Status::Warning, Cause::Unwritable, text))
     };
@@ -292,7 +339,8 @@ fn unreachable_repositories(
 /// Findings for damage in the repositories of the newest backup and of the active schedules.
 fn other_damage(state: &State, database: &Database, newest: &Newest) -> Vec<Finding> {
     let active = schedules(state, database).filter(|schedule| !schedule.paused);
-    let mut used: BTreeSet<_> = active.map(|one| one.spec.repository).chain([newest.backup.repository]).collect();
+    let mut used: BTreeSet<_> =
+        active.flat_map(|one| repositories(state, one)).chain([newest.backup.repository]).collect();
     if integrity(newest).is_some_and(|finding| finding.status == Status::Damaged) {
         used.remove(&newest.backup.repository);
     }
@@ -398,174 +446,4 @@ fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::simulation::World;
-    use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Timing};
-    use coffer_repo::{SnapshotEntry, SnapshotStatus};
-
-    const HOUR: u64 = 3_600_000;
-
-    fn database(state: &State) -> &Database {
-        state.find_database("d").unwrap()
-    }
-
-    fn backed_up() -> (State, Newest) {
-        let mut world = World::backup();
-        world.run();
-        let [backup] = candidates(&world.state, database(&world.state)).try_into().unwrap();
-        let (label, timestamp) = (backup.label.clone(), backup.timestamp.clone());
-        let entry = SnapshotEntry { label, timestamp, status: SnapshotStatus::Complete };
-        let listed = Listed { entry, summary: None, damage: None, held: false, health: Default::default() };
-        (world.state, Newest { backup, listed: Ok(listed) })
-    }
-
-    fn status(state: &State, newest: &Newest, age_ms: u64) -> Status {
-        let found = findings(state, database(state), Some(newest), newest.backup.finished_ms + age_ms);
-        found.first().map_or(Status::Ok, |(status, _)| *status)
-    }
-
-    fn with_schedule(state: &State, newest: &Newest, unit: &str, paused: bool, selection: Selection) -> State {
-        let (name, ms) = ("s".to_owned(), newest.backup.finished_ms);
-        let spec = ScheduleSpec {
-            name: name.clone(),
-            database: None,
-            repository: newest.backup.repository,
-            selection,
-            timing: Timing::Every { count: 1, unit: unit.to_owned() },
-            properties: Default::default(),
-        };
-        let schedule = Schedule {
-            id: name.clone(),
-            spec,
-            created_ms: ms,
-            paused,
-            origin_ms: ms,
-            cursor_ms: ms,
-            revision: 0,
-            sequence: 0,
-            targets: Default::default(),
-            retention_error: None,
-            rotation: Default::default(),
-            verify_error: None,
-        };
-        let mut state = state.clone();
-        state.schedules.insert(name, schedule);
-        state
-    }
-
-    #[test]
-    fn a_table_in_no_backup_is_a_warning_unless_a_schedule_takes_or_excludes_it() {
-        let (mut state, newest) = backed_up();
-        let mut changed = database(&state).clone();
-        let mut table = changed.tables.values().next().unwrap().clone();
-        (table.id.0, table.name) = (9_999, "fresh".to_owned());
-        for partition in table.partitions.values_mut() {
-            partition.id.0 += 9_999;
-        }
-        changed.tables.insert(table.id, table);
-        state.databases.insert(changed.id, changed);
-        let [(_, text)] = findings(&state, database(&state), Some(&newest), 0).try_into().unwrap();
-        assert!(text.ends_with(": fresh") && status(&state, &newest, 0) == Status::Warning, "{text}");
-        for (exclude, name, expected) in [
-            (false, "other", Status::Warning),
-            (false, "fresh", Status::Ok),
-            (true, "fresh", Status::Ok),
-            (true, "other", Status::Ok),
-        ] {
-            let selection = Selection { exclude, named: vec![(name.to_owned(), Vec::new())], ..Selection::default() };
-            assert_eq!(status(&with_schedule(&state, &newest, "DAY", false, selection), &newest, 0), expected);
-        }
-    }
-
-    #[test]
-    fn a_repository_that_is_created_again_keeps_its_backups() {
-        let (mut state, newest) = backed_up();
-        let mut again = state.repositories[&newest.backup.repository].clone();
-        again.id.0 += 9_999;
-        state.repositories = Default::default();
-        state.repositories.insert(again.id, again.clone());
-        assert_eq!(candidates(&state, database(&state)), [Candidate { repository: again.id, ..newest.backup }]);
-    }
-
-    #[test]
-    fn a_database_without_a_backup_in_an_existing_repository_is_unprotected() {
-        let (mut state, _) = backed_up();
-        state.repositories = Default::default();
-        assert_eq!(candidates(&state, database(&state)), []);
-        assert_eq!(findings(&state, database(&state), None, 0)[0].0, Status::Unprotected);
-    }
-
-    #[test]
-    fn damage_outranks_age_and_an_unreadable_repository_is_not_ok() {
-        let (state, mut newest) = backed_up();
-        assert_eq!([35, 37].map(|hours| status(&state, &newest, hours * HOUR)), [Status::Ok, Status::Overdue]);
-        newest.listed.as_mut().unwrap().health.data_damage = Some("a pack is missing".to_owned());
-        assert_eq!(status(&state, &newest, 37 * HOUR), Status::Damaged);
-        newest.listed = Err("timeout".to_owned());
-        assert_eq!(status(&state, &newest, 0), Status::Unknown);
-    }
-
-    #[test]
-    fn every_way_to_fail_has_its_cause_and_is_not_ok() {
-        use coffer_fe_meta::catalog::job::JobError;
-        let (state, newest) = backed_up();
-        let assessed = |state: &State, faults: &BTreeMap<RepositoryId, String>| {
-            let observed =
-                Observed { newest: Some(newest.clone()), gone: Vec::new(), faults, now_ms: newest.backup.finished_ms };
-            let health = assess(state, database(state), observed);
-            (health.status(), health.causes().into_iter().collect::<Vec<_>>())
-        };
-        assert_eq!(assessed(&state, &BTreeMap::new()), (Status::Ok, vec![]));
-        for (kind, cause) in [
-            ("NO_SPACE", Cause::Unwritable),
-            ("DENIED", Cause::Unwritable),
-            ("TIMEOUT", Cause::Failing),
-            ("CANCELLED", Cause::Cancelled),
-        ] {
-            let mut state = state.clone();
-            let mut job = state.backups.values().next().unwrap().clone();
-            (job.id.0, job.state) = (job.id.0 + 1, BackupState::Cancelled);
-            job.error = Some(JobError { kind: kind.to_owned(), message: String::new() });
-            state.backups.insert(job.id, job);
-            assert_eq!(assessed(&state, &BTreeMap::new()), (Status::Warning, vec![cause]), "{kind}");
-        }
-        let faults = BTreeMap::from([(newest.backup.repository, "no such bucket".to_owned())]);
-        let scheduled = |paused| with_schedule(&state, &newest, "DAY", paused, Selection::default());
-        assert_eq!(assessed(&scheduled(false), &faults), (Status::Warning, vec![Cause::Unwritable]));
-        assert_eq!(assessed(&scheduled(true), &faults), (Status::Ok, vec![Cause::Paused]));
-    }
-
-    #[test]
-    fn a_good_newest_backup_hides_no_other_trouble() {
-        let (state, newest) = backed_up();
-        let causes = |state: &State, newest: Option<&Newest>, gone: &[Candidate]| {
-            let observed =
-                Observed { newest: newest.cloned(), gone: gone.to_vec(), faults: &BTreeMap::new(), now_ms: 0 };
-            Vec::from_iter(assess(state, database(state), observed).causes())
-        };
-        assert_eq!(causes(&state, Some(&newest), &candidates(&state, database(&state))), [Cause::Incomplete]);
-        let mut state = with_schedule(&state, &newest, "DAY", false, Selection::default());
-        assert_eq!(causes(&state, None, &[]), [Cause::Overdue, Cause::Unprotected]);
-
-        let mut second = state.repositories[&newest.backup.repository].clone();
-        second.id.0 += 9_999;
-        let schedule = state.schedules.values_mut().next().unwrap();
-        schedule.spec.repository = second.id;
-        schedule.retention_error =
-            Some(coffer_fe_meta::catalog::schedule::Failure { at_ms: 0, message: String::new() });
-        state.repository_health.entry(second.id).or_default().damaged_snapshots = 1;
-        state.repositories.insert(second.id, second);
-        assert_eq!(causes(&state, Some(&newest), &[]), [Cause::Damaged, Cause::Failing]);
-    }
-
-    #[test]
-    fn an_active_schedule_sets_the_deadline() {
-        let (state, newest) = backed_up();
-        let scheduled = |unit, paused| with_schedule(&state, &newest, unit, paused, Selection::default());
-        assert_eq!(status(&scheduled("HOUR", false), &newest, HOUR * 5 / 4), Status::Ok);
-        assert_eq!(status(&scheduled("HOUR", false), &newest, 2 * HOUR), Status::Overdue);
-        assert_eq!(status(&scheduled("HOUR", true), &newest, 2 * HOUR), Status::Ok);
-        assert_eq!(status(&scheduled("WEEK", false), &newest, 100 * HOUR), Status::Ok);
-    }
-}
+mod tests;

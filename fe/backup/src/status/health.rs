@@ -107,6 +107,13 @@ impl Monitor {
         for (db, backup, listed) in look_up_all(context, state, supplements).await {
             gone.entry(db).or_default().extend(listed.is_none().then_some(backup));
         }
+        let copies =
+            databases.iter().flat_map(|db| coverage::copies(state, db).into_iter().map(|copy| (db.id, copy))).collect();
+        for (db, copy, listed) in look_up_all(context, state, copies).await {
+            let is_intact =
+                matches!(listed, Some(Ok(listed)) if listed.damage.is_none() && listed.health.damage().is_none());
+            gone.entry(db).or_default().extend((!is_intact).then_some(copy));
+        }
         let mut lookups = self.lookups();
         lookups.retain(|db, lookup| state.databases.contains_key(db) || lookup.at > at);
         for database in databases {
@@ -134,6 +141,6 @@ impl Monitor {
             let observed = Observed { newest, gone, faults: &faults, now_ms: now_ms() };
             (database.id, coverage::assess(state, database, observed))
         };
-        state.databases.values().map(assess).collect()
+        state.databases.values().filter(|database| !database.is_hidden()).map(assess).collect()
     }
 }

@@ -53,7 +53,11 @@ pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
             JobRef::Verify(_) => {}
         }
     }
-    last.into_iter().filter_map(|(db, last)| Some((state.databases.get(&db)?.name.clone(), last))).collect()
+    last.into_iter()
+        .filter_map(|(db, last)| {
+            Some((state.databases.get(&db).filter(|found| !found.is_hidden())?.name.clone(), last))
+        })
+        .collect()
 }
 
 #[cfg(test)]

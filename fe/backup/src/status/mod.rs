@@ -8,4 +8,5 @@ pub(crate) mod last_jobs;
 mod newest;
 pub mod progress;
 mod rate;
+pub mod resilience;
 pub mod runs;

@@ -1,9 +1,11 @@
 //! Converts a VERIFY or REPAIR statement to a job spec, and a spec to a repository check request.
 
+use crate::repository::properties::space_limit;
 use crate::schedule::statement::label_part;
 use crate::submit::backup::properties::{lower_keys, none_left, timeout};
+use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
-use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::error::{Context, Error, Result};
 use coffer_fe_sql::ast::Verify;
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::layout::check_timestamp;
@@ -30,11 +32,28 @@ pub fn spec(statement: &Verify, repository: RepositoryId, default_timeout_s: u64
     Ok(VerifySpec { repository, target, mode, share, timeout_s })
 }
 
+/// Takes the properties of a restore drill out of the statement, if it asks for one.
+pub(super) fn split_drill(statement: &Verify) -> Result<(Verify, Option<Drill>)> {
+    let mut properties = lower_keys(&statement.properties);
+    if statement.repair || !properties.remove("mode").is_some_and(|mode| mode.trim().eq_ignore_ascii_case("restore")) {
+        return Ok((statement.clone(), None));
+    }
+    if statement.label.is_none() || properties.contains_key("sample") {
+        return Err(Error::invalid("The mode restore checks one whole snapshot; use VERIFY SNAPSHOT without sample"));
+    }
+    let limit = properties
+        .remove("space_limit")
+        .map(|text| space_limit(&text).context(|| format!("Invalid space_limit '{text}'")));
+    let mut drill = Drill::default();
+    drill.space_limit = limit.transpose()?;
+    Ok((Verify { properties, ..statement.clone() }, Some(drill)))
+}
+
 fn mode(value: Option<String>) -> Result<VerifyMode> {
     match value.as_deref().map(|value| value.trim().to_ascii_lowercase()).as_deref() {
         None | Some("full") => Ok(VerifyMode::Full),
         Some("quick") => Ok(VerifyMode::Quick),
-        Some(other) => Err(Error::invalid(format!("Invalid verify mode '{other}'; use quick or full"))),
+        Some(other) => Err(Error::invalid(format!("Invalid verify mode '{other}'; use quick, full or restore"))),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::request;
 use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::command::{Command, Outcome, VerifyChange};
+use coffer_fe_meta::command::{Command, Outcome, ResilienceChange, VerifyChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Verify;
 use coffer_proto::ids::JobId;
@@ -13,7 +13,8 @@ use coffer_stdx::time::now_ms;
 pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobId>> {
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     let salt = uuid::Uuid::new_v4().as_u64_pair().1;
-    let spec = request::spec(statement, record.id, context.config.job_timeout_s.get(), salt)?;
+    let (plain, drill) = request::split_drill(statement)?;
+    let spec = request::spec(&plain, record.id, context.config.job_timeout_s.get(), salt)?;
     if context.meta.view(|state| state.backends.is_empty()) {
         return Err(Error::invalid(
             "Cannot verify: backends read the packs, and this cluster has none. Add one, or use cofferctl repository verify",
@@ -33,7 +34,11 @@ pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobI
             record.name
         )));
     }
-    match context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms: now_ms() }).await? {
+    let created = match drill {
+        Some(drill) => context.propose(ResilienceChange::CreateDrill { spec, drill }).await?,
+        None => context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms: now_ms() }).await?,
+    };
+    match created {
         Outcome::Created(job) => Ok(Some(JobId(job))),
         _ => Ok(None),
     }

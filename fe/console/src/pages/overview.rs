@@ -116,7 +116,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     rows.sort_by_key(|row| tone(*row) != Tone::Bad);
     let (overall, verdict) = verdict(&rows, &findings);
     let (shown, pages) = layout::paged(visit, "/", &rows);
-    let headings = ["Database", "Status", "Last backup", "Next run", "Last verified", "Size", "Actions"];
+    let headings = ["Database", "Status", "Last backup", "Next run", "Last verified", "Last drill", "Size", "Actions"];
     Ok(html! {
         @if !rows.is_empty() || !findings.is_empty() {
             div.verdict.(overall.class()) {
@@ -185,7 +185,7 @@ fn tone(row: Row<'_>) -> Tone {
     }
 }
 
-fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 7] {
+fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 8] {
     let (name, repository) = (row.get("DbName"), row.get("Repository"));
     let (label, timestamp) = (row.get("Snapshot"), row.get("Timestamp"));
     let snapshot = snapshot_url(repository, label, timestamp);
@@ -202,6 +202,12 @@ fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 7] {
             @if let Some(age) = row.number("AgeSeconds") {
                 a.figure href=(snapshot) title=(row.get("LastBackup")) { (format::duration(age)) " ago" }
                 small { (text::wrap(label)) " in " (text::wrap(repository)) }
+                @if let Some(lag) = row.number("CopyLag") {
+                    small {
+                        "copy in " (text::wrap(row.get("CopyRepository")))
+                        @if lag > 0 { ", " (format::duration(lag)) " behind" }
+                    }
+                }
             } @else { span.muted { "none" } }
         },
         layout::time(row.optional("NextRun"), "not scheduled"),
@@ -211,6 +217,11 @@ fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 7] {
             @if let Some(checked) = row.optional("LastChecked").filter(|_| row.optional("LastVerified").is_none()) {
                 small { "partly checked " (layout::time(Some(checked), "")) }
             }
+        },
+        html! {
+            (layout::time(row.optional("LastDrill"), "never"))
+            @if row.get("DrillStatus") == "FAILED" { " " (layout::badge(Tone::Bad, "FAILED")) }
+            @if let Some(seconds) = row.number("RecoverySeconds") { small { "recovery in about " (format::duration(seconds)) } }
         },
         html! { span.figure { (format::bytes(row.number("DataBytes").unwrap_or(0))) } },
         html! {

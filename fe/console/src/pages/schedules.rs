@@ -50,6 +50,7 @@ fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 6] {
         layout::time(row.optional("NextRun"), "none"),
         html! {
             (layout::time(row.optional("LastSuccess"), "never"))
+            @if let Ok(lag) = row.get("CopyLag").parse() { small { "copy lag " (format::duration(lag)) } }
             @if let Ok(lag) = row.get("ArchiveLag").parse() {
                 small { a href=(url("/archive", &[("repository", repository)])) { "archive lag " (format::duration(lag)) } }
             }

@@ -123,6 +123,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     }
     super::schedule::check_repository_unused(state, repository)?;
     super::attachment::check_repository_unused(state, repository)?;
+    super::copy::check_repository_unused(state, repository)?;
     if let Some(job) = state.verifications.values().find(|job| !job.is_over() && job.spec.repository == repository) {
         return Err(Error::conflict(format!(
             "Cannot drop the repository: job {} is verifying it; wait for the job or use CANCEL VERIFY",
@@ -146,6 +147,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     }
     state.repositories.remove(&repository);
     state.repository_health.remove(&repository);
+    state.resilience.drilled.values_mut().for_each(|records| _ = records.remove(&repository));
     state.unrecorded_damage.remove(&repository);
     Ok(Outcome::Done)
 }

@@ -3,12 +3,13 @@
 use crate::catalog::job::{BackupState, JobError, RestoreState};
 use crate::catalog::job_condition::{ConditionChange, JobCondition, Pause, Stall};
 use crate::catalog::schedule::Failure;
+use crate::catalog::verify::UnrecordedDamage;
 use crate::command::Outcome;
 use crate::error::{Error, ErrorKind, Result};
 use crate::jobs::JobRef;
 use crate::limits;
 use crate::state::State;
-use coffer_proto::ids::JobId;
+use coffer_proto::ids::{JobId, RepositoryId};
 
 /// Per repository. The newest entries stay.
 const MAX_UNRECORDED_DAMAGE: usize = 2_000;
@@ -35,16 +36,7 @@ pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> 
         }
         ConditionChange::Resume => condition.pause = None,
         ConditionChange::Expire { until_ms } => drop(condition.pause.take_if(|pause| pause.until_ms == *until_ms)),
-        ConditionChange::Damage { found, recorded } => {
-            let repository = job.repository();
-            let mut known = state.unrecorded_damage.remove(&repository).unwrap_or_default();
-            known.retain(|old| !recorded.contains(old) && !found.contains(old));
-            known.splice(..0, found.iter().cloned());
-            known.truncate(MAX_UNRECORDED_DAMAGE);
-            if !known.is_empty() {
-                state.unrecorded_damage.insert(repository, known);
-            }
-        }
+        ConditionChange::Damage { found, recorded } => note_damage(state, job.repository(), found, recorded),
     }
     if condition == JobCondition::default() {
         state.job_conditions.remove(&id);
@@ -52,6 +44,20 @@ pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> 
         state.job_conditions.insert(id, condition);
     }
     Ok(Outcome::Done)
+}
+
+/// Adds `found` to the damage that a repository does not record, and removes what it has `recorded`.
+pub(super) fn note_damage(
+    state: &mut State,
+    repository: RepositoryId,
+    found: &[UnrecordedDamage],
+    recorded: &[UnrecordedDamage],
+) {
+    let mut known = state.unrecorded_damage.remove(&repository).unwrap_or_default();
+    known.retain(|old| !recorded.contains(old) && !found.contains(old));
+    known.splice(..0, found.iter().cloned());
+    known.truncate(MAX_UNRECORDED_DAMAGE);
+    state.unrecorded_damage.set(repository, Some(known).filter(|known| !known.is_empty()));
 }
 
 /// The steps after the transfer are short, and a restore blocks loads during them.

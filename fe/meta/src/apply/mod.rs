@@ -10,7 +10,9 @@ mod backup_history;
 mod catalog;
 mod cluster;
 mod columns;
+mod copy;
 mod decommission;
+mod drill;
 #[cfg(test)]
 mod fixtures;
 mod frontends;
@@ -25,9 +27,11 @@ mod recover;
 mod recovery;
 mod recycle_bin;
 mod repository;
+mod resilience;
 mod restore;
 mod schedule;
 mod standby;
+mod takeover;
 mod transaction;
 mod undo;
 mod verify;
@@ -139,6 +143,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Notification(change) => notification::change(state, change),
         Command::Define(definition) => define(state, definition),
         Command::Undo(change) => undo::change(state, change),
+        Command::Resilience { change, now_ms } => resilience::change(state, change, *now_ms),
         Command::Stamped { now_ms, author, command } => {
             journal::observe(state, command, Some((*now_ms, author)), change)
         }

@@ -2,6 +2,8 @@
 //!
 //! An event is queued by the same log entry that causes it, so a fail-over cannot lose it.
 
+use crate::catalog::copy::CopyJob;
+use crate::catalog::drill;
 use crate::catalog::notification::{Event, EventKind, Notification, Notifications, Problems, Subject};
 use crate::catalog::schedule::{Failure, GLOBAL};
 use crate::command::{NotificationChange, Outcome};
@@ -128,6 +130,7 @@ fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Eve
             let what = format!("Backup {label} of database {} to repository {}", job.db_name, job.repository_name);
             (what, &job.times, &job.error, job.warnings.first(), subject)
         }
+        JobRef::Restore(job) if drill::job_of(&job.db_name).is_some() => return None,
         JobRef::Restore(job) => {
             let subject = Subject { repository: some(&job.repository_name), ..of_database(&job.db_name) };
             let what =
@@ -136,10 +139,13 @@ fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Eve
         }
         JobRef::Verify(job) => {
             let schedule = job.schedule().and_then(|id| state.schedules.get(id)).map(|one| one.spec.name.clone());
+            let drill = state.resilience.drills.get(&job.id);
+            let (kind, schedule) =
+                drill.map_or(("Verification", schedule), |drill| ("Restore drill", drill.schedule.clone()));
             let subject = Subject { repository: some(&job.repository_name), schedule, ..Subject::default() };
             let warning = job.result.as_ref().and_then(|result| result.warnings.first());
             (
-                format!("Verification {} of repository {}", job.id, job.repository_name),
+                format!("{kind} {} of repository {}", job.id, job.repository_name),
                 &job.times,
                 &job.error,
                 warning,
@@ -163,6 +169,24 @@ fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Eve
     let label = (!label.is_empty()).then(|| label.to_owned());
     let subject = Subject { job_kind: Some(job.kind().name().to_owned()), job_id: Some(job.id()), label, ..subject };
     Some(Event::new(kind, times.finished, &text, subject))
+}
+
+pub(super) fn copy_ended(state: &mut State, job: &CopyJob, now_ms: u64) {
+    let what = format!("Copy {} from repository {} to {}", job.id, job.source_name, job.target_name);
+    let (kind, text) = match &job.error {
+        Some(error) if error.kind == ErrorKind::Cancelled.name() => return,
+        Some(error) => (EventKind::Failed, format!("{what} failed: {}", error.message)),
+        None => (EventKind::Finished, format!("{what} finished")),
+    };
+    let subject = Subject {
+        job_kind: Some("copy".to_owned()),
+        job_id: Some(job.id),
+        label: job.label().cloned(),
+        repository: Some(job.target_name.clone()),
+        schedule: job.schedule_name.clone(),
+        ..Subject::default()
+    };
+    publish(state, &Event::new(kind, now_ms, &text, subject));
 }
 
 /// Announces a failed retention pass, unless the previous one failed too.

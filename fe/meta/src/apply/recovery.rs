@@ -1,6 +1,6 @@
 //! Starts a recovery epoch, and records what the leader found on the backends afterwards.
 
-use super::{cancel_job, job, journal, notification, schedule, transaction, use_rules};
+use super::{cancel_job, copy, job, journal, notification, schedule, transaction, use_rules};
 use crate::catalog::job::{JobError, Sweep};
 use crate::catalog::recovery::{Lineage, Recovery};
 use crate::catalog::recycle_bin::Dropped;
@@ -32,6 +32,7 @@ pub fn begin_epoch(state: &mut State, now_ms: u64) {
     let writing = state.transactions.values().filter(|load| load.state == TransactionState::Prepared);
     abort_all(state, &writing.map(|load| load.id).collect::<Vec<_>>(), now_ms);
     schedule::pause_for_recovery(state);
+    copy::stop_for_recovery(state, now_ms);
     if !state.history.is_empty() {
         journal::restart(state, now_ms, journal::RECOVERED);
     }

@@ -3,12 +3,13 @@
 use super::catalog::known_database;
 use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
 use super::job_condition::give_way;
-use super::recycle_bin;
+use super::{recycle_bin, takeover};
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
 use crate::catalog::map::Map;
 use crate::catalog::partition_retention;
 use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::resilience::{Provenance, RECOVERS_CLUSTER};
 use crate::catalog::table::{Partition, Table, reserve_periods};
 use crate::catalog::view::View;
 use crate::command::{NewRestore, Outcome, RestoreStep};
@@ -179,6 +180,7 @@ pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep,
 fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
+    let provenance = job.properties.get(RECOVERS_CLUSTER).and_then(|text| Provenance::decode(text));
     let mut targets: Vec<RestoreTarget> = job.targets.iter().map(|target| with_moved_replicas(job, target)).collect();
     targets.iter_mut().for_each(|target| recycle_bin::inherit_auto_increment(state, db, &mut target.table));
     let database = state.databases.get_mut(&db).ok_or_else(|| error::unknown_database(&db.to_string()))?;
@@ -195,7 +197,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
         // Turn off partition retention if it would drop restored partitions, unless a `mirror` must match its source.
         let mut spare = |table: &mut Table| {
             warnings.extend(
-                (!options.mirror)
+                (!options.mirror && provenance.is_none())
                     .then(|| partition_retention::disable_if_restored_expire(table, &restored, now_ms))
                     .flatten(),
             );
@@ -243,6 +245,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     if let Some(job) = state.restores.get_mut(&id) {
         job.warnings.extend(warnings);
     }
+    provenance.into_iter().for_each(|from| takeover::database_recovered(state, db, from));
     dispose(state, id, gone, now_ms)
 }
 

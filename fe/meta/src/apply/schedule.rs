@@ -1,7 +1,7 @@
 //! Changes to backup schedules, and how jobs, renames and repositories affect them.
 
 use super::job::create_backup;
-use super::{archive, notification};
+use super::{archive, copy, notification, takeover};
 use crate::catalog::job::{BackupState, ScheduledRun};
 use crate::catalog::ledger::Ledger;
 use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
@@ -28,28 +28,20 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
                 .iter()
                 .any(|(key, value)| key.starts_with("keep_") && old.get(key).map_or("", String::as_str) != value);
             alter(schedule, timing.as_ref(), properties, now_ms);
+            copy::follow_schedule(state, &id.to_owned(), now_ms);
             if changes_policy && state.rules >= feature_version::UNATTENDED {
                 with_ledger(state, id, |ledger| ledger.late_retention = true);
                 request_retention(state, id)?;
             }
         }
         ScheduleChange::Pause => pause(revise(state, id)?),
-        ScheduleChange::Resume => {
-            let schedule = revise(state, id)?;
-            if schedule.paused {
-                schedule.paused = false;
-                schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
-            }
-            let was_recovered = is_paused_by_recovery(state, id);
-            with_ledger(state, id, |ledger| ledger.paused_by_recovery = false);
-            if was_recovered && state.ledgers.get(&id.to_owned()).is_some_and(Ledger::is_retention_late) {
-                request_retention(state, id)?;
-            }
-        }
+        ScheduleChange::Resume => resume(state, id, now_ms)?,
         ScheduleChange::Run => queue(state, id)?,
         ScheduleChange::Drop => {
             state.schedules.retain(|key, _| key != id);
             state.ledgers.retain(|key, _| key != id);
+            state.resilience.takeovers.retain(|key, _| key != id);
+            copy::follow_schedule(state, &id.to_owned(), now_ms);
         }
         ScheduleChange::Ledger(change) => {
             known(state, id)?;
@@ -71,6 +63,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             schedule.sequence = schedule.sequence.max(*sequence);
             let success = Success { had_tables: false, label: label.clone(), sequence: *sequence, finished_ms: now_ms };
             record_success(schedule, GLOBAL, success);
+            copy::backup_finished(state, &id.to_owned(), GLOBAL);
             with_ledger(state, id, |ledger| ledger.record(label, *sequence));
         }
         ScheduleChange::NotStarted { database, ticket, error, retry } => {
@@ -87,6 +80,21 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
         }
     }
     Ok(Outcome::Done)
+}
+
+fn resume(state: &mut State, id: &str, now_ms: u64) -> Result<()> {
+    let schedule = revise(state, id)?;
+    if schedule.paused {
+        schedule.paused = false;
+        schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
+    }
+    takeover::schedule_resumed(state, &id.to_owned());
+    let was_recovered = is_paused_by_recovery(state, id);
+    with_ledger(state, id, |ledger| ledger.paused_by_recovery = false);
+    if was_recovered && state.ledgers.get(&id.to_owned()).is_some_and(Ledger::is_retention_late) {
+        request_retention(state, id)?;
+    }
+    Ok(())
 }
 
 /// Records a retention pass. One that finds its policy changed asks for a retry, which undoes its own earlier report.
@@ -144,6 +152,7 @@ pub(super) fn insert<'a>(state: &'a mut State, id: &str, spec: &ScheduleSpec, no
         verify_error: None,
     };
     state.schedules.insert(id.to_owned(), schedule);
+    copy::follow_schedule(state, &id.to_owned(), now_ms);
     if state.rules >= feature_version::RECOVERY {
         state.ledgers.insert(id.to_owned(), Ledger::default());
     }
@@ -313,6 +322,8 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let (database, had_tables) = (database.clone(), !job.tables.is_empty());
     let success = Success { had_tables, label: job.label.clone(), sequence: run.sequence, finished_ms };
     record_success(schedule, &database, success);
+    let id = run.id.clone();
+    copy::backup_finished(state, &id, &database);
 }
 
 /// Records a successful backup of `database`, and makes the schedule's retention and verification due.

@@ -1,7 +1,7 @@
 //! VERIFY and REPAIR jobs, and how their results reach their schedule and repository.
 
 use super::job::{keep_newest, unknown};
-use super::notification;
+use super::{drill, notification};
 use crate::catalog::job::JobTimes;
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::{Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
@@ -32,7 +32,7 @@ pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> R
     Ok(Outcome::Done)
 }
 
-fn create(state: &mut State, spec: &VerifySpec, now_ms: u64) -> Result<JobId> {
+pub(super) fn create(state: &mut State, spec: &VerifySpec, now_ms: u64) -> Result<JobId> {
     let repository = state.repositories.get(&spec.repository);
     let repository = repository.ok_or_else(|| error::unknown_repository(&spec.repository.to_string()))?;
     let repository_name = repository.name.clone();
@@ -96,7 +96,9 @@ fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
 pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let Some(job) = state.verifications.get(&id).cloned() else { return };
     let at_ms = job.times.finished;
-    if let Some(result) = &job.result {
+    if let Some(found) = state.resilience.drills.get(&id).cloned() {
+        drill::record_outcome(state, &job, &found);
+    } else if let Some(result) = &job.result {
         let health = state.repository_health.entry(job.spec.repository).or_default();
         (health.checked_ms, health.damaged_snapshots) = (at_ms, result.damaged_snapshots);
         health.verified_ms = job.completed_cycle().map(|_| at_ms).or(health.verified_ms);
@@ -117,12 +119,15 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
         }
     }
     // Keep separate histories, so that frequent scheduled jobs do not evict manual ones.
-    let is_scheduled = job.schedule().is_some();
+    let drills = state.resilience.drills.clone();
+    let is_scheduled =
+        |job: &VerifyJob| job.schedule().is_some() || drills.get(&job.id).is_some_and(|drill| drill.schedule.is_some());
     keep_newest(
         state,
         limits::MAX_ENDED_VERIFICATIONS,
-        |other| matches!(other, JobRef::Verify(other) if other.is_over() && other.schedule().is_some() == is_scheduled),
+        |other| matches!(other, JobRef::Verify(other) if other.is_over() && is_scheduled(other) == is_scheduled(&job)),
     );
+    state.resilience.drills.retain(|job, _| state.verifications.contains_key(job));
 }
 
 #[cfg(test)]

@@ -13,6 +13,11 @@ use coffer_proto::ids::DbId;
 
 pub(super) fn check(state: &State, command: &Command) -> Result<()> {
     match command {
+        Command::CreateRestore(NewRestore { db, .. }) | Command::DropDatabase { db }
+            if state.databases.get(db).is_some_and(Database::is_hidden) =>
+        {
+            Ok(())
+        }
         Command::CreateRestore(new) => check_restore(state, new),
         Command::DropDatabase { db } if state.attachments.contains_key(db) => Ok(()),
         Command::Define(Definition::SetDatabase { db, .. } | Definition::AlterDatabaseIf { db, .. }) => {
@@ -115,6 +120,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
             | UndoChange::Detached { .. },
         )
         | Command::Verify { .. }
+        | Command::Resilience { .. }
         | Command::RestoreGlobal { .. } => None,
     }
 }

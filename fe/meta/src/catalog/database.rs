@@ -17,6 +17,8 @@ pub const STANDBY_OWNER: &str = "standby_owner";
 pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
 /// The timestamp of the snapshot that a standby holds.
 pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
+/// Property key: if its value is `true`, dynamic partitioning and partition retention drop nothing.
+pub const PAUSE_PARTITION_DROPS: &str = "pause_partition_drops";
 /// Property key set once a migration has verified its copy of this read-only database. Removed when writes resume.
 pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
 /// Prefix of the property in which a migration records its latest copy of this database.
@@ -27,7 +29,7 @@ const MIGRATION_PREFIX: &str = "cofferctl.";
 /// The properties to store in a snapshot: all except this copy's read-only, standby and migration state.
 pub fn portable(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_local = |key: &str| {
-        [READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP].contains(&key)
+        [READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP, PAUSE_PARTITION_DROPS].contains(&key)
             || key.starts_with(MIGRATION_PREFIX)
     };
     properties.iter().filter(|(key, _)| !is_local(key)).map(|(key, value)| (key.clone(), value.clone())).collect()
@@ -69,6 +71,15 @@ impl Database {
 
     pub fn is_read_only(&self) -> bool {
         is_on(&self.properties, READ_ONLY)
+    }
+
+    /// Whether it holds the tables of a restore drill.
+    pub fn is_hidden(&self) -> bool {
+        super::drill::job_of(&self.name).is_some()
+    }
+
+    pub fn pauses_partition_drops(&self) -> bool {
+        is_on(&self.properties, PAUSE_PARTITION_DROPS)
     }
 
     pub fn is_standby(&self) -> bool {

@@ -165,7 +165,7 @@ impl Pinned {
             seen.map(|table| (table.name.clone(), PinnedTable::new(state, database.id, table, readable(table))))
                 .collect()
         };
-        let seen = state.databases.values().filter(|database| rights.sees_database(&database.name));
+        let seen = state.databases.values().filter(|one| !one.is_hidden() && rights.sees_database(&one.name));
         let views = seen.clone().flat_map(|database| {
             let views = database.views.values().filter(|view| rights.sees_table(&database.name, &view.name));
             views.map(|view| (database.name.clone(), view.clone()))

@@ -557,10 +557,4 @@ fn a_removed_or_reordered_section_is_detected() {
     }
 }
 
-#[test]
-#[ignore = "writes the golden file; run it only for a new format version"]
-fn write_golden() {
-    let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_12()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-12.bin"), bytes).unwrap();
-}
+mod rules_13;

@@ -10,6 +10,7 @@ mod dml;
 mod notification;
 mod recycle_bin;
 mod repository;
+mod resilience;
 mod schedule;
 mod session;
 mod table;
@@ -29,6 +30,7 @@ pub use dml::{Assignment, Delete, Insert, OverwriteScope, Rewrite, Selection};
 pub use notification::NotificationStatement;
 pub use recycle_bin::{BinKind, Recover, RecycleBinStatement};
 pub use repository::{CreateRepository, RepositoryAccess, RepositoryStatement};
+pub use resilience::{CopySnapshots, ResilienceStatement, RestoreAll};
 pub use schedule::{CreateSchedule, ScheduleStatement, ScheduleTiming, ScheduleUnit};
 pub use session::{SessionStatement, TableLock};
 pub use table::{
@@ -64,6 +66,7 @@ pub enum Statement {
     Table(TableStatement),
     View(ViewStatement),
     Undo(UndoStatement),
+    Resilience(ResilienceStatement),
 }
 
 impl Statement {
@@ -85,6 +88,7 @@ impl Statement {
             Self::Table(statement) => statement.is_show(),
             Self::View(statement) => statement.is_show(),
             Self::Undo(statement) => statement.is_show(),
+            Self::Resilience(statement) => statement.is_show(),
         }
     }
 }

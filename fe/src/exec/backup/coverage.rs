@@ -8,12 +8,14 @@ use crate::exec::session::Session;
 use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
+use coffer_fe_backup::status::resilience;
+use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
 
-const COLUMNS: [&str; 14] = [
+const COLUMNS: [&str; 19] = [
     "DbName",
     "Status",
     "LastBackup",
@@ -28,6 +30,11 @@ const COLUMNS: [&str; 14] = [
     "SnapshotBytes",
     "Detail",
     "Cause",
+    "CopyRepository",
+    "CopyLag",
+    "LastDrill",
+    "DrillStatus",
+    "RecoverySeconds",
 ];
 
 pub(in crate::exec) fn is_path(path: &str) -> bool {
@@ -54,6 +61,13 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
     let listed = newest.and_then(|newest| newest.listed.as_ref().ok());
     let next_run = coverage::schedules(state, database).filter(|one| !one.paused).filter_map(timing::next_slot).min();
     let tablets = database.tables.values().flat_map(Table::tablets).map(|(_, tablet)| tablet);
+    let copy = coverage::schedules(state, database).filter_map(|schedule| {
+        Some((
+            resilience::copy_lag_ms(state, schedule, Some(database.id), now_ms)?,
+            schedule.spec.properties.get(COPY_TO)?,
+        ))
+    });
+    let (copy, drill) = (copy.max(), resilience::last_drill(state, database.id));
     let cells = vec![
         Some(database.name.clone()),
         Some(status.name().to_owned()),
@@ -69,6 +83,11 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
         listed.and_then(|listed| listed.summary.as_ref()).map(|one| (one.new_bytes + one.reused_bytes).to_string()),
         Some(health.findings.iter().map(|finding| finding.text.as_str()).collect::<Vec<_>>().join("\n")),
         Some(health.causes().into_iter().map(Cause::name).collect::<Vec<_>>().join(",")),
+        copy.map(|(_, repository)| repository.clone()),
+        copy.map(|(lag_ms, _)| lag_ms.div_ceil(1_000).to_string()),
+        drill.and_then(|drill| time(drill.error.as_ref().map_or(drill.passed_ms, |error| error.at_ms))),
+        drill.map(|drill| if drill.error.is_some() { "FAILED" } else { "OK" }.to_owned()),
+        drill.and_then(|drill| Some(drill.recovery_ms.filter(|_| drill.error.is_none())?.div_ceil(1_000).to_string())),
     ];
     (status, cells)
 }

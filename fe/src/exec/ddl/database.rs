@@ -8,7 +8,7 @@ use crate::exec::session::Session;
 use crate::load::label;
 use coffer_fe_backup::attachment;
 use coffer_fe_backup::schedule::renames;
-use coffer_fe_meta::catalog::database::{READ_ONLY, STANDBY};
+use coffer_fe_meta::catalog::database::{PAUSE_PARTITION_DROPS, READ_ONLY, STANDBY};
 use coffer_fe_meta::catalog::history::HISTORY_RETENTION;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::Command;
@@ -143,9 +143,11 @@ fn checked(given: &Properties) -> Result<Properties> {
     let check = |(key, value): (&String, &String)| {
         let (lower_key, lower_value) = (key.to_ascii_lowercase(), value.to_ascii_lowercase());
         match (lower_key.as_str(), lower_value.as_str()) {
-            (READ_ONLY | STANDBY, "true" | "false" | "") | (HISTORY_RETENTION, "") => Ok((lower_key, lower_value)),
+            (READ_ONLY | STANDBY | PAUSE_PARTITION_DROPS, "true" | "false" | "") | (HISTORY_RETENTION, "") => {
+                Ok((lower_key, lower_value))
+            }
             (HISTORY_RETENTION, _) => properties::check_history_retention(value).map(|()| (lower_key, value.clone())),
-            (READ_ONLY | STANDBY, _) => {
+            (READ_ONLY | STANDBY | PAUSE_PARTITION_DROPS, _) => {
                 Err(Error::invalid(format!("Invalid {key} value '{value}'; use true or false")))
             }
             _ => Ok((key.clone(), value.clone())),

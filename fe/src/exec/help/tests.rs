@@ -3,8 +3,8 @@
 use super::*;
 use coffer_fe_sql::ast::{
     AccountStatement, AlterSystem, BackupStatement, ClusterStatement, DatabaseStatement, GrantsOf, LoadStatement,
-    NotificationStatement, RecycleBinStatement, RepositoryStatement, ScheduleStatement, SessionStatement, Statement,
-    TableStatement, UndoStatement, ViewStatement,
+    NotificationStatement, RecycleBinStatement, RepositoryStatement, ResilienceStatement, ScheduleStatement,
+    SessionStatement, Statement, TableStatement, UndoStatement, ViewStatement,
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -150,6 +150,10 @@ fn topic_of(statement: &Statement) -> &'static str {
         Statement::Undo(UndoStatement::Attach(_)) => "CREATE DATABASE FROM SNAPSHOT",
         Statement::Undo(UndoStatement::ShowHistory { .. }) => "SHOW HISTORY",
         Statement::Undo(UndoStatement::ShowArchive { .. }) => "SHOW ARCHIVE",
+        Statement::Resilience(ResilienceStatement::Copy(_)) => "COPY",
+        Statement::Resilience(ResilienceStatement::ShowCopy { .. }) => "SHOW COPY",
+        Statement::Resilience(ResilienceStatement::CancelCopy { .. }) => "CANCEL COPY",
+        Statement::Resilience(ResilienceStatement::RestoreAll(_)) => "RESTORE ALL DATABASES",
         Statement::View(statement) => topic_of_view(statement),
     }
 }

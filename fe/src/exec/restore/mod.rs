@@ -55,7 +55,7 @@ async fn submit(context: &coffer_fe_backup::Context, request: RestoreRequest<'_>
     Ok(Answer::Done(Done { affected: 0, warnings, info }))
 }
 
-fn zone(session: &Session) -> &str {
+pub(super) fn zone(session: &Session) -> &str {
     session.variables.get("time_zone").map_or("UTC", String::as_str)
 }
 

@@ -2,13 +2,15 @@
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::schedule::{statement, timing};
-use coffer_fe_backup::status::{archive, runs};
+use coffer_fe_backup::status::{archive, resilience, runs};
+use coffer_fe_meta::catalog::copy::ScheduleCopies;
+use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
 use coffer_stdx::time::now_ms;
 
-const COLUMNS: [&str; 15] = [
+const COLUMNS: [&str; 16] = [
     "Name",
     "Database",
     "Repository",
@@ -24,12 +26,14 @@ const COLUMNS: [&str; 15] = [
     "CreateTime",
     "Unowned",
     "ArchiveLag",
+    "CopyLag",
 ];
 /// Maximum errors listed in one LastError cell.
 const MAX_SHOWN_ERRORS: usize = 5;
 
 pub(super) fn rows(state: &State) -> RowSet {
     let mut set = RowSet::new(COLUMNS);
+    let seconds = |lag_ms: Option<u64>| lag_ms.map_or(text::NONE.to_owned(), |ms| ms.div_ceil(1_000).to_string());
     for schedule in state.schedules.values() {
         let spec = &schedule.spec;
         let databases = schedule.targets.iter().filter(|(name, _)| *name != GLOBAL);
@@ -51,7 +55,8 @@ pub(super) fn rows(state: &State) -> RowSet {
             statement::properties_text(&spec.properties),
             text::time(schedule.created_ms),
             state.ledger(schedule).map_or(0, |ledger| ledger.unowned()).to_string(),
-            lag_ms(state, schedule).map_or(text::NONE.to_owned(), |ms| ms.div_ceil(1_000).to_string()),
+            seconds(lag_ms(state, schedule)),
+            seconds(resilience::copy_lag_ms(state, schedule, None, now_ms())),
         ]);
     }
     set.rows.sort();
@@ -66,14 +71,24 @@ fn lag_ms(state: &State, schedule: &Schedule) -> Option<u64> {
 }
 
 fn activity(state: &State, schedule: &Schedule) -> &'static str {
+    let copies = state.resilience.schedule_copies.get(&schedule.id);
+    let is_copying = |copies: &ScheduleCopies| {
+        copies.has_news
+            || copies.job.and_then(|job| state.resilience.copies.get(&job)).is_some_and(|job| !job.is_over())
+    };
+    let mut drills =
+        state.resilience.drills.iter().filter(|(_, drill)| drill.schedule.as_ref() == Some(&schedule.spec.name));
     if schedule.targets.values().filter_map(|target| state.job(target.job?)).any(|job| job.is_active()) {
         "RUNNING"
     } else if schedule.targets.values().any(|target| target.ticket.is_some()) {
         "WAITING"
-    } else if schedule.pending_retention().next().is_some() {
+    } else if copies.is_some_and(is_copying) {
+        "COPYING"
+    } else if schedule.pending_retention().next().is_some() || copies.is_some_and(|copies| copies.is_retention_due) {
         "EXPIRING"
     } else if schedule.rotation.job.and_then(|job| state.job(job)).is_some_and(|job| job.is_active())
         || (schedule.spec.verifies() && schedule.rotation.backups > 0)
+        || drills.any(|(job, _)| state.job(*job).is_some_and(|job| job.is_active()))
     {
         "VERIFYING"
     } else {
@@ -104,6 +119,21 @@ fn errors(state: &State, schedule: &Schedule) -> String {
         lines.extend(
             archive::problem(state, schedule, db, now_ms()).map(|(_, text)| format!("the archive of {name} {text}")),
         );
+    }
+    lines.extend(resilience::copy_problem(state, schedule, None, now_ms()).map(|(_, text)| format!("the copy {text}")));
+    for (db, records) in state.resilience.drilled.iter().filter(|_| schedule.spec.properties.contains_key(DRILL_EVERY))
+    {
+        let database = state.databases.get(db).filter(|found| schedule.targets.contains_key(&found.name));
+        if let Some((database, error)) =
+            database.zip(records.get(&schedule.spec.repository).and_then(|one| one.error.as_ref()))
+        {
+            lines.push(format!(
+                "{}: drill of database '{}': {}",
+                text::time(error.at_ms),
+                database.name,
+                error.message
+            ));
+        }
     }
     let hidden = lines.len().saturating_sub(MAX_SHOWN_ERRORS);
     if hidden > 0 {

@@ -16,7 +16,8 @@ use coffer_table::Column;
 use std::fmt::Write;
 
 pub(in crate::exec) fn databases(state: &State, rights: &Rights<'_>, pattern: Option<&str>) -> RowSet {
-    let mut names: Vec<&str> = state.databases.values().map(|database| database.name.as_str()).collect();
+    let mut names: Vec<&str> =
+        state.databases.values().filter(|one| !one.is_hidden()).map(|one| one.name.as_str()).collect();
     names.retain(|name| rights.sees_database(name));
     names.push(INFORMATION_SCHEMA);
     names.sort_unstable();

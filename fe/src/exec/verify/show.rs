@@ -5,12 +5,13 @@ use crate::exec::backup::show::{status, time};
 use crate::exec::context::Context;
 use crate::exec::filter;
 use coffer_fe_backup::JobProgress;
+use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::verify::{Share, VerifyJob, VerifyMode, VerifyResult, VerifyTarget};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RowFilter;
 
-const COLUMNS: [&str; 20] = [
+const COLUMNS: [&str; 22] = [
     "JobId",
     "Repository",
     "SnapshotName",
@@ -31,18 +32,20 @@ const COLUMNS: [&str; 20] = [
     "FinishedTime",
     "TaskErrMsg",
     "Warnings",
+    "RowsRestored",
+    "RowsCompared",
 ];
 
 pub(in crate::exec) fn show(context: &Context, repository: Option<&str>, filter: &RowFilter) -> Result<Answer> {
     let (state, mut set) = (context.meta.view(State::clone), RowSet::new(COLUMNS));
     for job in super::jobs(&state, repository)? {
         let progress = context.jobs.progress(job.id).filter(|_| !job.is_over()).unwrap_or_default();
-        set.rows.push(row(job, &progress)?);
+        set.rows.push(row(job, state.resilience.drills.get(&job.id), &progress)?);
     }
     filter::apply(set, filter).map(Answer::Rows)
 }
 
-fn row(job: &VerifyJob, progress: &JobProgress) -> Result<Vec<Option<String>>> {
+fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result<Vec<Option<String>>> {
     let (done, total) = match (&job.result, &job.checkpoint) {
         (Some(result), _) => (result.bytes, result.bytes),
         (None, Some(at)) => {
@@ -57,6 +60,7 @@ fn row(job: &VerifyJob, progress: &JobProgress) -> Result<Vec<Option<String>>> {
     let errors: Vec<String> =
         progress.tasks.iter().filter_map(|(key, task)| Some(format!("[{key}: {}]", task.error.as_ref()?))).collect();
     let mode = match job.spec.mode {
+        _ if drill.is_some() => "RESTORE",
         VerifyMode::Quick => "QUICK",
         VerifyMode::Full => "FULL",
         VerifyMode::Repair => "REPAIR",
@@ -65,16 +69,20 @@ fn row(job: &VerifyJob, progress: &JobProgress) -> Result<Vec<Option<String>>> {
         Some(job.id.to_string()),
         Some(job.repository_name.clone()),
         Some(job.label().to_owned()).filter(|label| !label.is_empty()),
-        if let VerifyTarget::Schedule { name, .. } = &job.spec.target { Some(name.clone()) } else { None },
+        if let VerifyTarget::Schedule { name, .. } = &job.spec.target {
+            Some(name.clone())
+        } else {
+            drill.and_then(|drill| drill.schedule.clone())
+        },
         Some(mode.to_owned()),
-        Some(share(job.spec.share)),
+        Some(share(drill.map_or(job.spec.share, drilled_share))),
         Some(job.state_name().to_owned()),
-        Some(verdict(job)),
+        Some(drill.filter(|_| result.is_some()).and_then(drill_failure).unwrap_or_else(|| verdict(job))),
         Some(format!("{percent}%")),
         Some(done.to_string()),
         Some(total.to_string()),
         count(|result| result.snapshots),
-        count(|result| result.packs),
+        count(|result| result.packs).filter(|_| drill.is_none()),
         count(|result| result.damaged_objects),
         count(|result| result.repaired_packs),
         damage.map_err(|error| Error::bug(format!("write JSON: {error}")))?,
@@ -82,7 +90,24 @@ fn row(job: &VerifyJob, progress: &JobProgress) -> Result<Vec<Option<String>>> {
         time(job.times.finished),
         Some(errors.join(", ")),
         Some(result.map(|result| result.warnings.join("\n")).unwrap_or_default()),
+        drill.map(|drill| drill.rows_restored.to_string()),
+        drill.map(|drill| drill.rows_compared.to_string()),
     ])
+}
+
+/// The share of the snapshot's partitions that a drill restores.
+fn drilled_share(drill: &Drill) -> Share {
+    let parts = (drill.planned_partitions * 1_000_000).checked_div(drill.snapshot_partitions);
+    parts.map_or(Share::All, |parts| Share::Sample { parts_per_million: parts as u32, salt: 0 })
+}
+
+fn drill_failure(drill: &Drill) -> Option<String> {
+    let first = drill.damage.first()?;
+    let advice = if first.partitions.is_empty() { "" } else { "; take a full backup and drill that" };
+    Some(format!(
+        "[CORRUPT, msg: the drill found {} fault(s), such as {}: {}{advice}]",
+        drill.faults, first.object, first.problem
+    ))
 }
 
 fn share(share: Share) -> String {

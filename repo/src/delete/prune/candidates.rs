@@ -38,11 +38,11 @@ impl Jobs {
         jobs.committed.extend(collector.roots.values().flatten().flat_map(|root| &root.jobs));
         for found in &scan.leases {
             let Ok(lease) = &found.content else { continue };
-            let Some(new) = &lease.writes else { continue };
+            let written = lease.writes.iter().map(|new| new.pack_prefix).chain(found.copies.iter().copied());
             if found.remaining_ms == 0 {
-                jobs.expired.insert(new.pack_prefix);
+                jobs.expired.extend(written);
             } else {
-                jobs.running.insert(new.pack_prefix, lease.holder.clone());
+                jobs.running.extend(written.map(|job| (job, lease.holder.clone())));
             }
         }
         for orphan in orphans {

@@ -1,6 +1,7 @@
 //! The tasks of VERIFY and REPAIR. The leader reads the metadata, and backends read and rewrite the packs.
 
 use super::{Runner, gone, unexpected};
+use crate::copy::backends::Route;
 use crate::job::action::{Fact, Key};
 use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::verify_state::{Batch, Listing};
@@ -116,7 +117,7 @@ impl Runner {
         }
         if report.damaged_objects > 0 {
             let unavailable = examiner.unavailable.into_inner().into_iter().take(MAX_NAMED_BACKENDS);
-            let warn = |(backend, error)| format!("Backend {backend} may have the missing files, but failed: {error}");
+            let warn = |(source, error)| format!("{source} may have the missing files, but failed: {error}");
             report.warnings.extend(unavailable.map(warn));
         }
         let repaired = self.shared.verification.repaired.lock().await.len() as u64;
@@ -144,7 +145,7 @@ fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Resu
 struct BackendExaminer<'a> {
     runner: &'a Runner,
     job: &'a VerifyJob,
-    unavailable: Mutex<BTreeMap<BackendId, Error>>,
+    unavailable: Mutex<BTreeMap<String, Error>>,
 }
 
 impl Examiner for BackendExaminer<'_> {
@@ -173,14 +174,45 @@ impl BackendExaminer<'_> {
             match self.run(backend, PackCheck::Repair, &packs, &damage).await {
                 Ok(remaining) => damage = remaining,
                 Err(error) => {
-                    self.unavailable.lock().await.insert(backend, error);
+                    self.unavailable.lock().await.insert(format!("Backend {backend}"), error);
                     // The backend may have rewritten some packs before it failed.
                     damage = self.diagnose(&self.runner.all_backends(), &packs).await?;
                 }
             }
         }
+        let damage = self.repair_from_copies(number, &packs, damage).await?;
         healed.retain(|pack| damage.iter().all(|found| found.pack != *pack));
         self.runner.shared.verification.repaired.lock().await.extend(healed);
+        Ok(damage)
+    }
+
+    /// Looks for the lost blobs in every other repository, since a copy keeps the ids of its packs.
+    async fn repair_from_copies(
+        &self,
+        turn: usize,
+        packs: &[PackContents],
+        mut damage: Vec<PackDamage>,
+    ) -> Result<Vec<PackDamage>> {
+        let (context, target) = (&self.runner.context, self.job.spec.repository);
+        let (backends, mut others) =
+            (context.live_backends().await, context.meta.view(|state| state.repositories.clone()));
+        others.remove(&target);
+        let mut others: Vec<_> = others.into_values().collect();
+        others.sort_by_key(|other| context.backends.repository_fault(other.id).is_some());
+        for other in others {
+            let name = format!("Repository {}", other.name);
+            if damage.is_empty() || backends.is_empty() || self.unavailable.lock().await.contains_key(&name) {
+                continue;
+            }
+            let route = Route { context, job: self.job.id, source: other.id, target };
+            match route.repair(backends[turn % backends.len()], packs, &damage).await {
+                Ok(remaining) => damage = remaining,
+                Err(error) => {
+                    self.unavailable.lock().await.insert(name, error);
+                    damage = self.diagnose(&backends, packs).await?;
+                }
+            }
+        }
         Ok(damage)
     }
 

@@ -37,7 +37,7 @@ pub(super) async fn flush(context: &Context, repository: RepositoryId, database:
 }
 
 /// The state to restore instead of the snapshot of `choice`, if the archive has a better one.
-pub(super) async fn find(
+pub(crate) async fn find(
     context: &Context,
     repository: RepositoryId,
     open: &Repository,
@@ -49,7 +49,18 @@ pub(super) async fn find(
         return Ok(None);
     };
     let locating = Box::pin(open.locate(all, chosen, until_ms.unwrap_or(u64::MAX)));
-    let Some(located) = within_more("the repository", READ_TIMEOUT, locating).await? else { return Ok(None) };
+    let Some(located) = within_more("the repository", READ_TIMEOUT, locating).await? else {
+        let is_archived = |state: &State| {
+            chosen.cluster_id == state.cluster_id && state.history.archives().any(|(db, ..)| db.0 == chosen.database_id)
+        };
+        if until_ms.is_some() && context.meta.view(is_archived) {
+            choice.warnings.push(format!(
+                "this repository has no archive of that time, so snapshot {} is restored without later changes",
+                chosen.id
+            ));
+        }
+        return Ok(None);
+    };
     let own = context.meta.view(|state| own_knowledge(state, repository, chosen, &located))?;
     let warnings = decide(&located, chosen, own, until_ms)?;
     if is_snapshot_better(&located, chosen) {

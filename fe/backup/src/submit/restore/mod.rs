@@ -1,6 +1,6 @@
 //! Turns a snapshot and a RESTORE statement into the tables to create or replace, with their placement and sizes.
 
-mod archived;
+pub(crate) mod archived;
 pub mod changes;
 pub mod choose;
 pub(crate) mod compare;

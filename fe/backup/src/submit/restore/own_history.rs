@@ -133,10 +133,7 @@ fn check_identity(
 /// may have taken them, or they may predate a metadata recovery. Fails if that makes the choice ambiguous.
 fn check_recorded(state: &State, own: &[&SnapshotSummary], wanted: Wanted<'_>) -> Result<Option<String>> {
     let is_unrecorded = |one: &&&SnapshotSummary| {
-        let (label, timestamp) = (one.id.label(), one.id.timestamp());
-        let history = state.backup_history.get(&DbId(one.database_id));
-        history.is_some_and(|history| history.lacks(wanted.repository, label, timestamp))
-            && !state.backups.values().any(|job| job.label == label && job.timestamp == timestamp)
+        state.lacks_backup(wanted.repository, DbId(one.database_id), one.id.label(), one.id.timestamp())
     };
     let Some(unrecorded) = own.iter().find(is_unrecorded) else { return Ok(None) };
     let (is_newest, is_lost) = (unrecorded.id == own[0].id, unrecorded.backup_time_ms < state.recovery.started_ms());

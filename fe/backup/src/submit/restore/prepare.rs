@@ -13,6 +13,7 @@ use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::database::{Database, portable};
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView, TransferPlan};
+use coffer_fe_meta::catalog::resilience::{Provenance, RECOVERS_CLUSTER};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::{Command, NewRestore};
 use coffer_fe_meta::definition::Definition;
@@ -99,7 +100,8 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let places = &mut Places::living(&catalog, |backend| context.backends.disk_space(backend));
     let cluster = &mut plan::Cluster { places, backends, donors: &donors };
     let targets = plan::targets_in(selected.clone(), database, &options, cluster)?;
-    let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views };
+    let is_recovery = request.is_recovery;
+    let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery };
     let Planned { targets, views, mut after } = planned(&catalog, database, &wanted, targets, &options, &mut warnings)?;
     after.transfer = transfer.map(|plan| TransferPlan {
         readers: listing.map(|listing| readers::choose(&targets, &listing, &donors)).unwrap_or_default(),
@@ -125,7 +127,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
         timestamp: snapshot.timestamp().to_owned(),
         repository: repository.id,
         objects,
-        properties: with_replicas(request.properties.clone(), &targets),
+        properties: with_replicas(with_provenance(request.properties, is_recovery.then_some(&info)), &targets),
         timeout_s: options.timeout_s,
         targets,
         views,
@@ -193,6 +195,18 @@ fn target_database(
     }
 }
 
+fn with_provenance(
+    properties: &BTreeMap<String, String>,
+    recovered: Option<&SnapshotInfo>,
+) -> BTreeMap<String, String> {
+    let provenance = recovered.map(|info| Provenance {
+        cluster_id: info.cluster_id.clone(),
+        database_id: info.database_id,
+        at_ms: info.backup_time_ms,
+    });
+    properties.clone().into_iter().chain(provenance.map(|from| (RECOVERS_CLUSTER.to_owned(), from.encode()))).collect()
+}
+
 /// Adds the replica count that SHOW RESTORE prints when the statement gave none.
 fn with_replicas(mut properties: BTreeMap<String, String>, targets: &[RestoreTarget]) -> BTreeMap<String, String> {
     let replicas =
@@ -228,6 +242,7 @@ struct Wanted<'a> {
     from: &'a str,
     tables: &'a [Selected],
     views: &'a [SelectedView],
+    is_recovery: bool,
 }
 
 fn planned(
@@ -248,7 +263,7 @@ fn planned(
         ..RestoreOptions::default()
     };
     warnings.extend(warnings::about(wanted.tables, &targets, database, options));
-    if !options.mirror {
+    if !options.mirror && !wanted.is_recovery {
         let now = now_ms();
         let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(ASSUMED_DURATION_MS));
         after.reserves = warnings::reserve_periods(&mut targets, database, &[now, ends], warnings);
@@ -262,7 +277,9 @@ fn planned(
         let names = after.drop_views.iter().filter_map(|view| database.views.get(view));
         warnings.extend(names.map(|view| format!("clean_tables: view '{}' will be dropped", view.name)));
     }
-    warnings.extend(view_warnings(state, database, &views, wanted, &after));
+    if !wanted.is_recovery {
+        warnings.extend(view_warnings(state, database, &views, wanted, &after));
+    }
     Ok(Planned { targets, views, after })
 }
 

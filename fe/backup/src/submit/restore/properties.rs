@@ -139,7 +139,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     })
 }
 
-fn parse_bool(key: &str, value: Option<String>) -> Result<bool> {
+pub(crate) fn parse_bool(key: &str, value: Option<String>) -> Result<bool> {
     match value {
         None => Ok(false),
         Some(value) if value.eq_ignore_ascii_case("true") => Ok(true),

@@ -16,6 +16,7 @@ use coffer_repo::SnapshotId;
 use coffer_repo::archive::Located;
 
 /// A RESTORE whose names are resolved.
+#[derive(Clone)]
 pub struct RestoreRequest<'a> {
     pub(super) repository: Repository,
     /// The open repository, if choosing the snapshot already opened it.
@@ -30,8 +31,43 @@ pub struct RestoreRequest<'a> {
     pub(super) properties: &'a Properties,
     pub(super) options: Options,
     pub(super) warnings: Vec<String>,
+    /// Set by RESTORE ALL DATABASES, which pauses partition drops and brings the databases that views read.
+    pub(super) is_recovery: bool,
 }
 
+impl<'a> RestoreRequest<'a> {
+    /// A restore that a drill or RESTORE ALL DATABASES starts. The name of a missing `database` is not checked.
+    pub(crate) fn internal(
+        context: &Context,
+        repository: &Repository,
+        snapshot: SnapshotId,
+        database: &str,
+        objects: &'a Objects,
+        properties: &'a Properties,
+    ) -> Result<RestoreRequest<'a>> {
+        let existing = context.meta.view(|state| state.find_database(database).map(|found| found.id));
+        Ok(RestoreRequest {
+            repository: repository.clone(),
+            open: None,
+            snapshot,
+            archived: None,
+            source: None,
+            target: existing.map_or_else(|| Target::Missing(database.to_owned()), Target::Existing),
+            objects,
+            properties,
+            options: properties::read(properties, context.config.job_timeout_s.get())?,
+            warnings: Vec::new(),
+            is_recovery: false,
+        })
+    }
+
+    pub(crate) fn for_recovery(self, archived: Option<Located>, warnings: Vec<String>) -> RestoreRequest<'a> {
+        let snapshot = archived.as_ref().map_or(self.snapshot, |located| located.base.clone());
+        RestoreRequest { snapshot, archived, warnings, is_recovery: true, ..self }
+    }
+}
+
+#[derive(Clone)]
 pub(super) enum Target {
     Existing(DbId),
     /// A database to create under this name.
@@ -71,6 +107,7 @@ pub async fn by_label<'a>(
         properties: &statement.properties,
         options,
         warnings: Vec::new(),
+        is_recovery: false,
     })
 }
 
@@ -101,6 +138,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         properties: &statement.properties,
         options,
         warnings: choice.warnings,
+        is_recovery: false,
     })
 }
 

@@ -98,7 +98,7 @@ pub(super) fn is_damage(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
 }
 
-async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size)>> {
+pub(crate) async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size)>> {
     let mut part = open.tablets(snapshot, name).await?;
     let mut found = Vec::new();
     while let Some(tablet) = part.next().await? {

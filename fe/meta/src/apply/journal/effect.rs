@@ -89,6 +89,7 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         | Command::Schedule { .. }
         | Command::Notification(_)
         | Command::Verify { .. }
+        | Command::Resilience { .. }
         | Command::RestoreGlobal { .. }
         | Command::Undo(UndoChange::CommitOverwrite(_) | UndoChange::Attach { .. } | UndoChange::Detached { .. }) => {
             return None;

@@ -137,7 +137,7 @@ fn entry_of_work(state: &mut State, id: u64) -> Entry {
 fn record_catalog(state: &mut State, before: &Map<DbId, Database>, entry: &Entry) {
     let after = visible_databases(state);
     for (db, old, new) in before.differences(&after) {
-        if state.attachments.contains_key(db) {
+        if old.or(new).is_some_and(|database| state.is_transient(database)) {
             continue;
         }
         let none = Database::new(*db, "");

@@ -110,7 +110,7 @@ impl<'a> Listed<'a> {
     /// `None` for a job whose database was dropped.
     fn of(state: &'a State, job: JobRef<'a>) -> Option<Listed<'a>> {
         let database = match job.database() {
-            Some(id) => Some(state.databases.get(&id)?.name.as_str()),
+            Some(id) => Some(state.databases.get(&id).filter(|found| !found.is_hidden())?.name.as_str()),
             None => None,
         };
         let mut activity = state.job_activity(job).name();
@@ -123,7 +123,7 @@ impl<'a> Listed<'a> {
                 }
                 let schedule = match &job.spec.target {
                     VerifyTarget::Schedule { name, .. } => Some(name),
-                    VerifyTarget::Repository | VerifyTarget::Snapshot { .. } => None,
+                    _ => state.resilience.drills.get(&job.id).and_then(|drill| drill.schedule.as_ref()),
                 };
                 (if job.spec.mode == VerifyMode::Repair { "REPAIR" } else { "VERIFY" }, &job.repository_name, schedule)
             }

@@ -35,6 +35,12 @@ def require(condition: object, message: str) -> None:
         raise RuntimeError(message)
 
 
+def timed(action: Callable[[], object]) -> float:
+    begun = time.monotonic()
+    action()
+    return time.monotonic() - begun
+
+
 class Cluster:
     """One frontend with backends and at most one broker. Each thread has its own SQL session."""
 
@@ -46,6 +52,8 @@ class Cluster:
         self.sessions: dict[int, Any] = {}
         self.peaks_mib: list[tuple[str, float]] = []
         self.phase = ""
+        # The number of statements so far that do more than read.
+        self.changes = 0
 
     def start(self, backends: int, broker: bool) -> None:
         (self.root / "secret").touch(mode=0o600)
@@ -65,7 +73,9 @@ class Cluster:
         for node in nodes:
             self.sql(f"ALTER SYSTEM ADD {node}")
         self.wait_for("all nodes", self.is_alive)
-        access = "BROKER counter" if broker else "LOCAL"
+
+    def attach(self) -> None:
+        access = "BROKER counter" if "broker" in self.processes else "LOCAL"
         self.sql(f'CREATE REPOSITORY safe WITH {access} ON LOCATION "file://{self.repository}"')
 
     def spawn(self, node: str, **options: object) -> str:
@@ -79,10 +89,21 @@ class Cluster:
         }
         config.write_text("".join(f"{key} = {json.dumps(value, default=str)}\n" for key, value in options.items()))
         (self.root / node).mkdir()
-        with (self.root / f"{node}.log").open("w") as log:
+        self.launch(node)
+        return address
+
+    def launch(self, node: str) -> None:
+        config = self.root / f"{node}.toml"
+        with (self.root / f"{node}.log").open("a") as log:
             command = [str(self.programs.resolve() / f"coffer-{node.split('-')[0]}"), "--config", str(config)]
             self.processes[node] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        return address
+
+    def restart(self) -> None:
+        """Replaces every process, so that none holds memory from earlier work."""
+        self.kill()
+        for node in self.processes:
+            self.launch(node)
+        self.wait_for("all nodes", self.is_alive)
 
     def is_alive(self) -> bool:
         try:
@@ -99,12 +120,17 @@ class Cluster:
             require(time.monotonic() < deadline, f"timed out after {TIMEOUT_S} s waiting for {what}")
             time.sleep(POLL_INTERVAL_S)
 
+    def log_in(self, user: str = "root", password: str = "") -> None:
+        """Replaces this thread's session."""
+        self.sessions[threading.get_ident()] = pymysql.connect(
+            host=HOST, port=self.mysql, user=user, password=password, autocommit=True, ssl_disabled=True, read_timeout=TIMEOUT_S
+        )
+
     def sql(self, statement: str) -> list[dict[str, Any]]:
         thread = threading.get_ident()
         if thread not in self.sessions:
-            self.sessions[thread] = pymysql.connect(
-                host=HOST, port=self.mysql, user="root", autocommit=True, ssl_disabled=True, read_timeout=TIMEOUT_S
-            )
+            self.log_in()
+        self.changes += not statement.startswith(("SHOW", "SELECT"))
         with self.sessions[thread].cursor(pymysql.cursors.DictCursor) as cursor:
             cursor.execute(statement)
             return list(cursor.fetchall())
@@ -117,8 +143,8 @@ class Cluster:
         require(response.status == http.HTTPStatus.OK, f"{method} {path}: {response.status} {text}")
         return text
 
-    def stream_load(self, table: str, body: bytes) -> None:
-        answer = json.loads(self.request("be-0", "PUT", f"/api/shop/{table}/_stream_load", body))
+    def stream_load(self, database: str, table: str, body: bytes) -> None:
+        answer = json.loads(self.request("be-0", "PUT", f"/api/{database}/{table}/_stream_load", body))
         require(answer["Status"] == "Success", f"a load into {table} failed: {answer}")
 
     def broker_metric(self, name: str) -> dict[str, int]:
@@ -143,14 +169,17 @@ class Cluster:
 
         self.wait_for("the archive", is_current)
 
-    def restore(self, source: str = "DATABASE shop FROM safe") -> None:
+    def wait_for_job(self, show: str) -> None:
         def has_finished() -> bool:
-            job = self.sql("SHOW BRIEF RESTORE FROM shop")[-1]
-            require(job["State"] != "CANCELLED", f"RESTORE {source} failed: {job}")
+            job = self.sql(show)[-1]
+            require(job["State"] != "CANCELLED", f"the last job of {show} failed: {job}")
             return bool(job["State"] == "FINISHED")
 
+        self.wait_for(f"the last job of {show}", has_finished)
+
+    def restore(self, source: str = "DATABASE shop FROM safe") -> None:
         self.sql(f'RESTORE {source} PROPERTIES ("force_download" = "true", "replication_num" = "1")')
-        self.wait_for("the restore", has_finished)
+        self.wait_for_job("SHOW BRIEF RESTORE FROM shop")
 
     def note_memory(self, pid: int) -> None:
         """Records and resets the peak resident memory of a process and of its children, which are query workers."""
@@ -201,11 +230,13 @@ class Site:
             yield Path(storage) / "safe"
 
     @contextlib.contextmanager
-    def cluster(self, repository: Path, backends: int = 1, broker: bool = False) -> Iterator[Cluster]:
+    def cluster(self, repository: Path, backends: int = 1, broker: bool = False, attach: bool = True) -> Iterator[Cluster]:
         """A new cluster. Afterwards it is killed and its disks are deleted."""
         cluster = Cluster(self.programs, Path(tempfile.mkdtemp(prefix="cluster-", dir=self.work)), repository, self.port)
         try:
             cluster.start(backends, broker)
+            if attach:
+                cluster.attach()
             yield cluster
         except Exception:
             for log in sorted(cluster.root.glob("*.log")):

@@ -5,6 +5,7 @@ import functools
 import itertools
 import random
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from .cluster import Cluster, require
@@ -13,6 +14,8 @@ MIB = 1 << 20
 ROW_BYTES = 1000
 SMALL_ROW_BYTES = 20
 NOISE_BYTES = 64 * MIB
+SAMPLE_ROWS = 4000
+BULK_WRITERS = 2
 
 
 @functools.cache
@@ -29,14 +32,14 @@ class Digest(NamedTuple):
 
 
 class Table:
-    def __init__(self, cluster: Cluster, name: str, partitions: int = 1, buckets: int = 1) -> None:
-        self.cluster, self.name = cluster, name
+    def __init__(self, cluster: Cluster, name: str, partitions: int = 1, buckets: int = 1, database: str = "shop") -> None:
+        self.cluster, self.database, self.name = cluster, database, name
         # The partition and digest of each acknowledged load.
         self.loads: list[tuple[int, Digest]] = []
         self.first_keys, self.noise = itertools.count(0, 1 << 24), noise()
         ranges = ", ".join(f'PARTITION p{n} VALUES LESS THAN ("{n + 1}")' for n in range(partitions))
         cluster.sql(
-            f"CREATE TABLE shop.{name} (part INT NOT NULL, k BIGINT NOT NULL, note VARCHAR({ROW_BYTES})) "
+            f"CREATE TABLE {database}.{name} (part INT NOT NULL, k BIGINT NOT NULL, note VARCHAR({ROW_BYTES})) "
             f"DUPLICATE KEY (part, k) PARTITION BY RANGE (part) ({ranges}) DISTRIBUTED BY HASH (k) BUCKETS {buckets} "
             'PROPERTIES ("replication_num" = "1")'
         )
@@ -47,7 +50,8 @@ class Table:
         keys = range(first, first + rows)
         starts = ((offset + n * row_bytes) % (NOISE_BYTES - row_bytes) for n in range(rows))
         texts = [self.noise[start : start + row_bytes] for start in starts]
-        self.cluster.stream_load(self.name, b"".join(b"%d\t%d\t%b\n" % (partition, *row) for row in zip(keys, texts)))
+        body = b"".join(b"%d\t%d\t%b\n" % (partition, *row) for row in zip(keys, texts))
+        self.cluster.stream_load(self.database, self.name, body)
         self.loads.append((partition, Digest(rows, sum(keys), rows * row_bytes, max(texts).decode())))
 
     def expected(self, partition: int | None = None) -> Digest:
@@ -60,7 +64,7 @@ class Table:
         if partition is None:
             cluster.begin("full scan that checks the rows")
         where = "" if partition is None else f" WHERE part = {partition}"
-        [row] = cluster.sql(f"SELECT COUNT(*), SUM(k), SUM(LENGTH(note)), MAX(note) FROM shop.{self.name}{where}")
+        [row] = cluster.sql(f"SELECT COUNT(*), SUM(k), SUM(LENGTH(note)), MAX(note) FROM {self.database}.{self.name}{where}")
         *numbers, text = row.values()
         found = (*(int(number or 0) for number in numbers), text)
         require(found == expected, f"wrong rows in {self.name}{where}: found {found}, expected {expected}")
@@ -69,7 +73,19 @@ class Table:
         """The size of the tablets, each of which must have had one load."""
 
         def sizes() -> Sequence[int]:
-            return [int(row["LocalDataSize"]) for row in self.cluster.sql(f"SHOW TABLETS FROM shop.{self.name}")]
+            return [int(row["LocalDataSize"]) for row in self.cluster.sql(f"SHOW TABLETS FROM {self.database}.{self.name}")]
 
         self.cluster.wait_for("the sizes of the tablets", lambda: min(sizes()) > 0)
         return sum(sizes())
+
+
+def fill(cluster: Cluster, mib: int, partitions: int) -> Table:
+    """A table of about this stored size. A sample tells how well its rows compress."""
+    sample = Table(cluster, "probe")
+    sample.load(SAMPLE_ROWS, ROW_BYTES)
+    rows = mib * MIB * SAMPLE_ROWS // (sample.stored_bytes() * partitions) + 1
+    cluster.sql("DROP TABLE shop.probe FORCE")
+    table = Table(cluster, "facts", partitions)
+    with ThreadPoolExecutor(BULK_WRITERS) as pool:
+        list(pool.map(lambda partition: table.load(rows, ROW_BYTES, partition), range(partitions)))
+    return table

@@ -3,28 +3,12 @@
 import argparse
 import os
 import statistics
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from .cluster import Cluster, Site, require
-from .table import MIB, ROW_BYTES, Table
-
-SAMPLE_ROWS = 4000
-BULK_WRITERS = 2
-
-
-def fill(cluster: Cluster, mib: int, partitions: int) -> Table:
-    """A table of about this stored size. A sample tells how well its rows compress."""
-    sample = Table(cluster, "probe")
-    sample.load(SAMPLE_ROWS, ROW_BYTES)
-    rows = mib * MIB * SAMPLE_ROWS // (sample.stored_bytes() * partitions) + 1
-    cluster.sql("DROP TABLE shop.probe FORCE")
-    table = Table(cluster, "facts", partitions)
-    with ThreadPoolExecutor(BULK_WRITERS) as pool:
-        list(pool.map(lambda partition: table.load(rows, ROW_BYTES, partition), range(partitions)))
-    return table
+from .cluster import Cluster, Site, require, timed
+from .table import MIB, fill
 
 
 class Backup:
@@ -59,12 +43,6 @@ class Backup:
     def attach(self, cluster: Cluster) -> float:
         took = timed(lambda: cluster.sql(f"CREATE DATABASE shop FROM SNAPSHOT {self.label} ON safe"))
         return took + timed(lambda: self.table.check(cluster, self.in_partition, self.partition))
-
-
-def timed(action: Callable[[], object]) -> float:
-    begun = time.monotonic()
-    action()
-    return time.monotonic() - begun
 
 
 def seconds(site: Site, repository: Path, way: Callable[[Cluster], float]) -> float:

@@ -1,0 +1,68 @@
+//! `repository copy`: COPY SNAPSHOT and COPY REPOSITORY in this process.
+
+use super::outcome::{Outcome, Verdict, size};
+use super::{open, snapshot};
+use crate::cli::CopyArgs;
+use crate::client::progress;
+use coffer_repo::copy::{Copier, Entry, Leases, LocalMover, Report};
+use coffer_repo::{PackPrefix, Repository};
+use coffer_stdx::retry::Policy;
+use coffer_stdx::{ErrorKind, Result};
+use indicatif::ProgressFinish;
+use serde_json::json;
+
+/// How long an interrupted copy keeps its snapshots from being dropped.
+const LEASE_MS: u64 = 120_000;
+
+pub(super) async fn run(source: &Repository, args: &CopyArgs) -> Result<Outcome> {
+    let mut labels = args.snapshots.clone();
+    labels.sort();
+    labels.dedup();
+    for label in &labels {
+        snapshot::matching(source, label, None).await?;
+    }
+    let target = open::target(args, source).await?;
+    let copier = Copier::new(source, &target, (!labels.is_empty()).then_some(&labels[..]));
+    let bar = progress::spinner("comparing the repositories").with_finish(ProgressFinish::AndClear);
+    let mut report = copier.estimate().await?;
+    if !args.dry_run {
+        bar.set_message("copying packs");
+        progress::set_bytes(&bar, 0, report.entries.iter().map(|entry| entry.bytes).sum());
+        let mover = LocalMover::new(source.clone(), target.clone(), std::env::temp_dir(), move |bytes| bar.inc(bytes));
+        let leases =
+            Leases::new(&PackPrefix::random().to_string(), "cofferctl repository copy".to_owned(), LEASE_MS, true);
+        let copied = Policy::STORE.run(|| copier.run(&mover, &leases)).await;
+        let released = leases.release(source, &target, copied.as_ref().is_ok_and(|done| done.error().is_none())).await;
+        report = copied?;
+        report.warnings.extend(released.err().map(|error| format!("a lease may stay until it expires: {error}")));
+    }
+    Ok(outcome(&report, &target.info().name, args.dry_run))
+}
+
+fn outcome(report: &Report, target: &str, dry_run: bool) -> Outcome {
+    let line = |entry: &Entry| {
+        let detail = entry
+            .error
+            .as_ref()
+            .map_or_else(|| format!("{} packs, {}", entry.packs, size(entry.bytes)), ToString::to_string);
+        format!("{} {}: {detail}", entry.action(), entry.label)
+    };
+    let object = |entry: &Entry| {
+        let Entry { label, timestamp, packs, bytes, .. } = entry;
+        let (action, error) = (entry.action(), entry.error.as_ref().map(ToString::to_string));
+        json!({"label": label, "timestamp": timestamp, "action": action, "packs": packs, "bytes": bytes, "error": error})
+    };
+    let mut lines: Vec<String> = report.entries.iter().map(line).collect();
+    lines.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
+    let (done, verb) =
+        (report.entries.iter().filter(|entry| entry.error.is_none()), if dry_run { "would have" } else { "has" });
+    lines.push(format!("repository '{target}' {verb} {} of {} snapshots", done.count(), report.entries.len()));
+    let verdict = match report.error().map(|error| error.kind()) {
+        None => Verdict::Done,
+        Some(ErrorKind::Corrupt) => Verdict::Damaged,
+        Some(_) => Verdict::Failed,
+    };
+    let snapshots: Vec<_> = report.entries.iter().map(object).collect();
+    let json = json!({"target": target, "dry_run": dry_run, "snapshots": snapshots, "warnings": report.warnings});
+    Outcome { text: lines.join("\n"), json, verdict }
+}

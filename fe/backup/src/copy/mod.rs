@@ -1,0 +1,84 @@
+//! COPY jobs. The leader runs `coffer_repo::copy`, and backends move the packs. A new leader starts a job again, and
+//! finds in the target what is done.
+
+pub(crate) mod backends;
+mod runner;
+mod scheduled;
+
+use crate::context::Context;
+use crate::repository::check_copy_target;
+use crate::submit::backup::properties::{lower_keys, none_left, timeout};
+use crate::submit::restore::choose;
+use crate::supervisor::{job_error, supervise};
+use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_meta::catalog::copy::CopySpec;
+use coffer_fe_meta::command::{CopyEnd, Outcome, ResilienceChange};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::CopySnapshots;
+use coffer_proto::ids::JobId;
+use coffer_repo::Repository;
+use coffer_repo::copy::{Copier, Report};
+use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::{Error, Result};
+use futures::FutureExt;
+use std::time::Duration;
+
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+pub async fn submit(context: &Context, statement: &CopySnapshots) -> Result<JobId> {
+    let (spec, _) = prepare(context, statement).await?;
+    if context.meta.view(|state| state.backends.is_empty()) {
+        return Err(Error::invalid(
+            "Cannot copy: backends move the packs, and this cluster has none. Add one, or use cofferctl repository copy",
+        ));
+    }
+    let Outcome::Created(job) = context.propose(ResilienceChange::CreateCopy(spec)).await? else {
+        return Err(Error::bug("a new COPY job has no id"));
+    };
+    context.lease_attempts.wait(JobId(job)).await;
+    Ok(JobId(job))
+}
+
+pub async fn explain(context: &Context, statement: &CopySnapshots) -> Result<Report> {
+    let (spec, [source, target]) = prepare(context, statement).await?;
+    within_more(
+        "a repository",
+        EXPLAIN_TIMEOUT,
+        Copier::new(&source, &target, spec.labels.as_deref()).estimate().boxed(),
+    )
+    .await
+}
+
+/// Fails with `Conflict` if the job is over.
+pub async fn cancel(context: &Context, job: JobId) -> Result<()> {
+    let end = CopyEnd { error: Some(job_error(&Error::cancelled("user cancelled"))), ..CopyEnd::default() };
+    context.propose(ResilienceChange::EndCopy { job, end }).await.map(drop)
+}
+
+async fn prepare(context: &Context, statement: &CopySnapshots) -> Result<(CopySpec, [Repository; 2])> {
+    let mut left = lower_keys(&statement.properties);
+    let timeout_s = timeout(left.remove("timeout"), context.config.job_timeout_s.get())?;
+    none_left("copy", &left)?;
+    let find = |name: &str| context.meta.view(|state| state.repository(name).cloned());
+    let (source, target) = (find(&statement.source)?, find(&statement.target)?);
+    check_copy_target(&source, &target)?;
+    let opened =
+        [within("the source", context.open(&source)).await?, within("the target", context.open(&target)).await?];
+    if let Some(label) = &statement.label {
+        choose::only(&within("the source", opened[0].snapshots_of(label)).await?, label, &source.name)?;
+    }
+    let labels = statement.label.clone().map(|label| vec![label]);
+    Ok((CopySpec { source: source.id, target: target.id, labels, schedule: None, timeout_s }, opened))
+}
+
+pub(crate) async fn run(context: Context, shutdown: Shutdown) {
+    let running =
+        |state: &State, _| state.resilience.copies.values().filter(|job| !job.is_over()).map(|job| job.id).collect();
+    let lead = || async {
+        futures::join!(
+            supervise(&context, running, |context, job| runner::run(context, job).boxed()),
+            supervise(&context, scheduled::due, |context, id| scheduled::step(context, id).boxed())
+        );
+    };
+    context.meta.while_leading(&shutdown, lead).await;
+}

@@ -1,0 +1,127 @@
+//! Reads every row of a restored partition, and compares it with the live one at the version that was backed up.
+
+use super::batch::Part;
+use crate::context::Context;
+use crate::schedule::statement::identifier;
+use coffer_fe_meta::catalog::drill::database_of;
+use coffer_fe_meta::catalog::verify::VerifyJob;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
+use coffer_repo::SnapshotInfo;
+use coffer_stdx::{Error, Result};
+use coffer_table::{Aggregate, Column, ColumnType, Schema};
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+/// Runs a query with all privileges, and returns its one row of whole numbers.
+pub type Query = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Vec<u64>>> + Send + Sync>;
+
+const CHANGED: &str = "the live table changed during the drill";
+
+pub(super) struct Compared {
+    pub(super) rows: u64,
+    pub(super) verdict: Verdict,
+}
+
+pub(super) enum Verdict {
+    /// Equal, apart from these columns, which were only read.
+    Equal {
+        except: Vec<String>,
+    },
+    Different(String),
+    /// The reason, and the error behind it.
+    Skipped(&'static str, Option<Error>),
+}
+
+/// How to read the live counterpart of a partition.
+#[derive(PartialEq)]
+struct Live {
+    from: String,
+    schema: Schema,
+}
+
+pub(super) async fn compare(
+    context: &Context,
+    query: &Query,
+    job: &VerifyJob,
+    info: &SnapshotInfo,
+    part: Part<'_>,
+) -> Result<Compared> {
+    let find = || context.meta.view(|state| live(state, job.spec.repository, info, part));
+    let (live, table) = (find(), part.table);
+    let (mut restored_names, mut live_names, mut except) = (Vec::new(), Vec::new(), Vec::new());
+    for column in &table.schema.columns {
+        match live.as_ref().ok().and_then(|live| counterpart(&table.schema, column, &live.schema)) {
+            Some(other) => {
+                restored_names.push(column.name.clone());
+                live_names.push(other.name.clone());
+            }
+            None => except.push(column.name.clone()),
+        }
+    }
+    let mut from = format!("{}.{}", identifier(&database_of(job.id)), identifier(&table.name));
+    from.extend(
+        (!table.partition_columns.is_empty()).then(|| format!(" PARTITION ({})", identifier(&part.partition.name))),
+    );
+    let restored = query(select(&[&restored_names, &except], &from)).await?;
+    let rows = *restored.first().ok_or_else(|| Error::bug("a count returned nothing"))?;
+    let verdict = match &live {
+        Err(reason) => Verdict::Skipped(reason, None),
+        Ok(found) => match query(select(&[&live_names], &found.from)).await {
+            // The query found the table by name, so it may have read another one.
+            _ if find() != live => Verdict::Skipped(CHANGED, None),
+            Err(error) => Verdict::Skipped("the live table could not be read at that version", Some(error)),
+            Ok(expected) if expected.first() != Some(&rows) => Verdict::Different(format!(
+                "it restored {rows} rows, and the table had {}",
+                expected.first().unwrap_or(&0)
+            )),
+            Ok(expected) if restored.starts_with(&expected) => Verdict::Equal { except },
+            Ok(_) => Verdict::Different(format!("its {rows} restored rows have other values than the table had")),
+        },
+    };
+    Ok(Compared { rows, verdict })
+}
+
+/// A query for the number of rows, and for a checksum over whole rows of each group of columns that is not empty.
+fn select(groups: &[&[String]], from: &str) -> String {
+    let list = |names: &[String]| names.iter().map(|name| identifier(name)).collect::<Vec<_>>().join(", ");
+    let sums: Vec<String> =
+        groups.iter().filter(|names| !names.is_empty()).map(|names| format!(", checksum({})", list(names))).collect();
+    format!("SELECT count(*){} FROM {from}", sums.concat())
+}
+
+/// Finds the partition by id, or says why it cannot be compared.
+fn live(state: &State, repository: RepositoryId, info: &SnapshotInfo, part: Part<'_>) -> Result<Live, &'static str> {
+    if info.cluster_id != state.cluster_id {
+        return Err("another cluster took the snapshot");
+    }
+    if info.backup_time_ms < state.recovery.started_ms() {
+        return Err("the metadata was recovered after the backup");
+    }
+    let (db, id) = (DbId(info.database_id), info.id().map_err(|_| "the snapshot has an invalid name")?);
+    if state
+        .repositories
+        .get(&repository)
+        .is_some_and(|repository| state.lacks_backup(repository, db, id.label(), id.timestamp()))
+    {
+        return Err("this cluster has no record of the backup");
+    }
+    let gone = "the live partition was dropped or replaced";
+    let (database, table) = state.table_by_id(db, TableId(part.table.id)).ok_or(gone)?;
+    let partition = table.partitions.get(&PartitionId(part.partition.id)).ok_or(gone)?;
+    let [database, name, partition] = [&database.name, &table.name, &partition.name].map(|name| identifier(name));
+    let from = format!("{database}.{name} PARTITION ({partition}) WITH (version = {})", part.partition.visible_version);
+    Ok(Live { from, schema: table.schema.clone() })
+}
+
+/// The live column that must have the same checksum. Widening keeps a checksum, except from DATE to DATETIME.
+/// Floating-point sums depend on the order of compactions.
+fn counterpart<'a>(saved: &Schema, column: &Column, live: &'a Schema) -> Option<&'a Column> {
+    let is_inexact =
+        column.aggregate == Some(Aggregate::Sum) && matches!(column.kind, ColumnType::Float | ColumnType::Double);
+    let other = live
+        .columns
+        .iter()
+        .find(|other| live.stored_name(&other.name).eq_ignore_ascii_case(saved.stored_name(&column.name)))?;
+    (!is_inexact && (column.kind == ColumnType::Date) == (other.kind == ColumnType::Date)).then_some(other)
+}

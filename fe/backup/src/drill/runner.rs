@@ -1,0 +1,218 @@
+//! Runs one drill on the leader.
+
+use super::batch::{self, Part};
+use super::compare::{Compared, Query, Verdict, compare};
+use super::hidden;
+use crate::context::Context;
+use crate::job::failpoint;
+use crate::job::lease::is_active;
+use crate::submit::restore::{choose, sizes};
+use crate::supervisor::{job_error, until_timeout};
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::drill::Drill;
+use coffer_fe_meta::catalog::table::FIRST_VERSION;
+use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
+use coffer_fe_meta::command::{Command, ResilienceChange, VerifyChange};
+use coffer_proto::ids::{DbId, JobId};
+use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
+
+/// Without a space limit, a drill uses the backends' free space divided by this.
+const FREE_SPACE_DIVISOR: u64 = 4;
+const MAX_LISTED_FAULTS: usize = 50;
+/// Each attempt may download a batch again, so a drill does not retry until its timeout.
+const MAX_ATTEMPTS: u32 = 6;
+
+struct Runner<'a> {
+    context: &'a Context,
+    query: &'a Query,
+    job: &'a VerifyJob,
+    drill: Drill,
+}
+
+/// Runs the drill unless it has ended, and erases its database either way.
+pub(super) async fn run(context: Context, query: Query, id: JobId) -> Result<()> {
+    let Some(job) = context.meta.view(|state| state.verifications.get(&id).filter(|job| !job.is_over()).cloned())
+    else {
+        return hidden::erase(&context, id).await;
+    };
+    let attempts = AtomicU32::new(1);
+    let attempt = || {
+        let drill = context.meta.view(|state| state.resilience.drills.get(&id).cloned()).unwrap_or_default();
+        let is_last = attempts.fetch_add(1, Ordering::Relaxed) >= MAX_ATTEMPTS;
+        let running = Runner { context: &context, query: &query, job: &job, drill }.run();
+        running.map(move |outcome| if is_last { Ok(outcome) } else { outcome.map(Ok) }).boxed()
+    };
+    let outcome = tokio::select! {
+        outcome = until_timeout(job.times.created, job.spec.timeout_s, attempt) => Some(outcome.flatten()),
+        () = context.until(|state| (!is_active(state, id)).then_some(())) => None,
+    };
+    hidden::erase(&context, id).await?;
+    let end = match outcome {
+        None => return Ok(()),
+        Some(Ok(drill)) => {
+            Command::Verify { change: VerifyChange::Finish { job: id, result: result(drill) }, now_ms: now_ms() }
+        }
+        Some(Err(error)) => Command::CancelJob { job: id, error: job_error(&error), now_ms: now_ms() },
+    };
+    context.meta.propose(end).await.map(drop)
+}
+
+fn result(drill: Drill) -> VerifyResult {
+    let describe = |(what, (count, example))| format!("{what}: {count} partition(s), such as {example}");
+    VerifyResult {
+        snapshots: 1,
+        bytes: drill.bytes,
+        damaged_objects: drill.faults,
+        damage: drill.damage,
+        warnings: drill.uncompared.into_iter().map(describe).collect(),
+        ..VerifyResult::default()
+    }
+}
+
+impl Runner<'_> {
+    async fn run(mut self) -> Result<Drill> {
+        if self.drill.is_done {
+            return Ok(self.drill);
+        }
+        let (info, meta, sizes) = match self.read_snapshot().boxed().await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                self.fault(self.job.label().to_owned(), None, error.to_string());
+                self.drill.is_done = true;
+                return self.save().await.map(|()| self.drill);
+            }
+            read => read?,
+        };
+        let (all, is_scheduled) = (batch::parts(&meta, &sizes), self.drill.schedule.is_some());
+        let measure = |parts: &[Part<'_>]| (parts.len() as u64, parts.iter().map(|part| part.bytes).sum());
+        (self.drill.snapshot_partitions, self.drill.snapshot_bytes) = measure(&all);
+        while !self.drill.is_done {
+            hidden::erase(self.context, self.job.id).await?;
+            let (max_bytes, max_tablets) =
+                (self.space_limit().await?, self.context.config.max_backup_tablets_per_job.get());
+            let batch = batch::next(&all, self.drill.next, is_scheduled, max_bytes, max_tablets)?;
+            (self.drill.planned_partitions, self.drill.planned_bytes) =
+                measure(if is_scheduled { &batch } else { &all });
+            if let Some(last) = batch.last() {
+                self.save().await?;
+                self.check_batch(&info, &batch).boxed().await?;
+                self.drill.next = last.partition.id + 1;
+            }
+            self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);
+            self.save().await?;
+        }
+        Ok(self.drill)
+    }
+
+    async fn save(&self) -> Result<()> {
+        self.context
+            .propose(ResilienceChange::DrillProgress { job: self.job.id, drill: self.drill.clone() })
+            .await
+            .map(drop)
+    }
+
+    /// Returns the bytes of each tablet too.
+    async fn read_snapshot(&mut self) -> Result<(SnapshotInfo, SnapshotMeta, HashMap<u64, u64>)> {
+        let (record, label) = (self.context.repository(self.job.spec.repository)?, self.job.label());
+        let open = within("the repository", self.context.open(&record)).await?;
+        let id = match &self.job.spec.target {
+            VerifyTarget::Snapshot { timestamp: Some(timestamp), .. } => SnapshotId::new(label, timestamp)?,
+            _ => choose::only(&open.snapshots_of(label).await?, label, &record.name)?,
+        };
+        id.timestamp().clone_into(&mut self.drill.timestamp);
+        let info = open.read_info(&id).await?;
+        if info.content != Content::All {
+            return Err(Error::invalid(format!(
+                "Cannot drill snapshot {label}: it has no rows to restore; use the mode full"
+            )));
+        }
+        let is_own = self.context.meta.view(|state| state.cluster_id == info.cluster_id);
+        self.drill.db = self.drill.db.or(is_own.then_some(DbId(info.database_id)));
+        let read = async {
+            let mut bytes = HashMap::new();
+            for part in &info.manifests {
+                bytes.extend(
+                    sizes::read_part(&open, &id, &part.name)
+                        .await?
+                        .into_iter()
+                        .map(|(tablet, size)| (tablet, size.bytes)),
+                );
+            }
+            open.read_meta(&info).await.map(|meta| (meta, bytes))
+        };
+        match read.await {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                open.check_not_dropped(&id).await.and(Err(Error::corrupt(error.message())))
+            }
+            read => read.map(|(meta, bytes)| (info, meta, bytes)),
+        }
+    }
+
+    async fn space_limit(&self) -> Result<u64> {
+        let backends = self.context.live_backends().await;
+        if backends.is_empty() {
+            return Err(Error::unavailable("no backend is alive; see SHOW BACKENDS"));
+        }
+        let free: u64 = backends.iter().filter_map(|backend| Some(self.context.backends.disk_space(*backend)?.1)).sum();
+        Ok(self.drill.space_limit.unwrap_or(free / FREE_SPACE_DIVISOR))
+    }
+
+    async fn check_batch(&mut self, info: &SnapshotInfo, batch: &[Part<'_>]) -> Result<()> {
+        let begun = Instant::now();
+        match hidden::restore(self.context, self.job, info.id()?, &batch::objects(batch)).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                self.drill.first_faulty = self.drill.first_faulty.or(batch.first().map(|part| part.partition.id));
+                self.fault(info.label.clone(), None, error.to_string());
+                return Ok(());
+            }
+            restored => restored?,
+        }
+        self.drill.restore_ms += begun.elapsed().as_millis() as u64;
+        failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("COMPARING")).await;
+        for part in batch {
+            self.drill.bytes += part.bytes;
+            if part.partition.visible_version == FIRST_VERSION {
+                continue;
+            }
+            let name = format!("{}.{}", info.database, part.name());
+            match compare(self.context, self.query, self.job, info, *part).await {
+                Ok(compared) => self.count(name, part.partition.id, compared),
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
+                    self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));
+                }
+                Err(error) => return Err(error.while_doing(&format!("read the restored partition {name}"))),
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, name: String, partition: u64, Compared { rows, verdict }: Compared) {
+        self.drill.rows_restored += rows;
+        self.drill.rows_compared += if matches!(verdict, Verdict::Skipped(..)) { 0 } else { rows };
+        let (what, detail) = match verdict {
+            Verdict::Different(problem) => return self.fault(name, Some(partition), problem),
+            Verdict::Equal { except } if except.is_empty() => return,
+            Verdict::Equal { except } => {
+                ("Compared without floating-point sums and altered columns".to_owned(), Some(except.join(", ")))
+            }
+            Verdict::Skipped(reason, error) => {
+                (format!("Read but not compared, because {reason}"), error.map(|error| error.to_string()))
+            }
+        };
+        let example = detail.map(|detail| format!("{name} ({detail:.300})")).unwrap_or(name);
+        self.drill.uncompared.entry(what).or_insert((0, example)).0 += 1;
+    }
+
+    fn fault(&mut self, object: String, partition: Option<u64>, problem: String) {
+        let (snapshots, partitions) =
+            (vec![self.job.label().to_owned()], Vec::from_iter(partition.map(|_| object.clone())));
+        (self.drill.faults, self.drill.first_faulty) = (self.drill.faults + 1, self.drill.first_faulty.or(partition));
+        self.drill.damage.push(DamagedObject { object, problem, snapshots, partitions, truncated: false });
+        self.drill.damage.truncate(MAX_LISTED_FAULTS);
+    }
+}

@@ -1,0 +1,106 @@
+//! Decides which cluster RESTORE ALL DATABASES recovers, and which databases it had. Pure.
+
+use crate::global::{Content, SavedDatabase};
+use coffer_repo::SnapshotSummary;
+use coffer_stdx::{Error, Result};
+use std::collections::BTreeMap;
+
+/// What a repository has of one cluster, up to the time to restore.
+#[derive(Default)]
+pub(super) struct Cluster<'a> {
+    pub(super) id: &'a str,
+    /// Newest first.
+    pub(super) snapshots: Vec<&'a SnapshotSummary>,
+    /// The newest global snapshot that can be read.
+    pub(super) global: Option<(&'a SnapshotSummary, Content)>,
+    /// The newer ones that cannot.
+    pub(super) unreadable: Vec<(&'a SnapshotSummary, Error)>,
+    /// The databases that only a cluster which this one replaced has backed up, each with that cluster's id.
+    pub(super) left_behind: BTreeMap<String, &'a str>,
+}
+
+/// What is known of one database of the lost cluster.
+#[derive(Default)]
+pub(super) struct Evidence<'a> {
+    /// Its last known name, and when it had that.
+    pub(super) name: String,
+    pub(super) seen_ms: u64,
+    /// Its entry in the global snapshot.
+    pub(super) saved: Option<&'a SavedDatabase>,
+    /// The snapshot to restore, and a newer one that has only part of the database.
+    pub(super) snapshot: Option<&'a SnapshotSummary>,
+    pub(super) newer_part: Option<&'a SnapshotSummary>,
+    pub(super) was_dropped: bool,
+}
+
+/// The only cluster that no other one has replaced.
+pub(super) fn cluster<'a>(mut all: Vec<Cluster<'a>>, repository: &str) -> Result<Cluster<'a>> {
+    let replaces = |new: &Cluster<'_>, old: &Cluster<'_>| {
+        new.global.as_ref().is_some_and(|(_, content)| content.predecessors.contains(old.id))
+            && old
+                .snapshots
+                .first()
+                .zip(new.snapshots.last())
+                .is_some_and(|(last, first)| last.backup_time_ms < first.backup_time_ms)
+    };
+    let replaced: Vec<&str> =
+        all.iter().filter(|old| all.iter().any(|new| replaces(new, old))).map(|old| old.id).collect();
+    let mut left_behind = BTreeMap::new();
+    for old in all.extract_if(.., |cluster| replaced.contains(&cluster.id)) {
+        let had_data = |one: &Evidence<'_>| {
+            !one.was_dropped && one.snapshot.is_some() && one.saved.is_none_or(|saved| !saved.empty)
+        };
+        left_behind.extend(old.databases().into_iter().filter(had_data).map(|one| (one.name, old.id)));
+    }
+    all.iter().flat_map(|cluster| &cluster.snapshots).for_each(|one| _ = left_behind.remove(&one.database));
+    if all.len() > 1 {
+        let newest = all
+            .iter()
+            .filter_map(|cluster| Some(format!("{} (newest snapshot {})", cluster.id, cluster.snapshots.first()?.id)));
+        return Err(Error::conflict(format!(
+            "Cannot tell which cluster to restore: several use repository {repository}. Set the property cluster_id to one of {}",
+            newest.collect::<Vec<_>>().join(", ")
+        )));
+    }
+    all.pop().map(|cluster| Cluster { left_behind, ..cluster }).ok_or_else(|| {
+        Error::not_found(format!("Repository {repository} has no snapshot of that time and cluster; see SHOW SNAPSHOT"))
+    })
+}
+
+impl Cluster<'_> {
+    /// The cluster's databases according to its global snapshot, and the time of that list.
+    pub(super) fn catalog(&self) -> Option<(&[SavedDatabase], u64)> {
+        let (summary, content) = self.global.as_ref()?;
+        Some((content.databases.as_deref()?, summary.backup_time_ms))
+    }
+
+    /// The databases of the global snapshot, and all others that have a snapshot.
+    pub(super) fn databases(&self) -> Vec<Evidence<'_>> {
+        let (catalog, listed_ms) = self.catalog().unwrap_or_default();
+        let listed = |saved| Evidence { saved: Some(saved), seen_ms: listed_ms, ..Evidence::default() };
+        let mut all: BTreeMap<u64, Evidence<'_>> =
+            catalog.iter().map(|saved| (saved.id, Evidence { name: saved.name.clone(), ..listed(saved) })).collect();
+        // What a schedule excludes is not meant to come back, so its snapshots count as whole.
+        let is_whole = |one: &SnapshotSummary| {
+            !one.partial
+                || self
+                    .global
+                    .as_ref()
+                    .zip(one.schedule.as_ref())
+                    .is_some_and(|((_, content), tag)| content.excludes(&tag.name))
+        };
+        for one in self.snapshots.iter().rev().copied().filter(|one| !one.is_global()) {
+            let database = all.entry(one.database_id).or_default();
+            if one.backup_time_ms >= database.seen_ms {
+                (database.name, database.seen_ms) = (one.database.clone(), one.backup_time_ms);
+            }
+            database.was_dropped = database.saved.is_none() && one.backup_time_ms < listed_ms;
+            match database.snapshot {
+                _ if one.content != coffer_repo::Content::All => {}
+                Some(older) if is_whole(older) && !is_whole(one) => database.newer_part = Some(one),
+                _ => (database.snapshot, database.newer_part) = (Some(one), None),
+            }
+        }
+        all.into_values().collect()
+    }
+}

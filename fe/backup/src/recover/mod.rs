@@ -1,0 +1,235 @@
+//! RESTORE ALL DATABASES: restores a lost cluster's accounts and definitions, and starts a restore job per database.
+//!
+//! It checks everything before its first change, and never touches a database that has tables. So the statement can be
+//! repeated after any failure, and then does what is left.
+
+mod choose;
+mod databases;
+
+use crate::context::Context;
+use crate::global::{self, Change, Content};
+use crate::repository::list_all;
+use crate::submit::backup::properties::{lower_keys, none_left};
+use crate::submit::restore::as_of;
+use crate::submit::restore::properties::{self, parse_bool};
+use crate::submit::simulate;
+use choose::Cluster;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::account::{Privilege, ROOT, Who};
+use coffer_fe_meta::catalog::resilience::Takeover;
+use coffer_fe_meta::command::{Command, ResilienceChange};
+use coffer_fe_meta::history::exact_time;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{Properties, RestoreAll};
+use coffer_repo::layout::timestamp_text;
+use coffer_repo::{Listed, Repository, SnapshotStatus, Stray};
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, ErrorKind, Result};
+use databases::{FAIL, Source, change};
+use futures::FutureExt;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The properties of RESTORE that apply to every database.
+const PASSED_ON: [&str; 4] = ["replication_num", "replication_allocation", "reserve_replica", "timeout"];
+const ALLOW_PARTIAL: &str = "allow_partial";
+const MAX_NAMED_FAILURES: usize = 5;
+
+struct Options {
+    overwrite: bool,
+    allow_partial: bool,
+    cluster_id: Option<String>,
+    until_ms: Option<u64>,
+    for_jobs: Properties,
+}
+
+impl Options {
+    fn read(statement: &RestoreAll, zone: &str) -> Result<Options> {
+        let mut left = lower_keys(&statement.properties);
+        let mut for_jobs: Properties = PASSED_ON.iter().filter_map(|key| left.remove_entry(*key)).collect();
+        for_jobs.extend(
+            ["reserve_dynamic_partition_enable", "reserve_colocate"].map(|key| (key.to_owned(), true.to_string())),
+        );
+        properties::read(&for_jobs, 0)?;
+        let options = Options {
+            overwrite: parse_bool("overwrite", left.remove("overwrite"))?,
+            allow_partial: parse_bool(ALLOW_PARTIAL, left.remove(ALLOW_PARTIAL))?,
+            cluster_id: left.remove("cluster_id"),
+            until_ms: statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?,
+            for_jobs,
+        };
+        none_left("restore", &left).map(|()| options)
+    }
+}
+
+/// Returns one change per object, with failures and warnings last. AS OF is read in the time zone `zone`.
+pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &RestoreAll) -> Result<Vec<Change>> {
+    let options = Options::read(statement, zone)?;
+    let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
+    let (open, (listed, strays)) = list_all(context, &record).await?;
+    let cluster = choose::cluster(read_clusters(&open, &listed, &options).boxed().await?, &record.name)?;
+
+    // Placement needs a new leader to have heard from the backends.
+    context.live_backends().await;
+    let (accounts, mut changes) = plan_accounts(context, who, &cluster, &options)?;
+    let source = Source {
+        context,
+        record: &record,
+        open: &open,
+        listed: &listed,
+        until_ms: options.until_ms,
+        properties: &options.for_jobs,
+    };
+    let steps = source.plan(&cluster, &mut changes).boxed().await?;
+    changes.extend(doubts(&cluster, &listed, &strays, options.until_ms));
+    changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
+    if statement.explain {
+        return Ok(changes);
+    }
+    if !options.allow_partial {
+        check_complete(&changes)?;
+    }
+    context.meta.propose(accounts).await?;
+    for (name, step) in steps {
+        let lead = format!("Cannot restore database '{name}'; repeat the statement to continue with it and the rest");
+        step.start(context).boxed().await.map_err(|error| Error::new(error.kind(), format!("{lead}: {error}")))?;
+    }
+    Ok(changes)
+}
+
+async fn read_clusters<'a>(open: &Repository, listed: &'a [Listed], options: &Options) -> Result<Vec<Cluster<'a>>> {
+    let mut clusters: BTreeMap<&str, Cluster<'a>> = BTreeMap::new();
+    for one in listed.iter().filter_map(|one| one.summary.as_ref()) {
+        let id = one.cluster_id.as_str();
+        if options.until_ms.is_none_or(|until| one.backup_time_ms <= until)
+            && options.cluster_id.as_ref().is_none_or(|wanted| wanted == id)
+        {
+            clusters.entry(id).or_insert_with(|| Cluster { id, ..Cluster::default() }).snapshots.push(one);
+        }
+    }
+    let mut clusters: Vec<Cluster<'a>> = clusters.into_values().collect();
+    for cluster in &mut clusters {
+        cluster.snapshots.sort_by_key(|one| Reverse(one.backup_time_ms));
+        for summary in cluster.snapshots.clone() {
+            if !summary.is_global() || cluster.global.is_some() {
+                continue;
+            }
+            match within("the repository", async { open.read_global(&open.read_info(&summary.id).await?).await }).await
+            {
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                    cluster.unreadable.push((summary, error))
+                }
+                content => cluster.global = Some((summary, content?)),
+            }
+        }
+    }
+    Ok(clusters)
+}
+
+/// The command that restores accounts, repositories and schedules, and what it changes.
+fn plan_accounts(
+    context: &Context,
+    who: &Who,
+    cluster: &Cluster<'_>,
+    options: &Options,
+) -> Result<(Command, Vec<Change>)> {
+    let (mut state, now_ms, nothing) = (context.meta.view(State::clone), now_ms(), Content::default());
+    let (global_ms, content) =
+        cluster.global.as_ref().map_or((0, &nothing), |(global, content)| (global.backup_time_ms, content));
+    let holds_node = state.rights(who)?.holds(Privilege::Node);
+    let mut plan = content.plan(&state, global::Options { overwrite: options.overwrite, holds_node, now_ms });
+    global::execute::complete(context, &mut plan)?;
+    let mut takeovers = BTreeMap::new();
+    for schedule in &plan.restore.schedules {
+        let name = &schedule.spec.name;
+        match content.schedule_id(name).map(|schedule_id| Takeover {
+            schedule_id,
+            global_ms,
+            recovered_ms: now_ms,
+            is_active: false,
+        }) {
+            Some(takeover) => drop(takeovers.insert(schedule.id.clone(), takeover)),
+            None => {
+                let detail = "an older Coffer saved it, so it expires its old snapshots only after ADOPT SNAPSHOTS";
+                plan.changes.push(change("WARNING", "SCHEDULE", name, detail));
+            }
+        }
+    }
+    let predecessors = content.predecessors.iter().cloned().chain([cluster.id.to_owned()]).collect();
+    let recover = ResilienceChange::RecoverCluster { restore: plan.restore, takeovers, predecessors };
+    let command = Command::Resilience { change: Box::new(recover), now_ms };
+    simulate(&mut state, &command)?;
+    for name in
+        [ROOT, "admin"].into_iter().filter(|name| state.users.get(*name).is_some_and(|user| !user.has_password()))
+    {
+        let detail = format!("{name} is left without a password; run SET PASSWORD FOR {name} = PASSWORD('...')");
+        plan.changes.push(change("WARNING", "USER", name, detail));
+    }
+    Ok((command, plan.changes))
+}
+
+/// What the repository leaves uncertain about the cluster as a whole.
+fn doubts(cluster: &Cluster<'_>, listed: &[Listed], strays: &[Stray], until_ms: Option<u64>) -> Vec<Change> {
+    let unlisted = "so empty databases are not restored, and dropped ones are";
+    let (action, detail) = match (&cluster.global, cluster.catalog()) {
+        (Some((global, _)), Some((_, at_ms))) => (
+            "RESTORE",
+            format!(
+                "accounts and the list of databases are those of {}, from {}",
+                exact_time(at_ms),
+                global.id.label()
+            ),
+        ),
+        (Some(_), None) => ("WARNING", format!("its global snapshot has no list of databases, {unlisted}")),
+        (None, _) => (
+            "WARNING",
+            format!("it has no global snapshot of that time, {unlisted}. Create accounts and schedules again"),
+        ),
+    };
+    let mut found = vec![change(action, "CLUSTER", cluster.id, detail)];
+    for (name, id) in &cluster.left_behind {
+        let detail = format!(
+            "only the earlier cluster {id} has snapshots of it. Unless it was dropped or renamed since, repeat the statement with that cluster_id"
+        );
+        found.push(change("WARNING", "DATABASE", name, detail));
+    }
+    let mut unreadable = |name: &str, why: &str| {
+        found.push(change(
+            FAIL,
+            "SNAPSHOT",
+            name,
+            format!("it may be newer than what is restored, but cannot be read: {why}"),
+        ));
+    };
+    let databases = cluster.databases();
+    let used = databases.iter().filter(|one| !one.was_dropped).filter_map(|one| one.snapshot);
+    // Without a list of databases, a snapshot of any age may be the only one of its database.
+    let oldest = cluster
+        .catalog()
+        .map(|(_, listed_ms)| timestamp_text(used.map(|one| one.backup_time_ms).fold(listed_ms, u64::min)));
+    let until = until_ms.map(timestamp_text);
+    for one in listed.iter().filter(|one| one.summary.is_none() && one.entry.status != SnapshotStatus::Incomplete) {
+        if oldest.as_ref() <= Some(&one.entry.timestamp)
+            && until.as_ref().is_none_or(|until| one.entry.timestamp <= *until)
+        {
+            unreadable(&one.entry.label, one.damage.as_ref().map_or("it has more than one info file", Error::message));
+        }
+    }
+    cluster.unreadable.iter().for_each(|(global, error)| unreadable(global.id.label(), error.message()));
+    strays.iter().for_each(|stray| unreadable(&stray.name, &stray.problem));
+    found
+}
+
+fn check_complete(changes: &[Change]) -> Result<()> {
+    let failures = changes.iter().filter(|change| change.action == FAIL).take(MAX_NAMED_FAILURES);
+    let named: Vec<String> =
+        failures.map(|one| format!("{} '{}': {}", one.kind.to_lowercase(), one.name, one.detail)).collect();
+    if named.is_empty() {
+        return Ok(());
+    }
+    Err(Error::conflict(format!(
+        "Cannot restore all databases, so nothing was changed: {}. EXPLAIN shows the whole plan; set \"{ALLOW_PARTIAL}\" = \
+         \"true\" to restore the rest",
+        named.join("; ")
+    )))
+}

@@ -1,0 +1,200 @@
+//! COPY jobs, and what schedules with `copy_to` know about their second repository.
+
+use super::job::unknown;
+use super::{job_condition, notification};
+use crate::catalog::copy::{COPY_PREFIX, COPY_TO, CopyJob, CopySpec, GLOBAL_DB, ScheduleCopies};
+use crate::catalog::job::JobError;
+use crate::catalog::schedule::{Failure, GLOBAL};
+use crate::command::CopyEnd;
+use crate::error::{self, Error, ErrorKind, Result};
+use crate::limits::{MAX_ENDED_COPIES, MAX_PENDING_COPIES, MAX_RUNNING_COPIES};
+use crate::state::State;
+use coffer_proto::ids::{JobId, RepositoryId};
+use std::collections::BTreeSet;
+
+pub(super) fn create(state: &mut State, spec: &CopySpec, now_ms: u64) -> Result<JobId> {
+    let name = |id: &RepositoryId| {
+        state
+            .repositories
+            .get(id)
+            .map(|found| found.name.clone())
+            .ok_or_else(|| error::unknown_repository(&id.to_string()))
+    };
+    let (source_name, target_name) = (name(&spec.source)?, name(&spec.target)?);
+    let running = || state.resilience.copies.values().filter(|job| !job.is_over());
+    if running().filter(|job| job.spec.schedule.is_some() == spec.schedule.is_some()).count() >= MAX_RUNNING_COPIES {
+        return Err(Error::limit(format!(
+            "a cluster runs at most {MAX_RUNNING_COPIES} COPY jobs at a time; wait for one or use CANCEL COPY"
+        )));
+    }
+    if let Some(schedule) = &spec.schedule {
+        let is_wanted =
+            state.resilience.schedule_copies.get(schedule).is_some_and(|copies| copies.target == target_name);
+        if !is_wanted || running().any(|job| job.spec.schedule == spec.schedule) {
+            return Err(Error::conflict("the backup schedule changed after its copy was planned"));
+        }
+    }
+    let id = JobId(state.take_id());
+    if let Some(copies) = spec.schedule.as_ref().and_then(|id| state.resilience.schedule_copies.get_mut(id)) {
+        (copies.job, copies.has_news) = (Some(id), false);
+    }
+    let schedule_name = spec.schedule.as_ref().and_then(|id| Some(state.schedules.get(id)?.spec.name.clone()));
+    let job = CopyJob {
+        id,
+        spec: spec.clone(),
+        source_name,
+        target_name,
+        schedule_name,
+        created_ms: now_ms,
+        ..CopyJob::default()
+    };
+    state.resilience.copies.insert(id, job);
+    Ok(id)
+}
+
+pub(super) fn active(state: &mut State, id: JobId) -> Result<&mut CopyJob> {
+    let job = state.resilience.copies.get_mut(&id).ok_or_else(|| unknown(id))?;
+    if job.is_over() { Err(Error::conflict(format!("job {id} is {}", job.state_name()))) } else { Ok(job) }
+}
+
+pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> Result<()> {
+    let job = active(state, id)?;
+    (job.finished_ms, job.result, job.error) = (Some(now_ms), end.result.clone(), end.error.clone());
+    job.progress.retrying = None;
+    let tried = job.spec.labels.take_if(|_| job.spec.schedule.is_some()).filter(|_| end.result.is_some());
+    let job = job.clone();
+    if state.repositories.get(&job.spec.source).is_some_and(|source| !source.read_only) {
+        job_condition::note_damage(state, job.spec.source, &end.damage, &[]);
+    }
+    let copies = job.spec.schedule.as_ref().and_then(|id| state.resilience.schedule_copies.get(id));
+    let is_repeated_failure = end.error.is_some() && copies.is_some_and(|copies| copies.error.is_some());
+    if !is_repeated_failure {
+        notification::copy_ended(state, &job, now_ms);
+    }
+    if let Some(schedule) = &job.spec.schedule {
+        record_outcome(state, schedule, &job, end, &tried.into_iter().flatten().collect());
+    }
+    let alike = |other: &&CopyJob| other.is_over() && other.spec.schedule.is_some() == job.spec.schedule.is_some();
+    let old: Vec<JobId> =
+        state.resilience.copies.values().rev().filter(alike).skip(MAX_ENDED_COPIES).map(|old| old.id).collect();
+    state.resilience.copies.retain(|other, _| *other == id || !old.contains(other));
+    Ok(())
+}
+
+fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &CopyEnd, tried: &BTreeSet<String>) {
+    let has_retention = has_retention(state, schedule);
+    let Some(copies) = state.resilience.schedule_copies.get_mut(schedule) else { return };
+    for (db, mut backups) in std::mem::take(&mut copies.pending) {
+        for backup in backups.extract_if(.., |backup| end.copied.contains_key(&backup.label)) {
+            copies.ledger.record(&backup.label, backup.sequence);
+            if let Some(entry) = state.ledgers.get(schedule).and_then(|ledger| ledger.snapshots.get(&backup.label)) {
+                copies.ledger.snapshots.insert(backup.label.clone(), *entry);
+            }
+            if copies.newest.get(&db).is_none_or(|(newest, _)| newest.sequence < backup.sequence) {
+                let timestamp = end.copied[&backup.label].clone();
+                copies.newest.insert(db, (backup, timestamp));
+            }
+        }
+        // A backup that cannot be copied is given up once a newer one has been.
+        let newest = copies.newest.get(&db).map_or(0, |(newest, _)| newest.sequence);
+        backups.retain(|backup| {
+            !end.skipped.contains(&backup.label) && (backup.sequence > newest || !tried.contains(&backup.label))
+        });
+        copies.pending.set(db, Some(backups).filter(|left| !left.is_empty()));
+    }
+    copies.newest.retain(|db, _| *db == GLOBAL_DB || state.databases.contains_key(db));
+    let failure =
+        |error: &JobError| Failure::new(&format!("job {}: {}", job.id, error.message), job.finished_ms.unwrap_or(0));
+    copies.error = end.error.as_ref().filter(|_| !copies.pending.is_empty()).map(failure);
+    copies.is_retention_due |= has_retention && !end.copied.is_empty();
+}
+
+fn has_retention(state: &State, schedule: &String) -> bool {
+    let mut keys = state.schedules.get(schedule).into_iter().flat_map(|found| found.spec.properties.keys());
+    keys.any(|key| key.starts_with(COPY_PREFIX) && key != COPY_TO)
+}
+
+pub(super) fn record_retention(
+    state: &mut State,
+    schedule: &String,
+    target: &str,
+    gone: &[String],
+    error: Option<Failure>,
+    retry: bool,
+) {
+    let copies = state.resilience.schedule_copies.get_mut(schedule);
+    let Some(copies) = copies.filter(|copies| copies.target == target && copies.is_retention_due) else { return };
+    gone.iter().for_each(|label| copies.ledger.snapshots.set(label.clone(), None));
+    copies.is_retention_due = retry;
+    if let (None, Some(error)) = (std::mem::replace(&mut copies.retention_error, error.clone()), error) {
+        notification::retention_failed(state, schedule, &error);
+    }
+}
+
+/// Queues the newest backup of `database` for the schedule's copy.
+pub(super) fn backup_finished(state: &mut State, schedule: &String, database: &str) {
+    let db = if database == GLOBAL { Some(GLOBAL_DB) } else { state.find_database(database).map(|found| found.id) };
+    let backup = state.schedules.get(schedule).and_then(|found| found.targets.get(database)?.success.clone());
+    let Some((copies, (db, backup))) = state.resilience.schedule_copies.get_mut(schedule).zip(db.zip(backup)) else {
+        return;
+    };
+    let pending = copies.pending.get_or_default(db);
+    pending.push(backup);
+    // The oldest stays, because the lag counts from it.
+    if pending.len() > MAX_PENDING_COPIES {
+        pending.remove(1);
+    }
+    copies.has_news = true;
+}
+
+/// Starts, moves or ends a schedule's copies after it was created, altered or dropped.
+pub(super) fn follow_schedule(state: &mut State, id: &String, now_ms: u64) {
+    let (schedule, has_retention) = (state.schedules.get(id).cloned(), has_retention(state, id));
+    let target = schedule.as_ref().and_then(|schedule| schedule.spec.properties.get(COPY_TO)).cloned();
+    if let Some(copies) =
+        state.resilience.schedule_copies.get_mut(id).filter(|copies| Some(&copies.target) == target.as_ref())
+    {
+        copies.is_retention_due = has_retention && !copies.newest.is_empty();
+        copies.retention_error.take_if(|_| !has_retention);
+        return;
+    }
+    cancel(state, "its schedule no longer copies there", now_ms, |job| job.spec.schedule.as_ref() == Some(id));
+    state
+        .resilience
+        .schedule_copies
+        .set(id.clone(), target.map(|target| ScheduleCopies { target, ..ScheduleCopies::default() }));
+    for database in schedule.iter().flat_map(|schedule| schedule.targets.keys()) {
+        backup_finished(state, id, database);
+    }
+}
+
+pub(super) fn stop_for_recovery(state: &mut State, now_ms: u64) {
+    cancel(state, "the metadata was recovered while the job was running; copy again", now_ms, |_| true);
+    state.resilience.schedule_copies.values_mut().for_each(|copies| copies.is_retention_due = false);
+}
+
+fn cancel(state: &mut State, why: &str, now_ms: u64, is_affected: impl Fn(&CopyJob) -> bool) {
+    let error = Some(JobError { kind: ErrorKind::Cancelled.name().to_owned(), message: why.to_owned() });
+    let cancelled = CopyEnd { error, ..CopyEnd::default() };
+    for job in state.resilience.copies.clone().values().filter(|job| is_affected(job)) {
+        // Fails only for a job that is over.
+        let _ = end(state, job.id, &cancelled, now_ms);
+    }
+}
+
+pub(super) fn check_repository_unused(state: &State, repository: RepositoryId) -> Result<()> {
+    let name = state.repositories.get(&repository).map(|found| &found.name);
+    if let Some(schedule) = state.schedules.values().find(|schedule| schedule.spec.properties.get(COPY_TO) == name) {
+        return Err(Error::conflict(format!(
+            "Cannot drop the repository: backup schedule '{}' copies to it; set its {COPY_TO} to \"\" first",
+            schedule.spec.name
+        )));
+    }
+    match state.resilience.copies.values().find(|job| !job.is_over() && job.uses(repository)) {
+        None => Ok(()),
+        Some(job) => Err(Error::conflict(format!(
+            "Cannot drop the repository: COPY job {} uses it; wait for the job or use CANCEL COPY",
+            job.id
+        ))),
+    }
+}

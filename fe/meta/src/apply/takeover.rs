@@ -1,0 +1,29 @@
+//! What RESTORE ALL DATABASES holds back until the operator resumes a schedule.
+
+use crate::catalog::database::PAUSE_PARTITION_DROPS;
+use crate::catalog::resilience::Provenance;
+use crate::state::State;
+use coffer_proto::ids::DbId;
+
+/// A restore has brought back a database of a lost cluster.
+pub(super) fn database_recovered(state: &mut State, db: DbId, provenance: Provenance) {
+    if let Some(database) = state.databases.get_mut(&db) {
+        database.properties.insert(PAUSE_PARTITION_DROPS.to_owned(), true.to_string());
+    }
+    state.resilience.recovered.retain(|db, _| state.databases.contains_key(db));
+    state.resilience.recovered.insert(db, provenance);
+}
+
+pub(super) fn schedule_resumed(state: &mut State, id: &String) {
+    if let Some(takeover) = state.resilience.takeovers.get_mut(id) {
+        takeover.is_active = true;
+    }
+    let Some(schedule) = state.schedules.get(id) else { return };
+    for db in state.resilience.recovered.keys() {
+        if let Some(database) = state.databases.get_mut(db)
+            && schedule.spec.database.as_ref().is_none_or(|name| *name == database.name)
+        {
+            database.properties.remove(PAUSE_PARTITION_DROPS);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Restore drills: VERIFY jobs that restore into a hidden database. Times are Unix milliseconds.
+
+use crate::catalog::schedule::Failure;
+use crate::catalog::verify::DamagedObject;
+use coffer_proto::ids::{DbId, JobId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The schedule property that turns on drills.
+pub const DRILL_EVERY: &str = "drill_every";
+/// The schedule property that limits the disk space of a drill.
+pub const DRILL_SPACE_LIMIT: &str = "drill_space_limit";
+/// No statement can create a database whose name starts with an underscore.
+const DATABASE_PREFIX: &str = "__drill_";
+
+/// The name of a drill's hidden database.
+pub fn database_of(job: JobId) -> String {
+    format!("{DATABASE_PREFIX}{job}")
+}
+
+/// The drill that owns the database of this name.
+pub fn job_of(database: &str) -> Option<JobId> {
+    database.strip_prefix(DATABASE_PREFIX)?.parse().ok().map(JobId)
+}
+
+/// The state of a drill, beside its `VerifyJob`. It is saved after each batch of partitions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Drill {
+    /// The name of the schedule that started it. Such a drill restores only one batch.
+    pub schedule: Option<String>,
+    /// Maximum bytes per batch; `None` for a share of the free space.
+    pub space_limit: Option<u64>,
+    /// The snapshot's database, if it is one of this cluster's.
+    pub db: Option<DbId>,
+    pub timestamp: String,
+    /// The next batch starts at the partition with this id in the snapshot, or the next higher one.
+    pub next: u64,
+    pub is_done: bool,
+    pub snapshot_partitions: u64,
+    pub snapshot_bytes: u64,
+    /// The partitions and bytes that this drill is to restore.
+    pub planned_partitions: u64,
+    pub planned_bytes: u64,
+    /// The bytes restored so far, and the time that took.
+    pub bytes: u64,
+    pub restore_ms: u64,
+    pub rows_restored: u64,
+    pub rows_compared: u64,
+    /// For each reason why rows or columns were not compared: the number of partitions, and an example.
+    pub uncompared: BTreeMap<String, (u64, String)>,
+    /// The number of faults, the first few of them, and the id of the first faulty partition.
+    pub faults: u64,
+    pub damage: Vec<DamagedObject>,
+    pub first_faulty: Option<u64>,
+}
+
+/// What the drills of one database in one repository have shown. It outlives their jobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DrillRecord {
+    /// When the last drill passed; 0 for never.
+    pub passed_ms: u64,
+    /// How long the whole snapshot would take to restore at that drill's rate.
+    pub recovery_ms: Option<u64>,
+    /// The last failure, until a drill of that snapshot or a newer one passes.
+    pub error: Option<Failure>,
+    pub(crate) failed_timestamp: String,
+    /// While this is set, retention keeps all snapshots of the database.
+    pub had_wrong_rows: bool,
+    /// When the last scheduled drill ended, and where the next one starts.
+    pub scheduled_ms: Option<u64>,
+    pub next: u64,
+}

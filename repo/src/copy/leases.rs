@@ -1,0 +1,102 @@
+//! A copy's leases in its two repositories.
+
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::protect::lease::Lease;
+use crate::repository::Repository;
+use coffer_stdx::{Error, Result};
+use futures::lock::Mutex;
+use std::collections::BTreeSet;
+
+/// The prefixes that fit into a lease. A prune may delete unreferenced packs of others, which are then copied again.
+const MAX_PREFIXES: usize = 40_000;
+
+/// The leases that keep drops and prunes from failing a copy.
+#[derive(Debug)]
+pub struct Leases {
+    names: [String; 2],
+    holder: String,
+    pub(super) duration_ms: u64,
+    is_source_writable: bool,
+    held: Mutex<Held>,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    source: Option<Vec<SnapshotId>>,
+    target: Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>,
+}
+
+impl Leases {
+    /// `id` is unique to the copy, and `holder` describes it in messages. A source that is not writable gets no lease.
+    pub fn new(id: &str, holder: String, duration_ms: u64, is_source_writable: bool) -> Leases {
+        Leases { names: Leases::names(id), holder, duration_ms, is_source_writable, held: Mutex::default() }
+    }
+
+    /// The names of a copy's leases in its source and in its target.
+    pub fn names(id: &str) -> [String; 2] {
+        [format!("restore-{id}"), format!("backup-{id}")]
+    }
+
+    fn lease(&self, snapshots: &[SnapshotId], duration_ms: u64) -> Lease {
+        Lease { holder: self.holder.clone(), duration_ms, writes: None, reads: snapshots.to_vec() }
+    }
+
+    pub(super) async fn take_source(&self, source: &Repository, snapshots: Vec<SnapshotId>) {
+        let mut held = self.held.lock().await;
+        held.source = self.is_source_writable.then_some(snapshots);
+        self.write_source(source, &held).await;
+    }
+
+    pub(super) async fn take_target(
+        &self,
+        source: &Repository,
+        target: &Repository,
+        snapshots: Vec<SnapshotId>,
+        prefixes: BTreeSet<PackPrefix>,
+    ) -> Result<()> {
+        let mut held = self.held.lock().await;
+        held.target = Some((snapshots, prefixes.into_iter().take(MAX_PREFIXES).collect()));
+        self.write_target(target, &held, self.duration_ms).await?;
+        // Neither locations nor ids tell: a location has many spellings, and a folder may have been duplicated.
+        if source.exists(&source.layout.lease(&self.names[1])).await? {
+            return Err(Error::invalid("the source and the target are the same repository; choose another target"));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn renew(&self, source: &Repository, target: &Repository) -> Result<()> {
+        let held = self.held.lock().await;
+        self.write_source(source, &held).await;
+        self.write_target(target, &held, self.duration_ms).await
+    }
+
+    /// Ends the leases. An unfinished copy leaves an expired one in the target, which tells PRUNE what it may have left.
+    pub async fn release(&self, source: &Repository, target: &Repository, has_finished: bool) -> Result<()> {
+        let held = std::mem::take(&mut *self.held.lock().await);
+        let in_source =
+            async { if held.source.is_some() { source.release_lease(&self.names[0]).await } else { Ok(()) } };
+        let in_target = async {
+            if has_finished {
+                target.release_lease(&self.names[1]).await
+            } else {
+                self.write_target(target, &held, 0).await
+            }
+        };
+        let (in_source, in_target) = futures::join!(in_source, in_target);
+        in_source.and(in_target)
+    }
+
+    /// A full or read-only source must not prevent its own rescue, so a failure is only logged.
+    async fn write_source(&self, source: &Repository, held: &Held) {
+        if let Some(snapshots) = &held.source
+            && let Err(error) = source.put_lease(&self.names[0], &self.lease(snapshots, self.duration_ms)).await
+        {
+            tracing::warn!(%error, "copying without a lease in the source");
+        }
+    }
+
+    async fn write_target(&self, target: &Repository, held: &Held, duration_ms: u64) -> Result<()> {
+        let Some((snapshots, prefixes)) = &held.target else { return Ok(()) };
+        target.put_copy_lease(&self.names[1], &self.lease(snapshots, duration_ms), prefixes.clone()).await
+    }
+}

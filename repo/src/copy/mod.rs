@@ -1,0 +1,156 @@
+//! Copies snapshots between repositories.
+//!
+//! Objects keep their names and plaintext, so the target's content is the only checkpoint: a repeated copy moves what
+//! is still missing. A copy deletes nothing but its leases.
+//!
+//! Modules, bottom to top: `report`, `leases`, `packs`, `snapshot` | `round`.
+
+mod leases;
+mod packs;
+mod report;
+mod round;
+mod snapshot;
+
+pub use leases::Leases;
+pub use packs::{Damaged, LocalMover, Mover, PackCopy};
+pub use report::{Entry, Report};
+
+use crate::format::layout::SnapshotId;
+use crate::read::snapshots::SnapshotStatus;
+use crate::repository::Repository;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+use round::Round;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+const RENEWALS_PER_LEASE: u32 = 6;
+/// The waits for a deletion in the target to finish, in seconds.
+const CONFLICT_WAITS: [u64; 5] = [1, 2, 4, 8, 16];
+
+/// A copy from one repository to another.
+#[derive(Debug, Clone, Copy)]
+pub struct Copier<'a> {
+    source: &'a Repository,
+    target: &'a Repository,
+    labels: Option<&'a [String]>,
+}
+
+impl<'a> Copier<'a> {
+    /// Copies the snapshots with these labels, or all.
+    pub fn new(source: &'a Repository, target: &'a Repository, labels: Option<&'a [String]>) -> Copier<'a> {
+        Copier { source, target, labels }
+    }
+
+    /// What a copy would do. Reads no blob and writes nothing.
+    pub async fn estimate(self) -> Result<Report> {
+        let ((mut queue, mut report), mut counted) = (self.select().await?, BTreeSet::new());
+        while !queue.is_empty() {
+            let mut round = Round::read(self.source, self.target, &mut queue).await?;
+            round.compare(&mut counted).boxed().await?;
+            report.entries.extend(round.into_entries());
+        }
+        self.conclude(report).await
+    }
+
+    /// Copies, renews the leases, and waits for deletions in the target that are in the way. The caller releases the
+    /// leases, and may repeat the call after a transient error.
+    pub async fn run(self, mover: &dyn Mover, leases: &Leases) -> Result<Report> {
+        let copy = async {
+            let (queue, mut report) = self.select().await?;
+            report.entries.extend(self.copy(queue, mover, leases).await?);
+            for seconds in CONFLICT_WAITS {
+                let contested = report.entries.extract_if(.., |entry| entry.failed_with(ErrorKind::Conflict));
+                let queue = contested
+                    .map(|entry| SnapshotId::new(&entry.label, &entry.timestamp))
+                    .collect::<Result<VecDeque<_>>>()?;
+                if !queue.is_empty() {
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                    report.entries.extend(self.copy(queue, mover, leases).await?);
+                }
+            }
+            self.conclude(report).await
+        };
+        let renew = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(leases.duration_ms) / RENEWALS_PER_LEASE).await;
+                if let Err(error) = leases.renew(self.source, self.target).await {
+                    tracing::warn!(%error, "cannot renew the lease of a copy");
+                }
+            }
+        };
+        futures::future::select(copy.boxed(), renew.boxed()).await.factor_first().0
+    }
+
+    /// Like [`Copier::run`], without timers: it neither renews nor waits.
+    pub async fn run_once(self, mover: &dyn Mover, leases: &Leases) -> Result<Report> {
+        let (queue, mut report) = self.select().await?;
+        report.entries.extend(self.copy(queue, mover, leases).await?);
+        self.conclude(report).await
+    }
+
+    /// The snapshots to copy, newest first, and a report of those that cannot be found.
+    async fn select(self) -> Result<(VecDeque<SnapshotId>, Report)> {
+        let (mut listed, strays) = match self.labels {
+            Some(labels) => (self.source.summaries(labels.to_vec()).await?, Vec::new()),
+            None => self.source.overview(None).await?,
+        };
+        self.source.check_there().await?;
+        let mut report = Report::default();
+        let incomplete = listed.extract_if(.., |one| one.entry.status == SnapshotStatus::Incomplete).count();
+        if incomplete > 0 && self.labels.is_none() {
+            report.warnings.push(format!("Skipped {incomplete} incomplete snapshot(s); see SHOW SNAPSHOT"));
+        }
+        let failure = |label: &String, error| Entry { label: label.clone(), error: Some(error), ..Entry::default() };
+        report.entries.extend(strays.iter().map(|stray| failure(&stray.name, Error::corrupt(&*stray.problem))));
+        let found: BTreeSet<&String> = listed.iter().map(|one| &one.entry.label).collect();
+        for label in self.labels.into_iter().flatten().filter(|label| !found.contains(label)) {
+            report
+                .entries
+                .push(failure(label, Error::not_found("the source has no complete snapshot with this label")));
+        }
+        listed.sort_by(|a, b| b.entry.timestamp.cmp(&a.entry.timestamp));
+        let ids = listed.iter().map(|one| SnapshotId::new(&one.entry.label, &one.entry.timestamp));
+        Ok((ids.collect::<Result<_>>()?, report))
+    }
+
+    async fn copy(self, mut queue: VecDeque<SnapshotId>, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
+        let (Copier { source, target, .. }, mut entries) = (self, Vec::new());
+        while !queue.is_empty() {
+            let next = queue.iter().take(round::MAX_SNAPSHOTS).cloned().collect();
+            leases.take_source(source, next).await;
+            let mut round = Round::read(source, target, &mut queue).await?;
+            leases.take_target(source, target, round.snapshots(), round.prefixes()).await?;
+            if !target.exists(&target.layout.copy_probe()).await? {
+                target.put_small(&target.layout.copy_probe(), b"copies\n".to_vec()).await?;
+            }
+            round.compare(&mut BTreeSet::new()).boxed().await?;
+            round.transfer(mover).boxed().await?;
+            round.commit().boxed().await?;
+            entries.extend(round.into_entries());
+        }
+        Ok(entries)
+    }
+
+    async fn conclude(self, mut report: Report) -> Result<Report> {
+        let mut warn = |is_due: bool, text: &str| report.warnings.extend(is_due.then(|| text.to_owned()));
+        warn(
+            self.source.is_encrypted() && !self.target.is_encrypted(),
+            "The target is not encrypted. Global snapshots arrive there without repository credentials",
+        );
+        let health = self.target.health().await?;
+        warn(
+            !health.packs.is_empty() || health.snapshots.values().any(|known| known.damage().is_some()),
+            "The target has recorded damage; run VERIFY REPOSITORY on it to see what remains",
+        );
+        if self.labels.is_none() {
+            let has_archive = !self.source.segments().await?.readable.is_empty();
+            warn(
+                has_archive,
+                "The archive of continuous backups is not copied: the target restores to its snapshots only",
+            );
+            report.entries.retain(|entry| !entry.failed_with(ErrorKind::NotFound));
+        }
+        Ok(report)
+    }
+}

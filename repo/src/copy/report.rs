@@ -1,0 +1,65 @@
+//! What a copy did, or would do, with each snapshot.
+
+use crate::format::layout::PackId;
+use coffer_stdx::{Error, ErrorKind};
+
+/// The result of a copy or of its estimate.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Report {
+    /// One entry per snapshot.
+    pub entries: Vec<Entry>,
+    /// What the operator should know, although no snapshot failed because of it.
+    pub warnings: Vec<String>,
+}
+
+/// The result for one snapshot.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The snapshot's label.
+    pub label: String,
+    /// Its timestamp; empty if it is unknown.
+    pub timestamp: String,
+    /// Whether the target had the snapshot before.
+    pub was_present: bool,
+    /// The packs to move for this snapshot. A shared pack counts for the newest snapshot that uses it.
+    pub packs: u64,
+    /// The size of these packs.
+    pub bytes: u64,
+    /// Why it was not copied: `Corrupt` for damage in the source, `NotFound` if the source does not have it,
+    /// `AlreadyExists` if its label is taken, and `Conflict` if the target is deleting something that it needs.
+    pub error: Option<Error>,
+    /// Its packs that are damaged in the source.
+    pub damaged_packs: Vec<PackId>,
+}
+
+impl Entry {
+    /// Whether the snapshot failed with this kind of error.
+    pub fn failed_with(&self, kind: ErrorKind) -> bool {
+        self.error.as_ref().is_some_and(|error| error.kind() == kind)
+    }
+
+    /// What happens to the snapshot: COPY, REPAIR (of a snapshot that the target has), UNCHANGED or FAIL.
+    pub fn action(&self) -> &'static str {
+        match (&self.error, self.was_present, self.packs) {
+            (Some(_), ..) => "FAIL",
+            (None, false, _) => "COPY",
+            (None, true, 0) => "UNCHANGED",
+            (None, true, _) => "REPAIR",
+        }
+    }
+}
+
+impl Report {
+    /// One error for all snapshots that were not copied. Damage comes first.
+    pub fn error(&self) -> Option<Error> {
+        let failed = || self.entries.iter().filter_map(|entry| Some((&entry.label, entry.error.as_ref()?)));
+        let (label, error) = failed().min_by_key(|(_, error)| error.kind() != ErrorKind::Corrupt)?;
+        let subject = match failed().count() {
+            1 => format!("snapshot '{label}' was not copied"),
+            count => format!("{count} snapshots were not copied, such as '{label}'"),
+        };
+        Some(Error::new(error.kind(), format!("{subject}: {error}")))
+    }
+}

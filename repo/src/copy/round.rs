@@ -1,0 +1,225 @@
+//! A few snapshots that are copied together, so that they share listings and transfers.
+
+use super::packs::{Mover, PackCopy};
+use super::report::Entry;
+use super::snapshot::Snapshot;
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
+use crate::format::pack::FOOTER_BYTES;
+use crate::repository::Repository;
+use crate::repository::objects::{Packs, concurrently, unless_transient};
+use crate::verify::PackContents;
+use crate::write::references::References;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+pub(super) const MAX_SNAPSHOTS: usize = 32;
+/// A round takes no further snapshot once its snapshots reference this many packs.
+const MAX_REFERENCES: usize = 500_000;
+const UNCONFIRMED: &str = "objects were being deleted when it was copied here; copy it again";
+
+pub(super) struct Round<'a> {
+    source: &'a Repository,
+    target: &'a Repository,
+    /// The snapshots that have not failed.
+    members: Vec<(Snapshot, Entry)>,
+    failed: Vec<Entry>,
+    references: References,
+    /// The packs to move, with their sizes in the source.
+    wanted: BTreeMap<PackId, u64>,
+}
+
+impl<'a> Round<'a> {
+    /// Reads the next snapshots of `queue`.
+    pub(super) async fn read(
+        source: &'a Repository,
+        target: &'a Repository,
+        queue: &mut VecDeque<SnapshotId>,
+    ) -> Result<Round<'a>> {
+        let (members, failed, references, wanted) = Default::default();
+        let (mut round, mut count) = (Round { source, target, members, failed, references, wanted }, 0);
+        while round.members.len() + round.failed.len() < MAX_SNAPSHOTS
+            && count < MAX_REFERENCES
+            && let Some(id) = queue.pop_front()
+        {
+            let entry =
+                Entry { label: id.label().to_owned(), timestamp: id.timestamp().to_owned(), ..Entry::default() };
+            match Snapshot::read(source, target, id).boxed().await {
+                Ok(snapshot) => {
+                    count += snapshot.references.packs.len();
+                    round.references.include(&snapshot.references);
+                    let entry = Entry { was_present: snapshot.is_present, ..entry };
+                    round.members.push((snapshot, entry));
+                }
+                Err(error) => round.fail(entry, error).await?,
+            }
+        }
+        Ok(round)
+    }
+
+    pub(super) fn snapshots(&self) -> Vec<SnapshotId> {
+        self.members.iter().map(|(snapshot, _)| snapshot.id.clone()).collect()
+    }
+
+    /// The jobs that wrote the snapshots and their packs.
+    pub(super) fn prefixes(&self) -> BTreeSet<PackPrefix> {
+        let own = self.members.iter().filter_map(|(snapshot, _)| snapshot.info.pack_prefix.parse().ok());
+        own.chain(self.references.jobs()).collect()
+    }
+
+    pub(super) fn into_entries(self) -> Vec<Entry> {
+        self.members.into_iter().map(|(_, entry)| entry).chain(self.failed).collect()
+    }
+
+    /// Records an error that concerns one snapshot, and returns any other.
+    async fn fail(&mut self, entry: Entry, error: Error) -> Result<()> {
+        let error = match error.kind() {
+            ErrorKind::NotFound | ErrorKind::Corrupt => {
+                let objects = self.source.objects_of(&SnapshotId::new(&entry.label, &entry.timestamp)?).await?;
+                self.source.check_there().await?;
+                match objects.iter().any(|found| found.kind == ObjectKind::Info) {
+                    true => Error::corrupt(format!(
+                        "it is damaged in the source ({error}). Run REPAIR SNAPSHOT there, and copy again"
+                    )),
+                    false => Error::not_found("it was dropped from the source"),
+                }
+            }
+            ErrorKind::AlreadyExists | ErrorKind::Conflict | ErrorKind::NotSupported => error,
+            _ => return Err(error),
+        };
+        self.failed.push(Entry { error: Some(error), ..entry });
+        Ok(())
+    }
+
+    /// Takes one result per member, and removes the members that failed.
+    async fn settle(&mut self, results: Vec<Result<()>>) -> Result<()> {
+        for ((snapshot, entry), result) in std::mem::take(&mut self.members).into_iter().zip(results) {
+            match result {
+                Ok(()) => self.members.push((snapshot, entry)),
+                Err(error) => self.fail(entry, error).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the packs to move. Those in `counted` are left out of the entries' sizes, and the others are added to it.
+    pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>) -> Result<()> {
+        let (source, target, jobs) = (self.source, self.target, self.references.jobs());
+        let (offered, stored) = futures::try_join!(source.packs_of(&jobs), target.packs_of(&jobs))?;
+        let (source_health, target_health) = futures::try_join!(source.health(), target.health())?;
+        let size = |packs: &Packs, pack: &PackId| packs.get(pack).map_or(0, |stat| stat.bytes);
+        let mut reused = Vec::new();
+        for (pack, usage) in &self.references.packs {
+            let (bytes, is_known_bad) = (
+                size(&offered, pack),
+                source_health.packs.contains_key(pack) || target_health.packs.contains_key(pack),
+            );
+            if is_known_bad || !usage.fits(bytes) || size(&stored, pack) != bytes {
+                self.wanted.insert(*pack, bytes);
+            } else if self.members.iter().any(|(one, _)| !one.is_present && one.references.packs.contains_key(pack)) {
+                reused.push((*pack, bytes));
+            }
+        }
+        // A repair on either side may have left out blobs that no snapshot there needed. The footer hashes them all.
+        let differs = |(pack, bytes): (PackId, u64)| {
+            async move {
+                let (paths, footer) =
+                    ((source.layout.pack(&pack), target.layout.pack(&pack)), bytes - FOOTER_BYTES..bytes);
+                let (here, there) =
+                    futures::join!(source.slice(&paths.0, footer.clone()), target.slice(&paths.1, footer));
+                let is_same = matches!((unless_transient(here)?, unless_transient(there)?), (Ok(a), Ok(b)) if a == b);
+                Ok((!is_same).then_some((pack, bytes)))
+            }
+            .boxed()
+        };
+        self.wanted.extend(concurrently(reused, differs).await?.into_iter().flatten());
+        for (snapshot, entry) in &mut self.members {
+            for pack in snapshot.references.packs.keys() {
+                if let Some(bytes) = self.wanted.get(pack).filter(|_| counted.insert(*pack)) {
+                    (entry.packs, entry.bytes) = (entry.packs + 1, entry.bytes + bytes);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn transfer(&mut self, mover: &dyn Mover) -> Result<()> {
+        let (mut left, mut damaged) = (self.wanted.keys().copied().collect::<BTreeSet<_>>(), BTreeMap::new());
+        while !left.is_empty() {
+            let infos: Vec<_> = self.members.iter().map(|(snapshot, _)| &snapshot.info).collect();
+            let mut packs = Vec::new();
+            for contents in self.source.expected_blobs(&infos, &left).boxed().await? {
+                left.remove(&contents.id);
+                let (bytes, is_metadata) = (self.wanted[&contents.id], self.references.packs[&contents.id].is_metadata);
+                packs.push(PackCopy { contents: PackContents { bytes, ..contents }, is_metadata });
+            }
+            if packs.is_empty() {
+                return Err(Error::bug("the manifests do not name the packs to copy"));
+            }
+            damaged.extend(mover.transfer(packs).await?);
+        }
+        let mut results = Vec::new();
+        for (snapshot, entry) in &mut self.members {
+            entry.damaged_packs =
+                damaged.keys().copied().filter(|pack| snapshot.references.packs.contains_key(pack)).collect();
+            let describe =
+                |pack| Err(Error::corrupt(format!("'{}': {}", self.source.layout.pack(pack), damaged[pack])));
+            results.push(entry.damaged_packs.first().map_or(Ok(()), describe));
+        }
+        self.settle(results).await
+    }
+
+    /// Writes the metadata and confirms it, in the order that [`crate::protect::intent`] requires.
+    pub(super) async fn commit(&mut self) -> Result<()> {
+        let (target, mut staged) = (self.target, Vec::new());
+        for (snapshot, _) in &self.members {
+            staged.push(unless_transient(snapshot.stage(self.source, target).boxed().await)?);
+        }
+        self.settle(staged).await?;
+        let ready = self.check(false).await?;
+        self.settle(ready).await?;
+        for (snapshot, _) in &self.members {
+            snapshot.publish(target).await?;
+        }
+        let confirmed = self.check(true).await?;
+        self.mark_unconfirmed(&confirmed).await?;
+        self.settle(confirmed).await?;
+        for (snapshot, _) in &self.members {
+            let packs: Vec<PackId> = snapshot.references.packs.keys().copied().collect();
+            let has_changed = !snapshot.is_present || packs.iter().any(|pack| self.wanted.contains_key(pack));
+            if target.object_lock.is_some() && (has_changed || target.snapshot_lock(&snapshot.id).await?.is_none()) {
+                target.lock_snapshot(&snapshot.info, packs).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check(&self, is_published: bool) -> Result<Vec<Result<()>>> {
+        let (target, mut results) = (self.target, Vec::new());
+        let known = target.unusable_objects().await?;
+        let stored = target.packs_of(&self.references.jobs()).await?;
+        for (snapshot, _) in &self.members {
+            results.push(snapshot.check(
+                target,
+                &known,
+                &stored,
+                &target.folder(snapshot.id.label()).await?,
+                is_published,
+            ));
+        }
+        target.check_there().await.map(|()| results)
+    }
+
+    /// Lists a snapshot as damaged until a copy confirms it. Its info stays, since another copy may have just done so.
+    async fn mark_unconfirmed(&self, results: &[Result<()>]) -> Result<()> {
+        let (mut health, mut has_changed) = (self.target.health().await?, false);
+        for ((snapshot, _), result) in self.members.iter().zip(results) {
+            let mark = result.is_err().then(|| UNCONFIRMED.to_owned());
+            let known = &mut health.snapshots.entry(snapshot.id.clone()).or_default().metadata_damage;
+            if known.as_ref().is_none_or(|text| text == UNCONFIRMED) && *known != mark {
+                (*known, has_changed) = (mark, true);
+            }
+        }
+        if has_changed { self.target.write_health(&mut health).await } else { Ok(()) }
+    }
+}

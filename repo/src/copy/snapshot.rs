@@ -1,0 +1,192 @@
+//! The metadata of one snapshot on its way to the target.
+
+use crate::format::checksum::Checksum;
+use crate::format::info::{MAX_INFO_BYTES, MetaRef, SnapshotInfo, StoredInfo, to_json};
+use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::meta::MAX_META_BYTES;
+use crate::read::snapshots::Folder;
+use crate::repository::Repository;
+use crate::repository::objects::{Packs, concurrently};
+use crate::write::body::Failure;
+use crate::write::references::{References, Unusable};
+use crate::write::writer::{check_complete, object};
+use bytes::Bytes;
+use coffer_stdx::secret::is_secret_key;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::{ByteStream, PutOptions};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use serde_json::Value;
+
+pub(super) struct Snapshot {
+    pub(super) id: SnapshotId,
+    /// As the target gets it.
+    pub(super) info: SnapshotInfo,
+    encoded_info: Bytes,
+    /// The meta, if it is not taken from the source as it is.
+    other_meta: Option<Bytes>,
+    pub(super) references: References,
+    pub(super) is_present: bool,
+}
+
+impl Snapshot {
+    pub(super) async fn read(source: &Repository, target: &Repository, id: SnapshotId) -> Result<Snapshot> {
+        let mut infos = source.objects_of(&id).await?;
+        infos.retain(|found| found.kind == ObjectKind::Info);
+        let [info] = &infos[..] else { return Err(Error::corrupt(format!("it has {} info files", infos.len()))) };
+        let mut snapshot = Snapshot::load(source, id, info).await?;
+        if snapshot.info.is_global() && !target.is_encrypted() {
+            snapshot.remove_credentials(source).await?;
+        }
+        for (found, _) in target.folder(snapshot.id.label()).await? {
+            if found.kind == ObjectKind::Info && found != snapshot.info_object() {
+                snapshot = snapshot.variant_in(target, &found).await?;
+            }
+            snapshot.is_present |= found.kind == ObjectKind::Info;
+        }
+        snapshot.references = source.references_in(&snapshot.info).await?;
+        Ok(snapshot)
+    }
+
+    async fn load(repository: &Repository, id: SnapshotId, object: &SnapshotObject) -> Result<Snapshot> {
+        let (path, encoded_info) = repository.read_object(id.label(), object, MAX_INFO_BYTES).await?;
+        let info = StoredInfo::parse(&encoded_info, &path)?.info;
+        if info.id()? != id {
+            return Err(Error::corrupt(format!("'{path}' describes snapshot '{}': it was moved", info.label)));
+        }
+        Ok(Snapshot { id, info, encoded_info, other_meta: None, references: References::default(), is_present: false })
+    }
+
+    async fn read_meta(&self, repository: &Repository) -> Result<Bytes> {
+        let meta = checksum_in(&self.info.meta.name, "the meta of a snapshot")?;
+        Ok(repository.read_object(self.id.label(), &meta, MAX_META_BYTES).await?.1)
+    }
+
+    /// The snapshot that has the label in the target, if it is this global snapshot with or without its credentials.
+    async fn variant_in(&self, target: &Repository, info: &SnapshotObject) -> Result<Snapshot> {
+        let read = async {
+            let other = Snapshot::load(target, self.id.clone(), info).await?;
+            if !self.info.is_global() || other.info.pack_prefix != self.info.pack_prefix {
+                return Err(label_taken());
+            }
+            Ok(Snapshot { other_meta: Some(other.read_meta(target).await?), ..other })
+        };
+        read.await.map_err(|error| if error.kind().is_transient() { error } else { label_taken() })
+    }
+
+    /// Only an encrypted repository may hold the credentials of repositories.
+    async fn remove_credentials(&mut self, source: &Repository) -> Result<()> {
+        let parsed = serde_json::from_slice::<Value>(&self.read_meta(source).await?);
+        let (mut meta, mut removed) = (parsed.map_err(|_| Error::corrupt("its meta is not JSON"))?, 0);
+        for saved in meta.pointer_mut("/global/repositories").and_then(Value::as_array_mut).into_iter().flatten() {
+            let Some(properties) = saved.get_mut("properties").and_then(Value::as_object_mut) else { continue };
+            let secrets: Vec<String> = properties.keys().filter(|key| is_secret_key(key)).cloned().collect();
+            properties.retain(|key, _| !is_secret_key(key));
+            removed += secrets.len();
+            if let Some(omitted) = saved.get_mut("omitted").and_then(Value::as_array_mut) {
+                omitted.extend(secrets.into_iter().map(Value::String));
+            }
+        }
+        if removed > 0 {
+            let meta = to_json(&meta)?;
+            self.info.meta =
+                MetaRef { name: object(&self.id, ObjectKind::Meta, &meta).name(), bytes: meta.len() as u64 };
+            let stored =
+                StoredInfo { info: self.info.clone(), ..StoredInfo::parse(&self.encoded_info, self.id.label())? };
+            (self.encoded_info, self.other_meta) = (stored.encode()?.into(), Some(meta.into()));
+        }
+        Ok(())
+    }
+
+    fn info_object(&self) -> SnapshotObject {
+        object(&self.id, ObjectKind::Info, &self.encoded_info)
+    }
+
+    /// Writes the guard, and the parts and the meta unless the target has them intact.
+    pub(super) async fn stage(&self, source: &Repository, target: &Repository) -> Result<()> {
+        target.put_guard(&self.id).await?;
+        let parts = self.info.manifests.iter().map(|part| (part.name.clone(), part.bytes)).collect();
+        concurrently(parts, |(name, bytes)| self.copy_object(source, target, name, bytes).boxed()).await?;
+        match &self.other_meta {
+            Some(meta) => self.store(target, ObjectKind::Meta, meta).await,
+            None => self.copy_object(source, target, self.info.meta.name.clone(), self.info.meta.bytes).await,
+        }
+    }
+
+    /// Makes the snapshot visible in the target.
+    pub(super) async fn publish(&self, target: &Repository) -> Result<()> {
+        self.store(target, ObjectKind::Info, &self.encoded_info).await
+    }
+
+    async fn store(&self, target: &Repository, kind: ObjectKind, bytes: &[u8]) -> Result<()> {
+        let object = object(&self.id, kind, bytes);
+        if self.is_intact(target, &object).await? {
+            return Ok(());
+        }
+        target.put_small(&target.layout.path_of(&self.id, &object), bytes.to_vec()).await
+    }
+
+    async fn copy_object(&self, source: &Repository, target: &Repository, name: String, bytes: u64) -> Result<()> {
+        let object = checksum_in(&name, "an object of a snapshot")?;
+        if self.is_intact(target, &object).await? {
+            return Ok(());
+        }
+        let body = source.store.get(&source.layout.path_of(&self.id, &object), None).await?;
+        let (body, failure) = Failure::watch(checked(body, object.checksum));
+        let options = PutOptions { create_new: false, length_hint: Some(bytes) };
+        target.put(&target.layout.path_of(&self.id, &object), body, options, || failure.get()).await
+    }
+
+    async fn is_intact(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {
+        match target.check_hash(&target.layout.path_of(&self.id, object), object.checksum).await {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    /// Checks that the target has all that the snapshot needs, and is deleting none of it. This is free of races if the
+    /// info was written first, then `known` was read, and then the packs and the folder were listed.
+    pub(super) fn check(
+        &self,
+        target: &Repository,
+        known: &Unusable,
+        stored: &Packs,
+        folder: &Folder,
+        is_published: bool,
+    ) -> Result<()> {
+        let (own, objects) = (self.info_object(), || folder.iter().map(|(found, _)| found));
+        if objects().any(|found| found.kind == ObjectKind::Info && *found != own) {
+            return Err(label_taken());
+        }
+        let has_packs = self.references.packs.iter().all(|(pack, usage)| {
+            !known.deletions.covers(pack) && stored.get(pack).is_some_and(|stat| usage.fits(stat.bytes))
+        });
+        let is_leaving = objects().filter(|found| found.timestamp == own.timestamp).any(|found| {
+            found.kind == ObjectKind::Drop || known.deletions.objects.contains(&target.layout.path_of(&self.id, found))
+        });
+        let has_info = !is_published || objects().any(|found| *found == own);
+        if has_packs && has_info && !is_leaving && check_complete(&self.info, folder).is_ok() {
+            return Ok(());
+        }
+        Err(Error::conflict(
+            "a DROP SNAPSHOT or PRUNE in the target is deleting objects that it needs. Copy again when it has ended. If \
+             it was interrupted, run PRUNE REPOSITORY there; if that does not help, take a full backup and copy that",
+        ))
+    }
+}
+
+fn label_taken() -> Error {
+    Error::already_exists("the target has another snapshot with this label; drop one of the two")
+}
+
+/// Passes `body` on, but fails in place of its last chunk unless it has this hash.
+fn checked(body: ByteStream, expected: Checksum) -> ByteStream {
+    let next = move |(mut body, mut hasher): (std::pin::Pin<Box<stream::Peekable<ByteStream>>>, blake3::Hasher)| async move {
+        let chunk = body.try_next().await?;
+        hasher.update(chunk.as_deref().unwrap_or_default());
+        if body.as_mut().peek().await.is_none() && Checksum::finish(&hasher) != expected {
+            return Err(Error::corrupt("the content does not match the BLAKE3 in its name"));
+        }
+        Ok(chunk.map(|chunk| (chunk, (body, hasher))))
+    };
+    stream::try_unfold((Box::pin(body.peekable()), blake3::Hasher::new()), next).boxed()
+}

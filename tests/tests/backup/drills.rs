@@ -1,0 +1,146 @@
+//! Restore drills.
+
+use crate::copies::rot;
+use crate::incremental_support::{Database, Site, TIMEOUT, number};
+use anyhow::{Context, Result, ensure};
+use coffer_tests::mysql::Row;
+use coffer_tests::{Outcome, eventually};
+
+const DRILL: &str = "VERIFY SNAPSHOT s ON d PROPERTIES ('mode' = 'restore')";
+
+async fn drill(db: &Database<'_>, statement: &str) -> Result<Row> {
+    db.run(statement).await?;
+    db.sql().job_end("SHOW VERIFY").await
+}
+
+fn outcome(job: &Row) -> [&str; 3] {
+    ["Status", "RowsRestored", "RowsCompared"].map(|name| job.get(name))
+}
+
+async fn wait_for_hidden_tables(db: &Database<'_>, count: usize) -> Outcome {
+    eventually("the drill's database gets there", TIMEOUT, || async {
+        let all = db.sql().query("SHOW PROC '/dbs'").await?;
+        let hidden = all.iter().find(|row| row.get("DbName").starts_with("__drill_"));
+        ensure!(hidden.map(|row| row.get("TableNum").to_owned()) == (count > 0).then(|| count.to_string()), "{all:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Replaces text in an object of snapshot `s` and gives it the matching name. Returns the old and the new hash.
+fn forge(db: &Database<'_>, kind: &str, from: &str, to: &str) -> Result<(String, String)> {
+    let path =
+        db.files("__ss_s").into_iter().find(|path| path.to_string_lossy().contains(kind)).context("no such object")?;
+    let old = std::fs::read_to_string(&path)?;
+    let new = old.replace(from, to);
+    let hashes = (blake3::hash(old.as_bytes()).to_string(), blake3::hash(new.as_bytes()).to_string());
+    std::fs::remove_file(&path)?;
+    std::fs::write(path.with_extension(&hashes.1), new)?;
+    Ok(hashes)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_finds_wrong_values_that_pass_every_checksum() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 2).await?;
+    db.run("ALTER TABLE t ADD COLUMN e INT DEFAULT '707'").await?;
+    db.backup("s", "").await?;
+    db.load("t", 1).await?;
+    db.moments(&[
+        "DELETE FROM t WHERE k < 15",
+        "ALTER TABLE t MODIFY COLUMN a BIGINT",
+        "ALTER TABLE t RENAME COLUMN b x",
+        "ALTER TABLE t RENAME u",
+    ])
+    .await?;
+    let job = drill(&db, DRILL).await?;
+    assert_eq!((outcome(&job), job.get("Mode"), job.get("Warnings")), (["[OK]", "80", "80"], "RESTORE", ""));
+    assert!(number(&db.protection().await?, "RecoverySeconds")? > 0);
+
+    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
+    forge(&db, "__info_", &old, &new)?;
+    assert_eq!(outcome(&drill(&db, "VERIFY SNAPSHOT s ON d").await?), ["[OK]", "", ""]);
+    let job = drill(&db, DRILL).await?;
+    assert!(job.get("Status").starts_with("[CORRUPT") && job.get("Status").contains("other values"), "{job:?}");
+    let health = db.protection().await?;
+    assert_eq!(["Status", "DrillStatus", "RecoverySeconds"].map(|name| health.get(name)), ["WARNING", "FAILED", ""]);
+
+    db.run("TRUNCATE TABLE u").await?;
+    let job = drill(&db, DRILL).await?;
+    assert_eq!(outcome(&job), ["[OK]", "80", "0"]);
+    assert!(job.get("Warnings").starts_with("Read but not compared"), "{job:?}");
+    assert_eq!(db.protection().await?.get("DrillStatus"), "FAILED", "a drill that compares nothing clears no mismatch");
+
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+    db.run_schedule().await?;
+    db.wait_for_schedule(|row| row.get("LastError").contains("were kept, because a drill found wrong rows")).await?;
+
+    db.files("packs").iter().try_for_each(|pack| rot(pack))?;
+    let job = drill(&db, DRILL).await?;
+    assert!(job.get("Status").starts_with("[CORRUPT") && job.get("Status").contains("REPAIR SNAPSHOT"), "{job:?}");
+    wait_for_hidden_tables(&db, 0).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_stays_hidden_and_cleans_up_after_a_cancel_and_a_crash() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load_and_back_up("s").await?;
+    let data = &site.cluster.node("be-1").data;
+    let parquet = || {
+        crate::incremental_support::files(data)
+            .into_iter()
+            .filter(|path| path.extension().is_some_and(|end| end == "parquet"))
+    };
+    let before: Vec<_> = parquet().collect();
+    site.pause_at("COMPARING")?;
+    db.run(DRILL).await?;
+    wait_for_hidden_tables(&db, 1).await?;
+    for show in [
+        "SHOW DATABASES",
+        "SELECT * FROM information_schema.tables",
+        "SHOW PROC '/protection'",
+        "SHOW PROC '/jobs/list'",
+    ] {
+        assert!(!format!("{:?}", db.sql().query(show).await?).contains("__drill"), "{show}");
+    }
+    db.check_drop_refused("s", "in use").await?;
+    db.run("CANCEL VERIFY").await?;
+    wait_for_hidden_tables(&db, 0).await?;
+
+    db.run(DRILL).await?;
+    wait_for_hidden_tables(&db, 1).await?;
+    site.cluster.crash("fe-1").await?;
+    site.cluster.until_alive().await?;
+    site.resume()?;
+    assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "40", "40"]);
+    assert!(db.sql().query("SHOW CATALOG RECYCLE BIN").await?.is_empty());
+    eventually("the drill's files are gone", TIMEOUT, || async {
+        let left: Vec<_> = parquet().filter(|path| !before.contains(path)).collect();
+        ensure!(!before.is_empty() && left.is_empty(), "{left:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drills_rotate_through_partitions_within_their_space_limit() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.run("INSERT INTO t (k) VALUES (1), (1001), (1002)").await?;
+    let limit = db.incremental("s").await?.total() - 1;
+    let limited = |bytes: u64| DRILL.replace(')', &format!(", 'space_limit' = '{bytes}')"));
+    assert_eq!(outcome(&drill(&db, &limited(limit)).await?), ["[OK]", "3", "3"]);
+    assert!(drill(&db, &limited(10)).await?.get("Status").contains("Raise space_limit"));
+
+    db.run(&format!("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('drill_every' = '1 SECOND', 'drill_space_limit' = '{limit}')")).await?;
+    db.run("RUN BACKUP SCHEDULE d").await?;
+    eventually("three drills have taken turns", TIMEOUT, || async {
+        let jobs = db.sql().query("SHOW VERIFY WHERE Schedule = 'd'").await?;
+        let turns = jobs.iter().take(3).map(|job| (outcome(job), job.get("Sample")));
+        ensure!(turns.eq(["1", "2", "1"].map(|rows| (["[OK]", rows, rows], "50%"))), "{jobs:?}");
+        Ok(())
+    })
+    .await
+}

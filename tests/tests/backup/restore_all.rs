@@ -1,0 +1,168 @@
+//! RESTORE ALL DATABASES.
+
+use crate::incremental_support::{Database, Site, TIMEOUT, contents};
+use anyhow::{Result, ensure};
+use coffer_tests::{Outcome, eventually};
+
+const RESTORE: &str = "RESTORE ALL DATABASES FROM d";
+const SCHEDULE: &str = "CREATE BACKUP SCHEDULE d FOR ALL DATABASES TO d EVERY 1 DAY";
+
+/// Runs the statement on `site`, waits for its jobs, and returns "ACTION name" for each database.
+async fn recover(site: &Site, statement: &str) -> Result<Vec<String>> {
+    let (mut sql, mut done) = (site.cluster.sql(), Vec::new());
+    for row in sql.query(statement).await?.iter().filter(|row| row.get("Type") == "DATABASE") {
+        if row.get("Action") == "RESTORE" && !statement.starts_with("EXPLAIN") {
+            sql.job_finished(&format!("SHOW RESTORE FROM {}", row.get("Name"))).await?;
+        }
+        done.push(format!("{} {}", row.get("Action"), row.get("Name")));
+    }
+    Ok(done)
+}
+
+async fn attach<'a>(db: &Database<'a>, site: &'a Site) -> Result<Database<'a>> {
+    let mut there = db.clone();
+    there.site = site;
+    site.cluster.sql().run(&db.create_repository).await.map(|()| there)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_databases_of_that_time_come_back_with_their_accounts() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.load("t", 1).await?;
+    for name in ["dropped", "emptied", "old_name"] {
+        db.moments(&[&format!("CREATE DATABASE {name}"), &format!("CREATE TABLE {name}.t LIKE d.t")]).await?;
+    }
+    db.moments(&["CREATE USER app IDENTIFIED BY 'pw'", "GRANT SELECT_PRIV ON d.* TO app", SCHEDULE]).await?;
+    db.run_schedule().await?;
+    let earlier = db.moment().await?;
+    db.moments(&[
+        "DROP DATABASE dropped",
+        "DROP TABLE emptied.t",
+        "ALTER DATABASE old_name RENAME renamed",
+        "CREATE DATABASE unused",
+    ])
+    .await?;
+    db.load("t", 1).await?;
+    db.run_schedule().await?;
+    db.moments(&["CREATE DATABASE missed", "CREATE TABLE missed.t LIKE d.t", "BACKUP GLOBAL SNAPSHOT g TO d"]).await?;
+
+    let there = attach(&db, &other).await?;
+    let explained = recover(&other, &format!("EXPLAIN {RESTORE} AS OF '{}'", earlier.time)).await?;
+    assert_eq!(explained, ["RESTORE d", "RESTORE dropped", "RESTORE emptied", "RESTORE old_name"]);
+    let refusal = other.cluster.sql().error(RESTORE).await?.message;
+    assert!(refusal.contains("database 'missed'") && refusal.contains("allow_partial"), "{refusal}");
+    assert_eq!(other.cluster.sql().table("SHOW DATABASES").await?, [["information_schema"]]);
+
+    let partial = format!("{RESTORE} PROPERTIES ('allow_partial' = 'true')");
+    assert_eq!(
+        recover(&other, &partial).await?,
+        ["RESTORE d", "CREATE emptied", "RESTORE renamed", "CREATE unused", "FAIL missed"]
+    );
+    assert_eq!(contents(there.sql().as_user("app", "pw")).await?, contents(db.sql()).await?);
+    assert_eq!(
+        recover(&other, &partial).await?,
+        ["KEEP d", "UNCHANGED emptied", "KEEP renamed", "UNCHANGED unused", "FAIL missed"]
+    );
+    assert!(format!("{:?}", there.sql().query(&partial).await?).contains("root is left without a password"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_and_old_snapshots_expire_only_once_the_schedule_is_resumed() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    let table = |name: &str, properties: &str| {
+        format!(
+        "CREATE TABLE {name} (day DATE) PARTITION BY RANGE(day) (PARTITION p1 VALUES [('2001-01-01'), ('2001-01-02')),
+         PARTITION p2 VALUES [('2001-01-02'), ('2001-01-03'))) DISTRIBUTED BY HASH(day) BUCKETS 1
+         PROPERTIES ('replication_num' = '1', 'colocate_with' = 'g', {properties})")
+    };
+    let dynamic =
+        "'dynamic_partition.enable' = 'true', 'dynamic_partition.time_unit' = 'DAY', 'dynamic_partition.start' = '-3',
+         'dynamic_partition.end' = '1', 'dynamic_partition.prefix' = 'p'";
+    db.run("ALTER DATABASE d SET PROPERTIES ('pause_partition_drops' = 'true')").await?;
+    db.moments(&[
+        &table("a", "'partition_live_number' = '1'"),
+        &table("b", dynamic),
+        "INSERT INTO a VALUES ('2001-01-01')",
+        "INSERT INTO b VALUES ('2001-01-01')",
+    ])
+    .await?;
+    db.run(&format!("{SCHEDULE} PROPERTIES ('keep_last' = '1')")).await?;
+    db.load("t", 1).await?;
+    let old = db.run_schedule().await?;
+
+    let there = attach(&db, &other).await?;
+    recover(&other, RESTORE).await?;
+    eventually("the partitions were checked", TIMEOUT, || async {
+        let tables = format!("{:?}", there.sql().query("SHOW DYNAMIC PARTITION TABLES").await?);
+        ensure!(tables.contains("old partitions are kept"), "{tables}");
+        Ok(())
+    })
+    .await?;
+    assert_eq!(contents(there.sql()).await?, contents(db.sql()).await?);
+    assert_eq!(there.sql().table("SHOW CREATE TABLE a").await?, db.sql().table("SHOW CREATE TABLE a").await?);
+    there.wait_for_schedule(|row| row.get("State") == "PAUSED").await?;
+    there.run_schedule().await?;
+    assert!(there.labels_in("d").await?.contains(&old));
+    assert_eq!(
+        recover(&other, &format!("EXPLAIN {RESTORE}")).await?,
+        ["KEEP d"],
+        "two clusters, but one replaced the other"
+    );
+
+    there.run("RESUME BACKUP SCHEDULE d").await?;
+    there.run_schedule().await?;
+    assert_eq!(there.labels_in("d").await?.len(), 2, "one snapshot of the database and a global one");
+    eventually("the old partitions expire", TIMEOUT, || async {
+        ensure!(there.sql().query("SELECT * FROM a UNION ALL SELECT * FROM b").await?.is_empty());
+        Ok(())
+    })
+    .await?;
+
+    // The first cluster turns out to be alive.
+    let alive = db.run_schedule().await?;
+    there.run_schedule().await?;
+    assert!(there.labels_in("d").await?.contains(&alive));
+    there.check_refused(RESTORE, "cluster_id").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archived_changes_are_restored_without_a_global_snapshot() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.start_archive("1 SECOND").await?;
+    db.load("t", 1).await?;
+    let before = db.moment().await?;
+    db.run("DELETE FROM t WHERE k >= 0").await?;
+    db.wait_for_archive().await?;
+    let there = attach(&db, &other).await?;
+    assert_eq!(recover(&other, &format!("{RESTORE} AS OF '{}'", before.time)).await?, ["RESTORE d"]);
+    assert_eq!(contents(there.sql()).await?, before.rows);
+    assert!(format!("{:?}", there.sql().query(RESTORE).await?).contains("no global snapshot"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_schedule_keeps_the_snapshots_whose_rows_were_not_restored() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.run(SCHEDULE).await?;
+    let namesake = db.run_schedule().await?;
+    db.run("DROP DATABASE d").await?;
+    site.cluster.sql().run("CREATE DATABASE d").await?;
+    db.create_table("t", "DUPLICATE").await?;
+    db.load("t", 1).await?;
+    let (restored, then) = (db.run_schedule().await?, db.moment().await?);
+    db.load("t", 1).await?;
+    let later = db.run_schedule().await?;
+
+    let there = attach(&db, &other).await?;
+    recover(&other, &format!("{RESTORE} AS OF '{}'", then.time)).await?;
+    there.moments(&["ALTER BACKUP SCHEDULE d SET ('keep_last' = '1')", "RESUME BACKUP SCHEDULE d"]).await?;
+    there.run_schedule().await?;
+    let labels = there.labels_in("d").await?;
+    assert_eq!([namesake, restored, later].map(|label| labels.contains(&label)), [true, false, true]);
+    Ok(())
+}
