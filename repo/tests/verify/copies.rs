@@ -27,7 +27,9 @@ fn mutations(intact: &Objects) -> Vec<(&String, Objects)> {
         .filter(|(path, _)| path.contains("/packs/") || path.contains("/__ss_") && !path.contains(".4294967295."))
     {
         let flipped = |at: usize| Some([&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat().into());
-        for changed in [None, Some(bytes.slice(..bytes.len() / 2)), flipped(20), flipped(bytes.len() - 70)] {
+        for changed in
+            [None, Some(bytes.slice(..bytes.len() / 2)), flipped(20), flipped(bytes.len().saturating_sub(70))]
+        {
             let mut objects = intact.clone();
             objects.remove(path);
             objects.extend(changed.map(|bytes| (path.clone(), bytes)));

@@ -30,6 +30,9 @@ pub(super) fn change(state: &mut State, change: &ResilienceChange, now_ms: u64) 
             verify::change(state, &VerifyChange::Checkpoint { job: *job, checkpoint }, now_ms)?;
             state.resilience.drills.insert(*job, drill.clone());
         }
+        ResilienceChange::SetGlobalVariable { name, value } => {
+            state.resilience.global_variables.insert(name.clone(), value.clone());
+        }
         ResilienceChange::RecoverCluster { restore, takeovers, predecessors } => {
             global::restore(state, restore, now_ms)?;
             for (schedule, takeover) in takeovers {

@@ -1,4 +1,4 @@
-//! The state of copies, restore drills and RESTORE ALL DATABASES.
+//! The state of copies, restore drills and RESTORE ALL DATABASES, and the settings for backup tools.
 
 use crate::catalog::copy::{CopyJob, ScheduleCopies};
 use crate::catalog::drill::{Drill, DrillRecord};
@@ -26,6 +26,8 @@ pub struct Resilience {
     pub recovered: Map<DbId, Provenance>,
     /// By the id of the restored schedule.
     pub takeovers: Map<String, Takeover>,
+    /// The values of SET GLOBAL, by lower-case name.
+    pub global_variables: BTreeMap<String, String>,
 }
 
 impl Resilience {

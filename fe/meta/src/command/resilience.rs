@@ -1,4 +1,4 @@
-//! The part of [`Command`](crate::command::Command) for copies, restore drills and RESTORE ALL DATABASES.
+//! The part of [`Command`](crate::command::Command) for copies, restore drills, RESTORE ALL DATABASES and SET GLOBAL.
 
 use super::protection::GlobalRestore;
 use crate::catalog::copy::{CopyProgress, CopyResult, CopySpec};
@@ -43,6 +43,10 @@ pub enum ResilienceChange {
         restore: GlobalRestore,
         takeovers: BTreeMap<String, Takeover>,
         predecessors: BTreeSet<String>,
+    },
+    SetGlobalVariable {
+        name: String,
+        value: String,
     },
 }
 

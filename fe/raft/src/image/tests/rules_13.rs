@@ -51,6 +51,8 @@ fn sample_of_rules_13() -> State {
         ..CopyEnd::default()
     };
     run(&mut state, ResilienceChange::EndCopy { job: copy, end });
+    let change = ResilienceChange::SetGlobalVariable { name: text("show_dialect"), value: text("starrocks") };
+    apply(&mut state, &Command::Resilience { change: Box::new(change), now_ms }).into_result().unwrap();
     let (target, mut drill) = (VerifyTarget::Snapshot { label: job.label, timestamp: None }, Drill::default());
     (drill.db, drill.bytes, drill.snapshot_bytes, drill.restore_ms) = (Some(job.db), 10, 40, 7);
     let spec = VerifySpec { repository, target, mode: VerifyMode::Full, share: Share::All, timeout_s: 9 };
