@@ -23,6 +23,7 @@
 
 mod auth;
 mod binary;
+mod binary_strings;
 mod column;
 mod command;
 mod connect;

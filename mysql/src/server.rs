@@ -4,6 +4,7 @@
 //! shutdown), but finishes a command that has begun. A socket failure drops the session without undoing its last
 //! statement. If `Session::may_abandon` allows it, a statement is cancelled as soon as the client disconnects.
 
+use crate::binary_strings;
 use crate::column::Column;
 use crate::command::Command;
 use crate::connect::{Opened, authenticate, connect};
@@ -20,6 +21,7 @@ use crate::reply::{Format, ReplyOptions};
 use crate::session::{Done, Prepared, Reply, Service, Session};
 use crate::split;
 use crate::statements::Statements;
+use std::borrow::Cow;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -227,7 +229,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<(), WireError> {
-        let parts = match utf8(sql).and_then(|sql| self.parts(sql)) {
+        let text =
+            utf8(sql).map(Cow::Borrowed).or_else(|error| binary_strings::to_text(sql).map(Cow::Owned).ok_or(error));
+        let parts = match text.as_deref().map_err(Clone::clone).and_then(|sql| self.parts(sql)) {
             Ok(parts) => parts,
             Err(error) => {
                 self.put_result(Err(error));

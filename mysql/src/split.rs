@@ -28,10 +28,15 @@ pub fn statements(sql: &str) -> Vec<&str> {
     found
 }
 
-/// The length of `sql` with each quoted string and each comment counted as one byte: an upper bound on the token count.
+/// The length of `sql` with each string, hexadecimal literal and comment counted as one byte: an upper bound on the token count.
 pub fn unquoted_len(sql: &str) -> usize {
+    let is_hex = |word: &str| {
+        word.strip_prefix("0x").is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    };
     tokens(sql, Comments::Whole)
-        .map(|(kind, range)| if matches!(kind, Kind::Word | Kind::Executable) { range.len() } else { 1 })
+        .map(|(kind, range)| {
+            if matches!(kind, Kind::Word | Kind::Executable) && !is_hex(&sql[range.clone()]) { range.len() } else { 1 }
+        })
         .sum()
 }
 

@@ -31,7 +31,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "fe-backup",
         &["fe-cluster", "fe-schema", "fe-raft", "fe-sql", "fe-meta", "repo", "store", "table", "proto", "stdx"],
     ),
-    ("fe-query", &["fe-cluster", "fe-raft", "fe-sql", "fe-meta", "store", "table", "mysql", "proto", "stdx"]),
+    ("fe-query", &["fe-cluster", "fe-raft", "fe-sql", "fe-meta", "ddl", "store", "table", "mysql", "proto", "stdx"]),
     ("fe-console", &["mysql", "stdx"]),
     (
         "fe",

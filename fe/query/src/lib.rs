@@ -35,6 +35,7 @@ mod stars;
 mod statement;
 mod stream;
 mod system;
+mod system_starrocks;
 mod system_tables;
 mod thread_pool;
 mod views;

@@ -4,6 +4,7 @@
 
 use crate::granted::Granted;
 use crate::scan::pin::{Pinned, PinnedTable};
+use crate::system_starrocks::{partitions_meta, tables_config};
 use crate::system_tables::{columns_of, table_names};
 use async_trait::async_trait;
 use coffer_fe_meta::account::Scope;
@@ -68,6 +69,12 @@ impl System {
             }
             "views" => pinned.views.iter().map(view_row).collect(),
             "partitions" => self.pinned_tables().flat_map(|(database, table)| partitions_of(database, table)).collect(),
+            "partitions_meta" => {
+                self.pinned_tables().flat_map(|(database, pinned)| partitions_meta(database, &pinned.table)).collect()
+            }
+            "tables_config" => {
+                self.pinned_tables().map(|(database, pinned)| tables_config(database, &pinned.table)).collect()
+            }
             "table_constraints" => keyed().map(|(database, table)| constraint_row(database, table)).collect(),
             "key_column_usage" => keyed().flat_map(|(database, table)| key_rows(database, table)).collect(),
             "statistics" => keyed().flat_map(|(database, table)| index_rows(database, table)).collect(),

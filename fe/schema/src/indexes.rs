@@ -37,7 +37,10 @@ pub fn kept(indexes: &[Index], schema: &Schema) -> Result<Properties> {
         }
         let written = written(index);
         if written.len() > limits::MAX_TEXT_BYTES {
-            return Err(Error::limit(format!("the definition of index '{name}' is too long")));
+            return Err(Error::limit(format!(
+                "the definition of index '{name}' is too long: the limit is {} bytes",
+                limits::MAX_TEXT_BYTES
+            )));
         }
         kept.insert(format!("{PREFIX}{at:03}"), written);
     }
@@ -99,7 +102,11 @@ pub fn rename_column(properties: &mut Properties, name: &str, to: &str) -> Resul
         index.columns = index.columns.iter().map(|column| renamed(column)).collect();
         let written = written(&index);
         if written.len() > limits::MAX_TEXT_BYTES {
-            return Err(Error::limit(format!("the definition of index '{}' is too long", index.name)));
+            return Err(Error::limit(format!(
+                "the definition of index '{}' is too long: the limit is {} bytes",
+                index.name,
+                limits::MAX_TEXT_BYTES
+            )));
         }
         properties.insert(key, written);
     }

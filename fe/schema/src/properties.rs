@@ -142,7 +142,7 @@ pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
     }
     if let Some((key, _)) = properties.iter().find(|(key, value)| key.len().max(value.len()) > limits::MAX_TEXT_BYTES) {
         let key: String = key.chars().take(40).collect();
-        return Err(Error::limit(format!("property {key} is too long")));
+        return Err(Error::limit(format!("property {key} is too long: the limit is {} bytes", limits::MAX_TEXT_BYTES)));
     }
     let given = |key: &str| properties.get(key).filter(|value| !value.is_empty());
     let number = given(REPLICATION_NUM).map(|value| replication_num(value)).transpose()?;
@@ -231,7 +231,10 @@ fn check_stored(properties: &Properties) -> Result<()> {
     }
     for (key, value) in properties {
         if value.len() > limits::MAX_TEXT_BYTES {
-            return Err(Error::limit(format!("the value of property {key} is too long")));
+            return Err(Error::limit(format!(
+                "the value of property {key} is too long: the limit is {} bytes",
+                limits::MAX_TEXT_BYTES
+            )));
         }
         match key.strip_prefix(DYNAMIC) {
             Some(dynamic) => check_dynamic(key, dynamic, value)?,

@@ -81,7 +81,7 @@ fn add_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let (mut bucket_columns, mut buckets) = (None, None);
     if cursor.eat_all(&["DISTRIBUTED", "BY"]) {
         if cursor.need_one_of(&["HASH", "RANDOM"])? == "HASH" {
-            bucket_columns = Some(cursor.names("a column name")?);
+            bucket_columns = Some(cursor.column_names()?);
         } else {
             bucket_columns = Some(Vec::new());
         }
@@ -135,17 +135,17 @@ fn column_changes(cursor: &mut Cursor<'_>) -> Result<Vec<ColumnChange>> {
             columns.into_iter().map(|column| ColumnChange::Add { column, place: Place::Same }).collect()
         }
         "ADD" => vec![ColumnChange::Add { column: column(cursor)?, place: place(cursor)? }],
-        "DROP" => vec![ColumnChange::Drop(cursor.name("a column name")?)],
+        "DROP" => vec![ColumnChange::Drop(cursor.column_name()?)],
         "MODIFY" if cursor.is_nth(1, "COMMENT") => {
-            let name = cursor.name("a column name")?;
+            let name = cursor.column_name()?;
             cursor.skip();
             vec![ColumnChange::Comment { name, comment: cursor.string("a quoted comment")? }]
         }
         "MODIFY" => vec![ColumnChange::Modify { column: column(cursor)?, place: place(cursor)? }],
         _ => {
-            let name = cursor.name("a column name")?;
+            let name = cursor.column_name()?;
             cursor.eat("TO");
-            let to = cursor.name("a column name")?;
+            let to = cursor.column_name()?;
             names::check_column(&to)?;
             vec![ColumnChange::Rename { name, to }]
         }
@@ -163,7 +163,7 @@ fn place(cursor: &mut Cursor<'_>) -> Result<Place> {
     if cursor.eat("FIRST") {
         return Ok(Place::First);
     }
-    if cursor.eat("AFTER") { cursor.name("a column name").map(Place::After) } else { Ok(Place::Same) }
+    if cursor.eat("AFTER") { cursor.column_name().map(Place::After) } else { Ok(Place::Same) }
 }
 
 fn replace(cursor: &mut Cursor<'_>) -> Result<TableChange> {

@@ -93,12 +93,12 @@ fn clause(cursor: &mut Cursor<'_>, group: &mut FileGroup) -> Result<bool> {
     } else if *cursor.peek() == Token::LParen && *cursor.nth(2) == Token::Eq {
         format_options(cursor, group)?;
     } else if group.columns.is_empty() && *cursor.peek() == Token::LParen {
-        group.columns = cursor.names("a column name")?;
+        group.columns = cursor.column_names()?;
     } else if group.path_columns.is_empty() && cursor.eat_all(&["COLUMNS", "FROM", "PATH", "AS"]) {
-        group.path_columns = cursor.names("a column name")?;
+        group.path_columns = cursor.column_names()?;
     } else if group.mappings.is_empty() && cursor.eat("SET") {
         group.mappings = cursor.parenthesised(|cursor| {
-            let column = cursor.name("a column name")?;
+            let column = cursor.column_name()?;
             cursor.need_token(&Token::Eq)?;
             Ok((column, expression(cursor)?))
         })?;

@@ -15,15 +15,13 @@ const CONSTRAINTS: [&str; 7] = ["PRIMARY", "UNIQUE", "FOREIGN", "CONSTRAINT", "C
 const INDEX_KINDS: [&str; 9] =
     ["INVERTED", "BITMAP", "NGRAM_BF", "NGRAMBF", "BLOOM_FILTER", "BLOOMFILTER", "GIN", "ANN", "VECTOR"];
 /// Unsupported options after a column's type.
-const COLUMN_OPTIONS: [&str; 16] = [
+const COLUMN_OPTIONS: [&str; 14] = [
     "PRIMARY",
     "UNIQUE",
     "HLL_UNION",
     "BITMAP_UNION",
     "QUANTILE_UNION",
     "GENERIC",
-    "GENERATED",
-    "AS",
     "PERCENTILE_UNION",
     "REFERENCES",
     "CHECK",
@@ -51,9 +49,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
     let (mut columns, mut indexes, mut named) = (Vec::new(), Vec::new(), Vec::new());
     if *cursor.peek() == Token::LParen && matches!(cursor.nth(2), Token::Comma | Token::RParen) {
-        named = cursor
-            .attempt(|cursor| cursor.names("a column name").ok().filter(|_| !cursor.at_end()))
-            .unwrap_or_default();
+        named = cursor.attempt(|cursor| cursor.column_names().ok().filter(|_| !cursor.at_end())).unwrap_or_default();
     }
     if named.is_empty() && *cursor.peek() == Token::LParen {
         cursor.parenthesised(|cursor| {
@@ -113,11 +109,12 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
 
 /// `name type [KEY] [aggregation] [[NOT] NULL] [DEFAULT value] [COMMENT "text"]`, all after the type in any order.
 pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<Column> {
-    if cursor.is_one_of(&CONSTRAINTS) {
+    let is_named_check = cursor.is("CHECK") && *cursor.nth(1) != Token::LParen;
+    if cursor.is_one_of(&CONSTRAINTS) && !is_named_check {
         let word = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
         return Err(not_supported(&word));
     }
-    let name = cursor.name("a column name")?;
+    let name = cursor.column_name()?;
     names::check_column(&name)?;
     let kind = types::parse(cursor)?;
     let mut column =
@@ -148,6 +145,8 @@ pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<Column> {
             column.aggregate = None;
         } else if cursor.eat("COMMENT") {
             column.comment = cursor.string("a quoted comment")?;
+        } else if cursor.is_one_of(&["GENERATED", "AS"]) {
+            return Err(not_supported(&format!("generated column '{}'", column.name)));
         } else if cursor.is_one_of(&COLUMN_OPTIONS) || cursor.is("ON") {
             let word = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
             return Err(not_supported(&format!("{word} of column '{}'", column.name)));
@@ -186,7 +185,7 @@ pub(super) fn index(cursor: &mut Cursor<'_>) -> Result<Index> {
 /// Parses an index definition after its name.
 pub(super) fn index_after_name(cursor: &mut Cursor<'_>, name: String) -> Result<Index> {
     names::check_common("index", &name)?;
-    let columns = cursor.names("a column name")?;
+    let columns = cursor.column_names()?;
     let kind = if cursor.eat("USING") { Some(cursor.need_one_of(&INDEX_KINDS)?) } else { None };
     let short = kind.is_some() && *cursor.peek() == Token::LParen;
     let properties = if short { cursor.properties()? } else { cursor.optional_properties()? };
@@ -251,7 +250,7 @@ fn clauses(cursor: &mut Cursor<'_>, create: &mut CreateTable) -> Result<()> {
                 .into_iter()
                 .find(|model| cursor.eat_all(&[model.to_string().as_str(), "KEY"]))
         {
-            create.keys = Some((model, cursor.names("a column name")?));
+            create.keys = Some((model, cursor.column_names()?));
         } else if create.comment.is_empty() && cursor.eat("COMMENT") {
             cursor.eat_token(&Token::Eq);
             create.comment = cursor.string("a quoted comment")?;
@@ -290,7 +289,7 @@ fn clauses(cursor: &mut Cursor<'_>, create: &mut CreateTable) -> Result<()> {
 
 /// Parses `column [ASC | DESC] [NULLS {FIRST | LAST}]` and returns the quoted column name, ignoring the order.
 fn sort_column(cursor: &mut Cursor<'_>) -> Result<String> {
-    let name = cursor.name("a column name")?;
+    let name = cursor.column_name()?;
     cursor.eat_one_of(&["ASC", "DESC"]);
     if cursor.eat("NULLS") {
         cursor.need_one_of(&["FIRST", "LAST"])?;
@@ -323,7 +322,7 @@ fn engine(cursor: &mut Cursor<'_>) -> Result<()> {
 /// `{HASH (columns) | RANDOM} [BUCKETS {n | AUTO}]`.
 fn distribution(cursor: &mut Cursor<'_>, create: &mut CreateTable) -> Result<()> {
     if cursor.need_one_of(&["HASH", "RANDOM"])? == "HASH" {
-        create.bucket_columns = cursor.names("a column name")?;
+        create.bucket_columns = cursor.column_names()?;
     }
     if cursor.eat_all(&["BUCKETS", "AUTO"]) {
         create.auto_buckets = true;

@@ -258,6 +258,21 @@ impl<'a> Cursor<'a> {
         Ok(name)
     }
 
+    /// Like [`Cursor::name`], but also accepts the clause keywords that Doris does not reserve.
+    pub(super) fn column_name(&mut self) -> Result<String> {
+        if self.is_one_of(&["EXCLUDE", "PROPERTIES"]) {
+            let name = self.peek_word().unwrap_or_default().to_owned();
+            self.skip();
+            return Ok(name);
+        }
+        self.name("a column name")
+    }
+
+    /// `(column [, column ...])`.
+    pub(super) fn column_names(&mut self) -> Result<Vec<String>> {
+        self.parenthesised(Self::column_name)
+    }
+
     /// `[database.]name`.
     pub(super) fn object_name(&mut self, what: &str) -> Result<ObjectName> {
         let first = self.name(what)?;

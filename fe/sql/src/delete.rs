@@ -58,7 +58,7 @@ fn condition(cursor: &mut Cursor<'_>) -> Result<(Condition, bool)> {
     if !matches!(cursor.peek(), Token::Word(_)) || cursor.is_one_of(&["TRUE", "FALSE"]) {
         return Err(cursor.expected("a column name"));
     }
-    let column = cursor.name("a column name")?;
+    let column = cursor.column_name()?;
     let mut unquoted = false;
     let (comparison, values) = comparison(cursor, &mut unquoted)?;
     Ok((Condition { column, comparison, values }, unquoted))

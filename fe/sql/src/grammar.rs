@@ -2,7 +2,7 @@
 //! combined units, and GROUP BY accepts ROLLUP, CUBE and GROUPING SETS. No I/O.
 
 use crate::collections;
-use sqlparser::ast::{BinaryOperator, Expr, Statement, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, Statement, UnaryOperator, Value};
 use sqlparser::dialect::{Dialect, MySqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -25,6 +25,30 @@ const UNARY: u8 = 45;
 
 #[derive(Debug)]
 pub struct Grammar;
+
+/// Parses `N'text'` and `_utf8mb4 'text'` as plain strings, and `_binary 'text'` as `_binary X'...'`.
+fn introduced_string(parser: &mut Parser) -> Option<Expr> {
+    let plain = |text: &String| Expr::Value(Value::SingleQuotedString(text.clone()).into());
+    let (expr, tokens) = match (&parser.peek_token_ref().token, &parser.peek_nth_token_ref(1).token) {
+        (Token::NationalStringLiteral(text), _) => (plain(text), 1),
+        (Token::Word(word), Token::SingleQuotedString(text) | Token::DoubleQuotedString(text))
+            if word.quote_style.is_none() =>
+        {
+            match word.value.to_ascii_lowercase().as_str() {
+                "_utf8" | "_utf8mb3" | "_utf8mb4" => (plain(text), 2),
+                "_ascii" | "_latin1" if text.is_ascii() => (plain(text), 2),
+                "_binary" => {
+                    let value = Box::new(Expr::Value(Value::HexStringLiteral(hex::encode(text)).into()));
+                    (Expr::Prefixed { prefix: Ident::new("_binary"), value }, 2)
+                }
+                _ => return None,
+            }
+        }
+        _ => return None,
+    };
+    (0..tokens).for_each(|_| parser.advance_token());
+    Some(expr)
+}
 
 /// Delegates the listed methods to the MySQL dialect.
 macro_rules! as_mysql {
@@ -148,7 +172,7 @@ impl Dialect for Grammar {
             Token::DoubleTilde => &[BitwiseNot, BitwiseNot],
             Token::DoubleExclamationMark => &[BangNot, BangNot],
             Token::ExclamationMarkTilde => &[BangNot, BitwiseNot],
-            _ => return collections::parse(parser),
+            _ => return introduced_string(parser).map(Ok).or_else(|| collections::parse(parser)),
         };
         parser.advance_token();
         let apply = |operand, op: &UnaryOperator| Expr::UnaryOp { op: *op, expr: Box::new(operand) };

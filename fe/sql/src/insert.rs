@@ -41,7 +41,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
             names::check_label(&name)?;
             label = Some(name);
         } else if columns.is_empty() && is_column_list(cursor) {
-            columns = cursor.names("a column name")?;
+            columns = cursor.column_names()?;
         } else {
             break;
         }

@@ -83,7 +83,7 @@ pub fn index(definition: &str) -> Result<ast::Index> {
 
 pub fn column_list(text: &str) -> Result<Vec<String>> {
     let mut cursor = Cursor::new(text)?;
-    let names = cursor.list(|cursor| cursor.name("a column name"))?;
+    let names = cursor.list(Cursor::column_name)?;
     cursor.end().map(|()| names)
 }
 

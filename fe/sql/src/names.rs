@@ -15,6 +15,8 @@ pub const MAX_TABLE_NAME: usize = 64;
 pub const COLUMN_PATTERN: &str = "^[_a-zA-Z@0-9][.a-zA-Z0-9_+-/?@#$%^&*\"\\s,:]{0,255}$";
 /// The Doris session variable that enables non-ASCII names.
 pub const UNICODE_NAMES: &str = "enable_unicode_name_support";
+/// The variable that selects the column layout of SHOW statements.
+pub const SHOW_DIALECT: &str = "show_dialect";
 /// The note that follows a pattern in error messages.
 pub const ANY_SCRIPT: &str = "(non-ASCII letters are allowed too)";
 const RESERVED_PARTITION_PREFIX: &str = "placeholder_";

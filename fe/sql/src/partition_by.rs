@@ -40,7 +40,7 @@ struct Key {
 /// A column, `date_trunc(column, 'unit')`, `date_trunc('unit', column)` or `time_slice(...)`.
 fn key(cursor: &mut Cursor<'_>) -> Result<Key> {
     let Some(function) = cursor.peek_word().filter(|_| *cursor.nth(1) == Token::LParen) else {
-        return Ok(Key { column: cursor.name("a column name")?, unit: None });
+        return Ok(Key { column: cursor.column_name()?, unit: None });
     };
     let refusal = Error::not_supported(format!(
         "this use of {function}() in PARTITION BY is not supported: partition by columns, or by date_trunc or time_slice of a column"
@@ -65,7 +65,7 @@ fn key(cursor: &mut Cursor<'_>) -> Result<Key> {
 /// `(column, INTERVAL n unit [, FLOOR])`, or as StarRocks prints it, `(column, n, 'unit', 'floor')`.
 fn time_slice(cursor: &mut Cursor<'_>) -> Result<Option<Key>> {
     cursor.need_token(&Token::LParen)?;
-    let column = cursor.name("a column name")?;
+    let column = cursor.column_name()?;
     cursor.need_token(&Token::Comma)?;
     cursor.eat("INTERVAL");
     let count: u64 = cursor.number("a number")?;

@@ -15,7 +15,7 @@ pub(super) fn filter(cursor: &mut Cursor<'_>) -> Result<RowFilter> {
     if cursor.eat("ORDER") {
         cursor.need("BY")?;
         filter.order_by = cursor.list(|cursor| {
-            let column = cursor.name("a column name")?;
+            let column = cursor.column_name()?;
             let descending = cursor.eat("DESC");
             if !descending {
                 cursor.eat("ASC");
@@ -47,7 +47,7 @@ pub(super) fn conditions(cursor: &mut Cursor<'_>) -> Result<Vec<RowCondition>> {
 }
 
 fn condition(cursor: &mut Cursor<'_>) -> Result<RowCondition> {
-    let column = cursor.name("a column name")?;
+    let column = cursor.column_name()?;
     let operator = if cursor.is("LIKE") {
         RowOperator::Like
     } else {

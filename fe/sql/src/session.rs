@@ -2,9 +2,20 @@
 
 use crate::ast::{SessionStatement, Statement, TableLock};
 use crate::cursor::Cursor;
-use crate::names::UNICODE_NAMES;
+use crate::names::{SHOW_DIALECT, UNICODE_NAMES};
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
+
+const GLOBAL: &str = "@@global.";
+
+impl SessionStatement {
+    /// The variable and value of a SET GLOBAL.
+    pub fn global_assignment(&self) -> Option<(&str, &str)> {
+        let SessionStatement::Set(assignments) = self else { return None };
+        let (name, value) = assignments.first()?;
+        Some((name.strip_prefix(GLOBAL)?, value))
+    }
+}
 
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat("USE") {
@@ -88,7 +99,7 @@ fn lock(cursor: &mut Cursor<'_>) -> Result<TableLock> {
     Ok(TableLock { table, write: true })
 }
 
-/// `SET assignment [, ...]`. Names are lowercased and stripped of their scope.
+/// `SET assignment [, ...]`. Names are lowercased and stripped of any scope but [`GLOBAL`].
 fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat("PASSWORD") {
         return crate::account::set_password(cursor);
@@ -101,7 +112,13 @@ fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.is_nth(scoped, "TRANSACTION") {
         return set_transaction(cursor);
     }
-    cursor.list(assignment).map(SessionStatement::Set).map(Statement::Session)
+    let assignments = cursor.list(assignment)?;
+    if assignments.len() > 1 && assignments.iter().any(|(name, _)| name.starts_with(GLOBAL)) {
+        return Err(Error::not_supported(
+            "SET GLOBAL cannot be combined with other assignments: use separate statements",
+        ));
+    }
+    Ok(Statement::Session(SessionStatement::Set(assignments)))
 }
 
 /// `SET [SESSION] TRANSACTION ...`. Stored as text without effect, because every statement autocommits.
@@ -130,9 +147,12 @@ fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
     }
     let global = cursor.eat_one_of(&["GLOBAL", "PERSIST"]);
     let written = variable(cursor)?;
-    let name = written.trim_start_matches("@@global.").to_owned();
-    // Accept GLOBAL for `UNICODE_NAMES`: non-ASCII names are always enabled, so its scope is irrelevant.
-    if (global || name != written) && name != UNICODE_NAMES {
+    let mut name = written.trim_start_matches(GLOBAL).to_owned();
+    // Non-ASCII names are always enabled, so the scope of `UNICODE_NAMES` is irrelevant.
+    let global = (global || name != written) && name != UNICODE_NAMES;
+    if global && name == SHOW_DIALECT {
+        name.insert_str(0, GLOBAL);
+    } else if global {
         return Err(Error::not_supported(format!(
             "SET GLOBAL is not supported: set '{name}' in the session, or in the configuration of the frontends"
         )));
@@ -150,7 +170,7 @@ fn variable(cursor: &mut Cursor<'_>) -> Result<String> {
     while cursor.eat_token(&Token::Period) {
         name = format!("{name}.{}", cursor.name("a variable")?.to_ascii_lowercase());
     }
-    if name.starts_with("@@global.") {
+    if name.starts_with(GLOBAL) {
         return Ok(name);
     }
     let plain =

@@ -29,7 +29,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 fn assignment(cursor: &mut Cursor<'_>) -> Result<Assignment> {
-    let column = cursor.object_name("a column name")?.name;
+    let mut column = cursor.column_name()?;
+    if cursor.eat_token(&Token::Period) {
+        column = cursor.column_name()?;
+    }
     cursor.need_token(&Token::Eq)?;
     let ends = |cursor: &Cursor<'_>| *cursor.peek() == Token::Comma || cursor.is("FROM") || cursor.is_one_of(&CLAUSES);
     let is_default =

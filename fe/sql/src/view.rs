@@ -14,7 +14,7 @@ pub(super) fn create(cursor: &mut Cursor<'_>, alter: bool, or_replace: bool) -> 
     let mut columns = Vec::new();
     if *cursor.peek() == Token::LParen {
         columns = cursor.parenthesised(|cursor| {
-            let name = cursor.name("a column name")?;
+            let name = cursor.column_name()?;
             names::check_column(&name)?;
             let comment = if cursor.eat("COMMENT") { cursor.string("a quoted comment")? } else { String::new() };
             Ok((name, comment))

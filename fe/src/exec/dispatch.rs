@@ -57,7 +57,12 @@ async fn run(context: &Context, session: &mut Session, statement: Statement) -> 
         Statement::RecycleBin(statement) => run_recycle_bin(context, session, statement).await,
         Statement::Repository(statement) => run_repository(context, session, statement).await,
         Statement::Schedule(statement) => schedule::execute(context, session, statement).await,
-        Statement::Session(statement) => run_session(context, session, statement),
+        Statement::Session(statement) => match statement.global_assignment() {
+            Some((name, value)) => {
+                settings::set_global(context, name, variables::global_value(session, name, value)?).await
+            }
+            None => run_session(context, session, statement),
+        },
         Statement::Table(statement) => run_table(context, session, statement).await,
         Statement::Undo(statement) => undo::execute(context, session, statement).await,
         Statement::Resilience(statement) => Box::pin(resilience::execute(context, session, statement)).await,

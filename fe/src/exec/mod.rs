@@ -36,6 +36,7 @@ pub mod schedule;
 pub mod session;
 pub mod settings;
 pub mod show;
+pub(crate) mod show_dialect;
 mod undo;
 pub mod variables;
 mod verify;

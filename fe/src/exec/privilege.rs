@@ -177,6 +177,7 @@ fn need_of_repository(statement: &RepositoryStatement) -> Need<'_> {
 fn need_of_session<'a>(statement: &'a SessionStatement) -> Need<'a> {
     match statement {
         SessionStatement::Use(name) => Need::SeeDatabase(Some(name)),
+        SessionStatement::Set(_) if statement.global_assignment().is_some() => Need::Global(&[Admin]),
         SessionStatement::Set(_)
         | SessionStatement::Transaction
         | SessionStatement::UnlockTables

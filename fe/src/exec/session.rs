@@ -16,7 +16,7 @@ pub struct Session {
     pub database: Option<String>,
     /// Variables that were SET, by lower-case name.
     pub variables: BTreeMap<String, String>,
-    /// Read-only variables that describe this frontend, such as its port.
+    /// Variables that describe this frontend, such as its port, and those set with SET GLOBAL.
     pub fixed: Arc<BTreeMap<&'static str, String>>,
     /// Protocol and cipher of the connection; `None` without TLS.
     pub tls: Option<(String, String)>,

@@ -1,4 +1,4 @@
-//! ADMIN SHOW and SET FRONTEND CONFIG. A setting lasts until the process stops; the file is not changed.
+//! SET GLOBAL, and ADMIN SHOW and SET FRONTEND CONFIG. An option lasts until the process stops; the file is not changed.
 //!
 //! Only the leader reads most mutable options (`MasterOnly`), so `forward` sets them there and shows the leader's
 //! values. Hard-coded limits that scripts query by name are shown as immutable options. One option that scripts
@@ -7,10 +7,12 @@
 use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
+use coffer_fe_meta::command::{Command, ResilienceChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_ENDED_JOBS_PER_DATABASE;
 use coffer_fe_sql::ast::Properties;
 use coffer_stdx::options;
+use coffer_stdx::time::now_ms;
 
 /// Mutable options that apply to each frontend separately.
 const LOCAL_OPTIONS: [&str; 1] = ["log.level"];
@@ -111,6 +113,13 @@ pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> R
         context.config.log.apply()?;
     }
     Ok(Answer::Done(done))
+}
+
+/// SET GLOBAL, which is stored in the metadata.
+pub(super) async fn set_global(context: &Context, name: &str, value: String) -> Result<Answer> {
+    let change = ResilienceChange::SetGlobalVariable { name: name.to_owned(), value };
+    context.meta.propose(Command::Resilience { change: Box::new(change), now_ms: now_ms() }).await?;
+    Ok(Answer::ok())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_fe_meta::limits;
 use coffer_fe_query::zone;
-use coffer_fe_sql::names::UNICODE_NAMES;
+use coffer_fe_sql::names::{SHOW_DIALECT, UNICODE_NAMES};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,11 +53,13 @@ enum Kind {
     Switch,
     Number,
     Text,
+    /// One of these lower-case words.
+    Choice(&'static [&'static str]),
     /// A read-only variable.
     Fixed,
 }
 
-use Kind::{Fixed, Number, Switch, Text};
+use Kind::{Choice, Fixed, Number, Switch, Text};
 
 /// The system variables as (name, kind, default), sorted by name.
 const KNOWN: &[(&str, Kind, &str)] = &[
@@ -133,6 +135,7 @@ const KNOWN: &[(&str, Kind, &str)] = &[
     ("session_track_system_variables", Text, ""),
     ("session_track_transaction_info", Text, "OFF"),
     (MYSQL_DEFINITIONS, Switch, "0"),
+    (SHOW_DIALECT, Choice(&["doris", "starrocks"]), "doris"),
     ("socket", Fixed, ""),
     ("sql_auto_is_null", Switch, "0"),
     ("sql_log_bin", Switch, "0"),
@@ -195,6 +198,24 @@ pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Validates the value of a SET GLOBAL.
+pub(super) fn global_value(session: &Session, name: &str, value: &str) -> Result<String> {
+    let mut scratch = Session::default();
+    set_one(&mut scratch, name.to_owned(), &resolve(session, value))?;
+    Ok(value_of(&scratch, name).unwrap_or_default())
+}
+
+/// Makes the values of SET GLOBAL the session's defaults.
+pub(crate) fn adopt_globals(session: &mut Session, globals: &BTreeMap<String, String>) {
+    for (name, value) in globals {
+        if let Some((name, ..)) = find(name)
+            && session.fixed.get(name) != Some(value)
+        {
+            Arc::make_mut(&mut session.fixed).insert(name, value.clone());
+        }
+    }
 }
 
 /// Warnings for those assignments of a successful [`set`] that have no effect or name an ambiguous time zone.
@@ -306,6 +327,12 @@ fn checked(name: &str, kind: Kind, value: &str) -> Result<String> {
                 .numbered(number::READ_ONLY_VARIABLE))
         }
         Text => Ok(value.to_owned()),
+        Choice(words) => {
+            Some(value.to_ascii_lowercase()).filter(|word| words.contains(&word.as_str())).ok_or_else(|| {
+                Error::invalid(format!("{}: use {}", wrong().message(), words.join(" or ")))
+                    .numbered(number::BAD_VARIABLE_VALUE)
+            })
+        }
         Number => value.trim().parse::<i64>().map(|number| number.to_string()).map_err(|_| wrong()),
         Switch => match value.to_ascii_lowercase().as_str() {
             "1" | "on" | "true" => Ok("1".to_owned()),
@@ -329,7 +356,7 @@ fn resolve(session: &Session, value: &str) -> String {
     value.to_owned()
 }
 
-fn value_of(session: &Session, name: &str) -> Option<String> {
+pub(super) fn value_of(session: &Session, name: &str) -> Option<String> {
     let set = session.variables.get(name).or_else(|| session.fixed.get(name));
     set.cloned().or_else(|| find(name).map(|(_, _, default)| (*default).to_owned()))
 }
@@ -366,7 +393,7 @@ pub fn shown(session: &Session) -> Vec<(String, String)> {
         let value = match (kind, value) {
             (Switch, "1") => "ON",
             (Switch, _) => "OFF",
-            (Number | Text | Fixed, value) => value,
+            (Number | Text | Choice(_) | Fixed, value) => value,
         };
         ((*name).to_owned(), value.to_owned())
     };

@@ -47,7 +47,10 @@ pub(super) async fn create(context: &Context, session: &Session, create: &Create
         return if create.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };
     }
     if create.query.len() > limits::MAX_TEXT_BYTES {
-        return Err(Error::limit(format!("the query of view '{name}' is too long")));
+        return Err(Error::limit(format!(
+            "the query of view '{name}' is too long: the limit is {} bytes",
+            limits::MAX_TEXT_BYTES
+        )));
     }
     let described = context.engine.describe(&caller(session), &create.query).await?;
     if described.views.contains(&(database.clone(), name.clone())) {

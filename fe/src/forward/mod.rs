@@ -43,6 +43,14 @@ enum Attempt {
 
 /// Routes and runs a statement; `text` is its source.
 pub async fn run(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
+    let layout = exec::show_dialect::Layout::of(session, &statement);
+    Ok(match (run_routed(context, session, text, statement).await?, layout) {
+        (Answer::Rows(rows), Some(layout)) => Answer::Rows(layout.apply(rows)),
+        (answer, _) => answer,
+    })
+}
+
+async fn run_routed(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
     match route::of(&statement) {
         Place::Here => exec::execute(context, session, statement).await,
         Place::Connections => connections::run(context, session, text, statement).await,
@@ -63,9 +71,11 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
             exec::execute(context, session, statement).await
         }
         Place::Leader => {
+            // Global variables are read without a barrier.
+            let sets_variable = matches!(statement, Statement::Session(_));
             let answer = at_leader(context, session, text, statement).await?;
             // Wait until this frontend has applied the write, so that a session with stale reads sees its own writes.
-            if !route::wants_consistent_reads(session)
+            if (sets_variable || !route::wants_consistent_reads(session))
                 && let Err(error) = context.meta.barrier().await
             {
                 tracing::debug!(%error, "a statement is done; this frontend has not heard of it yet");

@@ -139,6 +139,7 @@ fn of_repository(statement: &RepositoryStatement) -> Place {
 fn of_session(statement: &SessionStatement) -> Place {
     match statement {
         SessionStatement::Use(_) | SessionStatement::LockTables(_) => Place::Reader,
+        SessionStatement::Set(_) if statement.global_assignment().is_some() => Place::Leader,
         SessionStatement::Set(_)
         | SessionStatement::Transaction
         | SessionStatement::UnlockTables

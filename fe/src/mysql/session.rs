@@ -84,8 +84,11 @@ impl ClientSession {
         self.context.processes.update(session.connection, &session.user, session.database.as_deref(), None);
     }
 
-    /// Registers the statement for SHOW PROCESSLIST and KILL.
+    /// Refreshes the global variables, and registers the statement for SHOW PROCESSLIST and KILL.
     fn begin(&mut self, text: &str) {
+        self.context
+            .meta
+            .view(|state| exec::variables::adopt_globals(&mut self.session, &state.resilience.global_variables));
         let session = &self.session;
         let (connection, user, database) = (session.connection, &session.user, session.database.as_deref());
         self.number = self.context.processes.update(connection, user, database, Some(text));

@@ -7,6 +7,8 @@ mod clients;
 mod conventions;
 mod definitions;
 mod differential;
+mod doris_tools;
+mod literals;
 mod mariadb;
 mod models;
 mod rewrites;

@@ -35,7 +35,7 @@ pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
         constant(&["database", "schema"], &database),
         constant(&["user", "session_user", "system_user"], &user),
         constant(&["current_user"], &account),
-        constant(&["version"], &ScalarValue::from(caller.version)),
+        constant(&["version", "current_version"], &ScalarValue::from(caller.version)),
         constant(&["connection_id"], &ScalarValue::from(u64::from(caller.connection))),
         // Sessions do not track generated ids, so this is always 0.
         constant(&["last_insert_id"], &ScalarValue::from(0_u64)),

@@ -198,6 +198,13 @@ impl VisitorMut for RejectUnsupported {
                 "the function {name} is not supported, because Coffer has no BITMAP or HLL type: use count(DISTINCT ...) or ndv"
             )));
         }
+        if let Expr::Prefixed { prefix, .. } = expr
+            && !prefix.value.eq_ignore_ascii_case("_binary")
+        {
+            return ControlFlow::Break(Error::not_supported(format!(
+                "the character set introducer {prefix} is not supported for this value: write a plain UTF-8 string"
+            )));
+        }
         let Expr::Value(value) = expr else { return ControlFlow::Continue(()) };
         match &value.value {
             Value::SingleQuotedByteStringLiteral(bits) | Value::DoubleQuotedByteStringLiteral(bits) => {
@@ -234,6 +241,8 @@ impl VisitorMut for Functions {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         match expr {
+            // The grammar has made the value of `_binary` hexadecimal.
+            Expr::Prefixed { value, .. } => *expr = taken(value),
             Expr::Cast { kind, expr: inner, data_type, array: false, format: None } => {
                 *expr = cast(kind.clone(), taken(inner), data_type.clone());
             }

@@ -67,7 +67,11 @@ pub(in crate::exec) async fn alter_table(
         }
         TableChange::Comment(text) => {
             if text.len() > limits::MAX_TEXT_BYTES {
-                return Err(Error::limit(format!("the comment of table '{}' is too long", table.name)));
+                return Err(Error::limit(format!(
+                    "the comment of table '{}' is too long: the limit is {} bytes",
+                    table.name,
+                    limits::MAX_TEXT_BYTES
+                )));
             }
             Definition::ChangeTable(Box::new(Changing { comment: Some(text.clone()), ..unchanged() }))
         }

@@ -58,7 +58,11 @@ pub(super) fn check(column: &Column) -> Result<()> {
     check_type(column)?;
     check_default(column)?;
     if column.comment.len() > limits::MAX_TEXT_BYTES {
-        return Err(Error::limit(format!("the comment of column '{}' is too long", column.name)));
+        return Err(Error::limit(format!(
+            "the comment of column '{}' is too long: the limit is {} bytes",
+            column.name,
+            limits::MAX_TEXT_BYTES
+        )));
     }
     Ok(())
 }

@@ -209,7 +209,10 @@ impl Plan {
         properties::fit(&checked.kept, &schema)?;
         let indexes = indexes::kept(&statement.indexes, &schema)?;
         if statement.comment.len() > limits::MAX_TEXT_BYTES {
-            return Err(Error::limit(format!("the comment of table '{table}' is too long")));
+            return Err(Error::limit(format!(
+                "the comment of table '{table}' is too long: the limit is {} bytes",
+                limits::MAX_TEXT_BYTES
+            )));
         }
         let mut own = PartitionOverrides::default();
         let (partition_columns, ranges) = match &statement.partition {

@@ -185,6 +185,13 @@ fn key(partition: &str, texts: &[BoundText], kinds: &[ColumnType]) -> Result<Vec
             Some(BoundText::Null) => {
                 return Err(Error::invalid(format!("partition {partition}: NULL cannot be the bound of a range")));
             }
+            // Doris prints an open lower end as its minimum, which has one digit more than a LARGEINT here.
+            Some(BoundText::Value(text)) if *kind == ColumnType::LargeInt && text.parse() == Ok(i128::MIN) => {
+                Bound::Min
+            }
+            Some(BoundText::Value(text)) if *kind == ColumnType::LargeInt && text.parse() == Ok(i128::MAX) => {
+                Bound::Max
+            }
             Some(BoundText::Value(text)) => Bound::Value(
                 Scalar::parse(*kind, text)
                     .map_err(|error| Error::new(error.kind(), format!("partition {partition}: {}", error.message())))?,

@@ -4,6 +4,7 @@
 //! A number is rounded half away from zero for an integer column, and is false for a BOOLEAN column if it is 0. DEFAULT
 //! means the column's default.
 
+use super::binary::{checked_binary, takes_numbers};
 use super::constructors::constant_text;
 use super::convert::null_refused;
 use arrow::array::RecordBatch;
@@ -57,6 +58,7 @@ impl Literals {
             }
             for (position, origin) in origins.iter().enumerate() {
                 let cell = origin.and_then(|source| row.get(source)).map_or(Some(Cell::Default), cell_of);
+                let column = &schema.columns[position];
                 let text = match cell {
                     Some(Cell::Default) | None => {
                         defaults[position].as_deref().map(|text| Cow::Borrowed(text.as_bytes()))
@@ -64,13 +66,17 @@ impl Literals {
                     Some(Cell::Null) => None,
                     Some(Cell::Text(text)) => Some(Cow::Borrowed(text.as_bytes())),
                     Some(Cell::Nested(text)) => Some(Cow::Owned(text.into_bytes())),
-                    Some(Cell::Bytes(bytes)) => Some(Cow::Owned(bytes)),
-                    Some(Cell::Number(text)) => Some(match number_for(schema.columns[position].kind, text) {
+                    Some(Cell::Hex(bytes)) if takes_numbers(column.kind) => {
+                        Some(Cow::Owned(hex_number(column.kind, &bytes).into_bytes()))
+                    }
+                    Some(Cell::Hex(bytes)) => Some(Cow::Owned(bytes)),
+                    Some(Cell::Binary(bytes)) => Some(Cow::Owned(checked_binary(column, bytes, &place)?)),
+                    Some(Cell::Number(text)) => Some(match number_for(column.kind, text) {
                         Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
                         Cow::Owned(text) => Cow::Owned(text.into_bytes()),
                     }),
                 };
-                let column = &schema.columns[position];
+
                 if text.is_none() && !column.nullable {
                     return Err(null_refused(column, &place));
                 }
@@ -120,7 +126,9 @@ fn text_of(cell: &Expr, kind: ColumnType) -> Option<Expr> {
         Some(Cell::Text(given)) => Some(text(given)),
         Some(Cell::Nested(given)) => Some(text(&given)),
         Some(Cell::Number(given)) => Some(text(&number_for(kind, given))),
-        Some(Cell::Bytes(_)) | None => {
+        Some(Cell::Hex(bytes)) if takes_numbers(kind) => Some(text(&hex_number(kind, &bytes))),
+        Some(Cell::Binary(_)) => Some(cell.clone()),
+        Some(Cell::Hex(_)) | None => {
             let made = match kind {
                 TinyInt | SmallInt | Int | BigInt | LargeInt => "concat(CAST(_1 AS DECIMAL(38, 0)))".to_owned(),
                 Decimal { precision, scale } => format!("concat(CAST(_1 AS DECIMAL({precision}, {scale})))"),
@@ -138,7 +146,10 @@ enum Cell<'a> {
     Null,
     Default,
     Text(&'a str),
-    Bytes(Vec<u8>),
+    /// `0x31` or `X'31'`: a number in a numeric column, otherwise a string.
+    Hex(Vec<u8>),
+    /// `_binary '...'`.
+    Binary(Vec<u8>),
     /// An array, map or struct of literals, as text.
     Nested(String),
     Number(Cow<'a, str>),
@@ -152,8 +163,9 @@ fn cell_of(expr: &Expr) -> Option<Cell<'_>> {
             Value::Number(text, _) => Some(Cell::Number(Cow::Borrowed(text))),
             Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => Some(Cell::Text(text)),
             Value::HexStringLiteral(digits) => {
+                let digits = if digits.len() % 2 == 1 { &format!("0{digits}") } else { digits };
                 let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-                (0..digits.len()).step_by(2).map(byte).collect::<Option<_>>().map(Cell::Bytes)
+                (0..digits.len()).step_by(2).map(byte).collect::<Option<_>>().map(Cell::Hex)
             }
             _ => None,
         },
@@ -168,8 +180,20 @@ fn cell_of(expr: &Expr) -> Option<Cell<'_>> {
         Expr::Identifier(name) if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default") => {
             Some(Cell::Default)
         }
+        Expr::Prefixed { prefix, value } if prefix.value.eq_ignore_ascii_case("_binary") => match cell_of(value)? {
+            Cell::Hex(bytes) => Some(Cell::Binary(bytes)),
+            _ => None,
+        },
         Expr::Array(_) | Expr::Function(_) => constant_text(expr).map(Cell::Nested),
         _ => None,
+    }
+}
+
+/// The bytes as an unsigned big-endian number. If no type holds it, a text that every numeric column refuses.
+fn hex_number(kind: ColumnType, bytes: &[u8]) -> String {
+    match bytes.iter().try_fold(0_u128, |number, byte| Some(number.checked_mul(256)? | u128::from(*byte))) {
+        Some(number) => number_for(kind, number.to_string().into()).into_owned(),
+        None => format!("0x... ({} bytes)", bytes.len()),
     }
 }
 

@@ -8,6 +8,7 @@
 //!
 //! A long VALUES list is parsed and sent in chunks, so its whole syntax tree is never in memory.
 
+mod binary;
 mod change;
 mod constructors;
 mod convert;
@@ -191,7 +192,12 @@ impl Reader {
         let source = self.source.engine.query_at(&self.source.caller, &query, self.source.now_ms).await?;
         let origins = origins(&self.schema, &self.source.table, &self.named, source.columns.len())?;
         let columns = Arc::new(Columns::new(&self.schema, &origins)?);
-        let rows = source.into_slices(self.rows_per_batch()).and_then(move |batch| {
+        let (schema, has_literal) = (Arc::clone(&self.schema), binary::has_binary_literal(&query));
+        let check = move |batch: Result<RecordBatch>| match batch {
+            Ok(batch) if has_literal => binary::check_result(&batch, &schema, &origins).map(|()| batch),
+            other => other,
+        };
+        let rows = source.into_slices(self.rows_per_batch()).map(check).and_then(move |batch| {
             let (columns, first) = (Arc::clone(&columns), before);
             before += batch.num_rows() as u64;
             blocking(move || columns.rows(&batch, first))
