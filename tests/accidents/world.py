@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 
 from client import Failure, now_ms, require, wait_for
-from model import Model, Moment, difference
+from model import TABLES, Model, Moment, difference
 
 COLUMNS = "k, price, amount, note"
 BACKUPS = "SHOW BACKUP FROM shop"
@@ -45,6 +45,8 @@ class World:
         columns = "k INT NOT NULL, price DECIMAL(6,2), amount INT, note VARCHAR(40)"
         for table, key, buckets in (("events", "DUPLICATE", 1), ("stock", "UNIQUE", 2)):
             self.sql.query(f"CREATE TABLE shop.{table} ({columns}) {key} KEY (k) DISTRIBUTED BY HASH (k) BUCKETS {buckets}")
+        # Each insert marks a moment, at which every table must exist.
+        for table in TABLES:
             self.insert(table)
         self.attach("safe")
         self.attach("offsite")

@@ -3,7 +3,7 @@
 use crate::job::{Job, LEASE_MS};
 use crate::store::{Client, START_MS, complete};
 use coffer_repo::copy::{Copier, Leases, LocalMover};
-use coffer_repo::{Credential, Remover, Repository};
+use coffer_repo::{ Remover, Repository};
 use coffer_stdx::Result;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::rc::Rc;
 const NAME: &str = "second";
 
 pub(crate) fn second(client: &Client) -> Repository {
-    Repository::unchecked(client.store.clone(), NAME, &Credential::None).unwrap().unwrap()
+    client.open(NAME)
 }
 
 #[derive(Default)]

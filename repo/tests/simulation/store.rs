@@ -288,6 +288,14 @@ impl Client {
         Client { store, repository }
     }
 
+    /// Opens another repository in the bucket, bypassing the scheduler.
+    pub(crate) fn open(&self, name: &str) -> Repository {
+        let queue = self.store.queue.lock().unwrap().take();
+        let repository = complete(Repository::open(self.store.clone(), name)).unwrap();
+        *self.store.queue.lock().unwrap() = queue;
+        repository
+    }
+
     /// Dequeues one of the waiting requests. `choose` maps the number of waiting requests to an index.
     pub(crate) fn next_request(&self, choose: impl FnOnce(usize) -> usize) -> Waiting {
         let mut guard = self.store.queue.lock().unwrap();
