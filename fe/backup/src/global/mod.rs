@@ -14,7 +14,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::Properties;
 use coffer_stdx::secret::is_secret_key;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Returns a repository's properties in plain text.
 pub type Decrypt<'a> = &'a dyn Fn(&Properties) -> Result<Properties>;
@@ -29,9 +29,9 @@ pub struct Content {
     /// `None` before feature version 13.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) databases: Option<Vec<SavedDatabase>>,
-    /// The ids of the clusters that this one was recovered from.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) predecessors: BTreeSet<String>,
+    /// The ids of the clusters that this one was recovered from, each with the time of its recovery.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) predecessors: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -33,15 +33,11 @@ pub(super) struct Evidence<'a> {
     pub(super) was_dropped: bool,
 }
 
-/// The only cluster that no other one has replaced.
+/// The only cluster that no other one has replaced. One that took a snapshot after its recovery is still alive.
 pub(super) fn cluster<'a>(mut all: Vec<Cluster<'a>>, repository: &str) -> Result<Cluster<'a>> {
     let replaces = |new: &Cluster<'_>, old: &Cluster<'_>| {
-        new.global.as_ref().is_some_and(|(_, content)| content.predecessors.contains(old.id))
-            && old
-                .snapshots
-                .first()
-                .zip(new.snapshots.last())
-                .is_some_and(|(last, first)| last.backup_time_ms < first.backup_time_ms)
+        let recovered_ms = new.global.as_ref().and_then(|(_, content)| content.predecessors.get(old.id));
+        recovered_ms.zip(old.snapshots.first()).is_some_and(|(recovered_ms, last)| last.backup_time_ms < *recovered_ms)
     };
     let replaced: Vec<&str> =
         all.iter().filter(|old| all.iter().any(|new| replaces(new, old))).map(|old| old.id).collect();

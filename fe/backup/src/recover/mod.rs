@@ -155,7 +155,7 @@ fn plan_accounts(
             }
         }
     }
-    let predecessors = content.predecessors.iter().cloned().chain([cluster.id.to_owned()]).collect();
+    let predecessors = content.predecessors.clone().into_iter().chain([(cluster.id.to_owned(), now_ms)]).collect();
     let recover = ResilienceChange::RecoverCluster { restore: plan.restore, takeovers, predecessors };
     let command = Command::Resilience { change: Box::new(recover), now_ms };
     simulate(&mut state, &command)?;

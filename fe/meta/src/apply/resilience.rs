@@ -38,7 +38,9 @@ pub(super) fn change(state: &mut State, change: &ResilienceChange, now_ms: u64) 
             for (schedule, takeover) in takeovers {
                 state.resilience.takeovers.insert(schedule.clone(), takeover.clone());
             }
-            state.resilience.predecessors.extend(predecessors.iter().filter(|id| **id != state.cluster_id).cloned());
+            for (id, recovered_ms) in predecessors.iter().filter(|(id, _)| **id != state.cluster_id) {
+                state.resilience.predecessors.entry(id.clone()).or_insert(*recovered_ms);
+            }
         }
     }
     Ok(Outcome::Done)

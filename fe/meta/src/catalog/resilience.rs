@@ -5,7 +5,7 @@ use crate::catalog::drill::{Drill, DrillRecord};
 use crate::catalog::map::Map;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The property that marks a restore job of RESTORE ALL DATABASES. Its value is a [`Provenance`].
 pub const RECOVERS_CLUSTER: &str = "recovers_cluster";
@@ -20,8 +20,8 @@ pub struct Resilience {
     /// By the id of the VERIFY job.
     pub drills: Map<JobId, Drill>,
     pub drilled: Map<DbId, BTreeMap<RepositoryId, DrillRecord>>,
-    /// The clusters that this one was recovered from, directly or not.
-    pub predecessors: BTreeSet<String>,
+    /// The clusters that this one was recovered from, directly or not, each with the time of its recovery.
+    pub predecessors: BTreeMap<String, u64>,
     /// The databases that RESTORE ALL DATABASES has restored.
     pub recovered: Map<DbId, Provenance>,
     /// By the id of the restored schedule.

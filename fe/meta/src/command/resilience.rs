@@ -42,7 +42,7 @@ pub enum ResilienceChange {
     RecoverCluster {
         restore: GlobalRestore,
         takeovers: BTreeMap<String, Takeover>,
-        predecessors: BTreeSet<String>,
+        predecessors: BTreeMap<String, u64>,
     },
     SetGlobalVariable {
         name: String,

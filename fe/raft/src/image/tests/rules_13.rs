@@ -28,7 +28,10 @@ fn sample_of_rules_13() -> State {
     let takeover = Takeover { schedule_id: text("a0"), global_ms: 200, recovered_ms: now_ms, is_active: false };
     let (restore, takeovers) =
         (GlobalRestore { schedules, ..GlobalRestore::default() }, [(text("a1"), takeover)].into());
-    run(&mut state, ResilienceChange::RecoverCluster { restore, takeovers, predecessors: [text("lost")].into() });
+    run(
+        &mut state,
+        ResilienceChange::RecoverCluster { restore, takeovers, predecessors: [(text("lost"), 220)].into() },
+    );
     state.resilience.recovered.insert(job.db, Provenance { cluster_id: text("lost"), database_id: 7, at_ms: 210 });
     for ticket in [1, 2] {
         for change in
