@@ -2,9 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use arrow::array::{
-    ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, DictionaryArray, FixedSizeBinaryArray,
-    Float64Array, Int32Array, Int64Array, Int64Builder, ListArray, MapBuilder, NullArray, RecordBatch, StringArray,
-    StringBuilder, StructArray, TimestampMicrosecondArray, TimestampNanosecondArray, UInt64Array,
+    ArrayRef, AsArray, BinaryArray, BooleanArray, Date32Array, Decimal128Array, DictionaryArray,
+    DurationMicrosecondArray, FixedSizeBinaryArray, Float64Array, Int32Array, Int64Array, Int64Builder, ListArray,
+    MapBuilder, NullArray, RecordBatch, StringArray, StringBuilder, StructArray, TimestampMicrosecondArray,
+    TimestampNanosecondArray, TimestampSecondArray, UInt64Array,
 };
 use arrow::datatypes::Int64Type;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -17,6 +18,7 @@ use coffer_table::nested::{Container, Nested, StructField};
 use coffer_table::{Column, ColumnType, Model, Past, Schema};
 use parquet::arrow::ArrowWriter;
 use parquet::data_type::{FixedLenByteArrayType, Int96, Int96Type};
+use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 use std::io::Write;
@@ -54,7 +56,9 @@ fn load_into(model: Model, kind: ColumnType, headers: &[Header], file: &[u8]) ->
         let format = FormatOptions::new().with_null("-");
         let k = ArrayFormatter::try_new(batch.column(0), &format).unwrap();
         let v = ArrayFormatter::try_new(batch.column(1), &format).unwrap();
-        rows.extend((0..batch.num_rows()).map(|row| format!("{}/{}", k.value(row), v.value(row))));
+        let deleted = |row| batch.columns().get(2).is_some_and(|signs| signs.as_boolean().value(row));
+        let sign = |row| if deleted(row) { "delete:" } else { "" };
+        rows.extend((0..batch.num_rows()).map(|row| format!("{}{}/{}", sign(row), k.value(row), v.value(row))));
         Ok(())
     };
     let (_, rejects) = match options.format {
@@ -445,7 +449,75 @@ fn a_delete_is_never_loaded_as_an_upsert() {
         (PARQUET, &parquet),
     ] {
         let (rows, reasons) = load_into(Model::Unique, TEXT, &[header], file).unwrap();
-        assert!(rows == "1/- rejected:1" && reasons.contains("use DELETE"), "{header:?}: {rows} {reasons}");
+        assert_eq!(rows, "1/- delete:2/-", "{header:?}: {reasons}");
         loads(&[header], file, "1/- 2/-");
     }
+}
+
+#[test]
+fn hidden_columns_announces_the_delete_sign() {
+    let hidden = ("hidden_columns", "__DORIS_DELETE_SIGN__");
+    let unique = |headers: &[Header], file: &str| load_into(Model::Unique, TEXT, headers, file.as_bytes()).unwrap().0;
+    assert_eq!(unique(&[hidden], "1,a,0\n2,b,1\n3,c,2\n4,d"), "1/a delete:2/b rejected:2");
+    assert_eq!(unique(&[hidden, ("columns", "k, v")], "1,a"), "1/a");
+    let json = r#"{"k":1,"__DORIS_DELETE_SIGN__":1}"#;
+    assert_eq!(unique(&[hidden, JSON, ("columns", "k, v")], json), "delete:1/-");
+    assert_eq!(unique(&[hidden, JSON, ("jsonpaths", r#"["$.k"]"#)], json), "delete:1/-");
+    assert_eq!(unique(&[JSON], r#"{"other":1,"__op":1}"#), "rejected:1");
+    loads(&[hidden], "1,a", "1/a");
+    loads(&[hidden, JSON], json, "rejected:1");
+}
+
+#[test]
+fn files_written_by_python_load() {
+    loads(&[NAMES], "k,v\r\r\n1,a\r\r\n", "1/a");
+    loads(&[NAMES, QUOTED], "k,v\r\r\n1,a\r\r\n2,\"b\r\"\r\r\n", "1/a 2/b\r");
+    assert_eq!(load(nested(Container::Array(TEXT)), &[QUOTED], b"1,\"['None', None]\"").unwrap(), "1/[None, -]");
+    let durations = parquet_file(Arc::new(DurationMicrosecondArray::from(vec![5_000_000])));
+    assert_eq!(load(ColumnType::BigInt, &[PARQUET], &durations).unwrap(), "-/5000000");
+    loads(&[PARQUET], durations, "-/PT5S");
+}
+
+#[test]
+fn hints_and_warnings_name_the_cause() {
+    let said = |kind, headers: &[Header], file: &[u8]| load_with_reasons(kind, headers, file).unwrap().1;
+    for (value, hint) in [("45355", "spreadsheet"), ("1709547630", "convert seconds"), ("1709547630000", "tmp / 1000)")]
+    {
+        assert!(said(DATETIME, &[], format!("a,{value}").as_bytes()).contains(hint), "{value}");
+    }
+    let place = nested(Container::Struct(vec![StructField { name: "city".to_owned(), kind: TEXT }]));
+    assert!(
+        said(nested(Container::Array(place)), &[JSON], br#"{"v":[{"city":"a","zip":1}]}"#).contains("no field 'zip'")
+    );
+    assert!(said(TEXT, &[NAMES], b"v,k\na,1\n").contains("Warning: the header has the columns in another order"));
+    assert!(said(TEXT, &[], b"a,1\n,\n").contains("Warning: a line of only separators"));
+    assert_eq!(said(TEXT, &[NAMES, ("columns", "k, v")], b"v,k\na,\n"), "\n");
+    let fraction = parquet_file(Arc::new(TimestampMicrosecondArray::from(vec![700_000])));
+    assert!(said(ColumnType::DateTime { scale: 0 }, &[PARQUET], &fraction).contains("DATETIME(6)"));
+    assert_eq!(said(ColumnType::DateTime { scale: 1 }, &[PARQUET], &fraction), "\n");
+}
+
+/// Doris names itself as the writer and embeds its zone: `be/src/vec/runtime/vparquet_transformer.cpp` in apache/doris.
+#[test]
+fn a_doris_export_is_read_in_the_zone_of_the_export() {
+    let times: ArrayRef = Arc::new(TimestampSecondArray::from(vec![0]).with_timezone("Asia/Shanghai"));
+    let export = |values: ArrayRef| {
+        let batch = RecordBatch::try_from_iter([("v", values)]).unwrap();
+        let properties =
+            WriterProperties::builder().set_created_by("doris-3.0.5(parquet-cpp-arrow)".to_owned()).build();
+        let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), Some(properties)).unwrap();
+        writer.write(&batch).unwrap();
+        writer.into_inner().unwrap()
+    };
+    let file = export(times.clone());
+    assert_eq!(load(DATETIME, &[PARQUET], &file).unwrap(), "-/1970-01-01T08:00:00");
+    assert_eq!(load(DATETIME, &[PARQUET, ("timezone", "UTC")], &file).unwrap(), "-/1970-01-01T00:00:00");
+    let inner = export(Arc::new(StructArray::try_from(vec![("at", times.clone())]).unwrap()));
+    let kind = nested(Container::Struct(vec![StructField { name: "at".to_owned(), kind: DATETIME }]));
+    assert_eq!(load(kind, &[PARQUET], &inner).unwrap(), "-/{at: 1970-01-01T08:00:00}");
+    let (rows, said) = load_with_reasons(DATETIME, &[PARQUET], &parquet_file(times)).unwrap();
+    assert!(
+        rows == "-/1970-01-01T00:00:00" && said.contains("Asia/Shanghai and were converted to UTC"),
+        "{rows} {said}"
+    );
 }

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::StatusCode;
-use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, CONNECTION, WWW_AUTHENTICATE};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coffer_stdx::shutdown::Shutdown;
@@ -22,6 +22,8 @@ use tokio::task::JoinSet;
 
 /// Maximum number of headers per request.
 const MAX_HEADERS: usize = 100;
+/// Maximum number of headers that are parsed. Beyond it, the HTTP library answers 431 itself, without a body.
+const MAX_PARSED_HEADERS: usize = 1_024;
 /// Maximum size of a request's headers, and of the read buffer.
 const MAX_HEAD_BYTES: usize = 256 << 10;
 /// Timeout for reading a request's headers, including the idle time before it on a kept-alive connection.
@@ -53,11 +55,18 @@ async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
     let answer = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(ConnectInfo(peer));
-        routes.call(request)
+        let count = request.headers().len();
+        let answer = (count <= MAX_HEADERS).then(|| routes.call(request));
+        async move {
+            match answer {
+                Some(answer) => answer.await,
+                None => Ok(too_many_headers(count)),
+            }
+        }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    builder.max_headers(MAX_HEADERS).max_buf_size(MAX_HEAD_BYTES);
+    builder.max_headers(MAX_PARSED_HEADERS).max_buf_size(MAX_HEAD_BYTES);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), answer));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -69,6 +78,11 @@ async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
     if let Err(error) = ended {
         tracing::debug!(%peer, %error, "a connection broke");
     }
+}
+
+fn too_many_headers(count: usize) -> Response {
+    let text = format!("the request has {count} headers; send at most {MAX_HEADERS}\n");
+    (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, [(CONNECTION, "close")], text).into_response()
 }
 
 /// Middleware that requires the cluster's metrics token (`Authorization: Bearer`). No token is needed if the cluster

@@ -16,3 +16,6 @@ pub const NO_INFO_FILE: &str = "ERROR: No info file found";
 pub fn sql_error_reason(message: &str) -> Option<Reason> {
     [CATALOG_NOT_READY, LEADER_LOST].iter().any(|known| message.contains(known)).then_some(Reason::NoLeader)
 }
+
+/// The key in `FileGroup::options` that is present if `timezone` comes from the session, not from the statement.
+pub const SESSION_TIMEZONE: &str = "timezone_of_session";

@@ -11,7 +11,7 @@ use coffer_table::stored_type::Fit;
 use coffer_table::{Aggregate, BatchBuilder, Column, Past, Schema};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 
-fn schema_of(origin: &dyn Origin, file: &DataFile) -> Result<SchemaRef> {
+pub(crate) fn schema_of(origin: &dyn Origin, file: &DataFile) -> Result<SchemaRef> {
     let read = || ArrowReaderMetadata::load(&origin.open(file)?, ArrowReaderOptions::new()).map_err(from_parquet);
     let footer = read().context(|| format!("file {}", file.name)).map_err(|error| origin.failed(file, error))?;
     Ok(footer.schema().clone())

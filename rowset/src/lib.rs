@@ -12,6 +12,7 @@ pub mod rows;
 mod run;
 #[cfg(test)]
 mod testing;
+pub mod tombstone;
 pub mod write;
 
 pub use columns::{MergeColumns, columns_of, has_wider_column};

@@ -8,18 +8,20 @@
 //! Only the requested columns are read, plus the key for a merge. Without a merge, the scan's condition is applied
 //! while reading; otherwise afterwards, because a merge needs all rows of a key.
 
+use crate::columns::schema_of;
 use crate::condition::Condition;
 use crate::limits::MERGE_BYTES;
 use crate::meta::{DataFile, Deletion, Rowset};
 use crate::origin::Origin;
 use crate::run::{Bounds, Run};
+use crate::tombstone;
 use crate::write::from_arrow;
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
-use arrow::compute::{cast, filter_record_batch};
+use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
+use arrow::compute::{cast, filter_record_batch, not};
 use arrow::datatypes::SchemaRef;
 use coffer_stdx::Result;
 use coffer_table::Schema;
-use coffer_table::condition::Filter;
+use coffer_table::condition::{Filter, TOMBSTONE_COLUMN};
 use coffer_table::merge::{Merge, Shape};
 use coffer_table::widened_sum::WidenedSums;
 use std::collections::VecDeque;
@@ -51,6 +53,8 @@ pub struct ReadPlan {
     condition: Option<(Arc<Condition>, Vec<usize>)>,
     /// Each DELETE's version and filter.
     deletes: Vec<(u64, Arc<Filter>)>,
+    /// The position of the tombstone column in a merged batch, if tombstones are dropped.
+    tombstones: Option<usize>,
     rows: Option<usize>,
 }
 
@@ -79,9 +83,13 @@ impl ReadPlan {
         wanted: SchemaRef,
         condition: Option<Arc<Condition>>,
     ) -> Result<ReadPlan> {
+        let drops_tombstones = deletes.iter().any(tombstone::is_marker) && schema.index_of(TOMBSTONE_COLUMN).is_none();
+        let hidden = drops_tombstones.then_some(schema.columns.len());
+        let table = Arc::new(if drops_tombstones { tombstone::extend(schema) } else { schema.clone() });
+        let schema = &*table;
         let keys = schema.key_count();
         let told = condition.iter().flat_map(|condition| condition.columns());
-        let read = columns.iter().chain(told).copied().chain(schema.sequence());
+        let read = columns.iter().chain(told).copied().chain(schema.sequence()).chain(hidden);
         let mut values: Vec<usize> = read.filter(|column| *column >= keys).collect();
         values.sort_unstable();
         values.dedup();
@@ -89,16 +97,18 @@ impl ReadPlan {
             Ok(at) if *column >= keys => keys + at,
             _ => *column,
         };
+        let tombstones = hidden.as_ref().map(place);
         let positions = columns.iter().map(place).collect();
         let condition = condition.map(|condition| {
             let places = condition.columns().iter().map(place).collect();
             (condition, places)
         });
         let compile = |delete: &Deletion| Ok((delete.version, Arc::new(delete.predicate.compile(schema)?)));
-        let deletes = deletes.iter().map(compile).collect::<Result<_>>()?;
-        let (table, shape) = (Arc::new(schema.clone()), Shape::new(schema, &values)?);
+        let deletes =
+            deletes.iter().filter(|delete| !tombstone::is_marker(delete)).map(compile).collect::<Result<_>>()?;
+        let shape = Shape::new(schema, &values)?;
         let sums = WidenedSums::new(schema, &values)?.map(Arc::new);
-        Ok(ReadPlan { origin, table, wanted, shape, positions, sums, condition, deletes, rows: None })
+        Ok(ReadPlan { origin, table, wanted, shape, positions, sums, condition, deletes, tombstones, rows: None })
     }
 
     pub fn limited(self, rows: Option<usize>) -> ReadPlan {
@@ -138,9 +148,13 @@ impl ReadPlan {
         !self.deletes.iter().any(|(version, _)| *version > last)
     }
 
+    fn must_drop_tombstones(&self, file: &DataFile) -> Result<bool> {
+        Ok(self.tombstones.is_some() && tombstone::has_column(&*schema_of(&*self.origin, file)?))
+    }
+
     fn open(&self, part: Part) -> Result<Open> {
         match part {
-            Part::File((file, last)) if self.has_no_later_delete(last) => {
+            Part::File((file, last)) if self.has_no_later_delete(last) && !self.must_drop_tombstones(&file)? => {
                 let bounds = Bounds { rows: self.rows, batch_bytes: BATCH_BYTES };
                 let only = self.condition.as_ref().map(|(condition, _)| condition.clone());
                 let run = Run::new(&self.origin, file, &self.table, self.wanted.clone(), bounds);
@@ -155,6 +169,10 @@ impl ReadPlan {
     fn project(&self, mut batch: RecordBatch) -> Result<RecordBatch> {
         if let Some(sums) = &self.sums {
             batch = sums.combine(&batch)?;
+        }
+        if let Some(at) = self.tombstones {
+            let live = not(batch.column(at).as_boolean()).map_err(from_arrow)?;
+            batch = filter_record_batch(&batch, &live).map_err(from_arrow)?;
         }
         if let Some((condition, places)) = &self.condition {
             let told: Vec<ArrayRef> = places.iter().map(|at| batch.column(*at).clone()).collect();

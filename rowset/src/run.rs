@@ -9,6 +9,7 @@ use crate::condition::{Condition, Extent};
 use crate::limits::SCAN_BATCH_ROWS;
 use crate::meta::DataFile;
 use crate::origin::Origin;
+use crate::tombstone;
 use crate::write::{from_arrow, from_parquet};
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch, take};
@@ -29,8 +30,9 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::sync::Arc;
 
-/// Minimum rows per batch, however large the rows are.
+/// A batch has at least this many rows or this many bytes, however many files a merge reads.
 const MIN_BATCH_ROWS: usize = 64;
+const MIN_BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
@@ -251,6 +253,9 @@ impl OpenFile {
     ) -> Result<OpenFile> {
         let file = origin.open(data)?;
         let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(from_parquet)?;
+        if tombstone::has_column(metadata.schema()) && !tombstone::has_column(schema) {
+            return Err(Error::corrupt("it has tombstones, but its tablet's metadata does not record any"));
+        }
         let mut condition = condition.cloned();
         let late = condition.take_if(|condition| !has_condition_columns(&metadata, table, condition));
         let metadata = narrowed(metadata, schema)?;
@@ -268,9 +273,14 @@ impl OpenFile {
         };
         let condition = condition.map(found).transpose()?;
         let groups = metadata.metadata().row_groups();
-        let bytes: i64 = groups.iter().map(|group| group.total_byte_size()).sum();
+        // Dictionary-encoded strings can be far larger in a batch than in their pages.
+        let chunks = groups.iter().flat_map(|group| group.columns());
+        let bytes: i64 = chunks
+            .map(|chunk| chunk.uncompressed_size().max(chunk.unencoded_byte_array_data_bytes().unwrap_or(0)))
+            .sum();
         let row_bytes = usize::try_from(bytes).unwrap_or(0) / (data.rows.max(1) as usize);
-        let batch_rows = (bounds.batch_bytes / row_bytes.max(1)).clamp(MIN_BATCH_ROWS, SCAN_BATCH_ROWS);
+        let min_rows = (MIN_BATCH_BYTES / row_bytes.max(1)).clamp(1, MIN_BATCH_ROWS);
+        let batch_rows = (bounds.batch_bytes / row_bytes.max(1)).clamp(min_rows, SCAN_BATCH_ROWS);
         let may_hold = |group: &usize| match &condition {
             Some((condition, columns)) => {
                 let extents: Vec<Extent> =

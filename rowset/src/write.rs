@@ -3,9 +3,9 @@
 //! A file is written once under a random name and never modified. It is live only when a meta or staging manifest lists
 //! it; the writer of that list must make the data file durable first.
 
-use crate::encoding;
 use crate::limits::{ROW_GROUP_BYTES, ROW_GROUP_ROWS, SAMPLE_BYTES, SAMPLE_ROWS};
 use crate::meta::DataFile;
+use crate::{encoding, tombstone};
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
@@ -31,7 +31,9 @@ pub fn write_file(dir: &Path, schema: &Schema, batches: &[RecordBatch]) -> Resul
 }
 
 /// Like [`write_file`], but takes ownership of the batches and frees them before sorting.
-pub fn write_rows(dir: &Path, schema: &Schema, batches: Vec<RecordBatch>) -> Result<DataFile> {
+pub fn write_rows(dir: &Path, schema: &Schema, mut batches: Vec<RecordBatch>) -> Result<DataFile> {
+    let extended = tombstone::align(&mut batches)?.then(|| tombstone::extend(schema));
+    let schema = extended.as_ref().unwrap_or(schema);
     let rows = concat_batches(&schema.arrow(), &batches).map_err(from_arrow)?;
     drop(batches);
     let rows = merge::combine(schema, merge::sort(schema, rows)?)?;
@@ -59,8 +61,10 @@ pub struct FileWriter {
 impl FileWriter {
     /// Create a file with a random name in `dir`. Its encodings are chosen from its first rows.
     pub fn create(dir: &Path, schema: &Schema) -> Result<FileWriter> {
-        let name = format!("{}.{ROWS_SUFFIX}", uuid::Uuid::new_v4().simple());
-        let (path, schema) = (dir.join(&name), schema.stored());
+        let schema = schema.stored();
+        let tag = if tombstone::has_column(&schema) { tombstone::FILE_TAG } else { "" };
+        let name = format!("{}{tag}.{ROWS_SUFFIX}", uuid::Uuid::new_v4().simple());
+        let path = dir.join(&name);
         let file = Arc::new(File::create(&path).context(|| format!("write rows to {}", path.display()))?);
         Ok(FileWriter { name, path, file, schema, buffered: Vec::new(), buffered_bytes: 0, encoder: None, rows: 0 })
     }

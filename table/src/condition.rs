@@ -58,7 +58,44 @@ pub struct Condition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predicate {
     /// The conditions; at least one, except in [`Predicate::ALL`].
+    #[serde(with = "stored_conditions")]
     pub conditions: Vec<Condition>,
+}
+
+/// The name of the hidden BOOLEAN column that is true in tombstones. No table column has a control character in its name.
+pub const TOMBSTONE_COLUMN: &str = "\u{1}deleted";
+
+/// Stores the conditions of [`Predicate::tombstones`] as a string. Releases without tombstones fail to parse it, and
+/// quote it in their error.
+mod stored_conditions {
+    use super::{Condition, Predicate};
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    const TOMBSTONES: &str = "tombstones, which need a release after 0.1.0";
+
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "the conditions are damaged or were written by a newer release")]
+    enum Stored {
+        List(Vec<Condition>),
+        Named(String),
+    }
+
+    pub(super) fn serialize<S: Serializer>(conditions: &[Condition], to: S) -> Result<S::Ok, S::Error> {
+        if conditions == Predicate::tombstones().conditions {
+            to.serialize_str(TOMBSTONES)
+        } else {
+            conditions.serialize(to)
+        }
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Condition>, D::Error> {
+        match Stored::deserialize(from)? {
+            Stored::List(conditions) => Ok(conditions),
+            Stored::Named(name) if name == TOMBSTONES => Ok(Predicate::tombstones().conditions),
+            Stored::Named(name) => Err(D::Error::custom(format!("unknown conditions: {name}"))),
+        }
+    }
 }
 
 /// The rows that a published version removes, as encoded in the publish task.
@@ -84,6 +121,12 @@ pub struct Filter {
 impl Predicate {
     /// Matches all rows. Used only by an overwrite, which replaces a tablet's rowsets, so no tablet stores it.
     pub const ALL: Predicate = Predicate { conditions: Vec::new() };
+
+    /// Matches tombstones: the rows with which a load deletes keys.
+    pub fn tombstones() -> Predicate {
+        let (column, values) = (TOMBSTONE_COLUMN.to_owned(), vec!["1".to_owned()]);
+        Predicate { conditions: vec![Condition { column, comparison: Comparison::Equal, values }] }
+    }
 
     /// Compile for a DELETE, whose conditions must be on key columns. Fails with `Invalid` if one does not match the
     /// schema.

@@ -618,13 +618,24 @@ def total(values, each):
 
 # --- The program ------------------------------------------------------------------------------------------------------
 
+TOMBSTONES, DELETED = 2 ** 64 - 1, "\1deleted"
+
+
+def with_tombstones(schema):
+    """The schema with the hidden column that is true in tombstones."""
+    past = schema.get("past", {}).get("columns", {}) | {DELETED: {"added": {"value": "0"}}}
+    column = {"name": DELETED, "kind": "boolean", "key": False, "nullable": False}
+    return schema | {"columns": [*schema["columns"], column], "past": {"columns": past}}
+
+
 def read_tablet(root, tablet, table, want_rows, problems):
     """Verifies all files of a tablet, and gives its rows, if they are wanted."""
-    schema, read = table["schema"], []
+    has_tombstones = any(delete.version == TOMBSTONES for delete in tablet.deletes)
+    schema, read = with_tombstones(table["schema"]) if has_tombstones else table["schema"], []
     model, columns = schema.get("model", "duplicate"), schema["columns"]
     expect(model in ("duplicate", "unique", "primary", "aggregate"), f"model {model!r} is not known")
     for rowset in tablet.rowsets:
-        deletes = [json.loads(delete.predicate) for delete in tablet.deletes if delete.version > rowset.end_version]
+        deletes = [json.loads(delete.predicate) for delete in tablet.deletes if rowset.end_version < delete.version < TOMBSTONES]
         for file in rowset.files:
             with going_on(problems), reading(f"table {table['name']}, tablet {tablet.tablet_id}, {file.name}"):
                 data = read_blob(root, file)
@@ -637,8 +648,10 @@ def read_tablet(root, tablet, table, want_rows, problems):
     if model == "duplicate":
         return read
     # Without one of its files nobody can tell what the others are worth.
-    whole = read and len(read) == len(files_of([tablet]))
-    return [merge(pa.concat_tables(read), columns, model, widened_sums(schema))] if whole else []
+    if not read or len(read) != len(files_of([tablet])):
+        return []
+    rows = merge(pa.concat_tables(read), columns, model, widened_sums(schema))
+    return [rows.filter(pc.invert(rows[DELETED])).drop_columns(DELETED) if has_tombstones else rows]
 
 
 def read_table(root, table, tablets, target, problems):

@@ -178,7 +178,11 @@ fn write(
         return Ok(None);
     }
     let files = inputs.iter().flat_map(|rowset| &rowset.files);
-    let MergeColumns { read, written } = MergeColumns::new(&*origin, &meta.schema, files)?;
+    // A tombstone is needed while older rows exist. With a sequence column it also hides rows that are loaded later.
+    let has_older = meta.rowsets.iter().any(|rowset| rowset.to < inputs[0].from && !rowset.files.is_empty());
+    let keeps_tombstones = has_older || meta.schema.sequence().is_some();
+    let schema = if keeps_tombstones { meta.keeping_tombstones(&meta.schema) } else { meta.schema.clone() };
+    let MergeColumns { read, written } = MergeColumns::new(&*origin, &schema, files)?;
     // Read in the table's current types, which a DELETE's values may require, and narrow the rows only for writing.
     let columns: Vec<usize> = (0..read.columns.len()).collect();
     let plan = ReadPlan::build(origin, &read, &meta.deletes, &columns, read.arrow(), None)?;

@@ -8,6 +8,7 @@ use arrow::datatypes::{Int64Type, SchemaRef};
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::v1::open_loads_client::OpenLoadsClient;
 use coffer_proto::{status, v1};
+use coffer_rowset::tombstone;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, Result};
 use coffer_table::{ListValue, Model, Schema, auto_increment};
@@ -97,6 +98,7 @@ impl Ids {
 
     /// Converts rows of [`Schema::for_input`] to table rows, generating the missing ids.
     pub(super) async fn assign(&mut self, cluster: &Cluster, batch: RecordBatch) -> Result<RecordBatch> {
+        let schema = tombstone::schema_for(&batch, &self.table);
         let (_, mut columns, _) = batch.into_parts();
         let values = columns[self.column].as_primitive::<Int64Type>();
         if let Some(largest) = arrow::compute::max(values).filter(|largest| *largest > self.max_supplied) {
@@ -114,7 +116,7 @@ impl Ids {
             self.next = last.saturating_add(1);
             (self.left, self.used) = (self.left - needed, self.used + needed);
         }
-        RecordBatch::try_new(self.table.clone(), columns).map_err(from_arrow)
+        RecordBatch::try_new(schema, columns).map_err(from_arrow)
     }
 
     fn check_supplied(&mut self, values: &Int64Array) -> Result<()> {

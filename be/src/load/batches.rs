@@ -9,6 +9,7 @@ use arrow::ipc::reader::StreamDecoder;
 use arrow::ipc::writer::StreamWriter;
 use bytes::Bytes;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
+use coffer_rowset::tombstone;
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use coffer_table::size::value_bytes;
@@ -51,12 +52,14 @@ pub fn encode_none(schema: &Schema) -> Result<Bytes> {
 }
 
 /// Read the batches of a message; each must have the columns of `schema`, and NULLs only where it allows them.
+/// A batch may also have the tombstone column, which releases without tombstones refuse here.
 pub fn decode(message: &Bytes, schema: &SchemaRef) -> Result<Vec<RecordBatch>> {
     let broken = |error: arrow::error::ArrowError| Error::invalid(format!("a batch of rows cannot be read: {error}"));
     // Decodes in place and never allocates more than the message size, whatever lengths the message claims.
     let (mut decoder, mut rest) = (StreamDecoder::new(), Buffer::from(message.clone()));
     let mut batches = Vec::new();
     while let Some(batch) = decoder.decode(&mut rest).map_err(broken)? {
+        let schema = &tombstone::schema_for(&batch, schema);
         check_types(&batch, schema)?;
         let (_, columns, _) = batch.into_parts();
         batches.push(RecordBatch::try_new(schema.clone(), columns).map_err(|error| Error::invalid(error.to_string()))?);

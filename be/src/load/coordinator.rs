@@ -16,6 +16,7 @@ use crate::tablet::rowset::from_arrow;
 use arrow::array::RecordBatch;
 use arrow::compute::interleave_record_batch;
 use coffer_proto::v1;
+use coffer_rowset::tombstone;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Layout, Router, Schema};
 use futures::StreamExt;
@@ -181,13 +182,14 @@ impl Coordinator {
     }
 
     async fn send(&mut self) -> Result<()> {
-        let pending = std::mem::take(&mut self.pending);
+        let mut pending = std::mem::take(&mut self.pending);
+        tombstone::align(&mut pending)?;
         let pending: Vec<&RecordBatch> = pending.iter().collect();
         for (tablet, rows) in std::mem::take(&mut self.routed) {
             let batch = interleave_record_batch(&pending, &rows).map_err(from_arrow)?;
             *self.sent.entry(tablet).or_default() += rows.len() as u64;
             for part in cut(batch) {
-                self.send_rows(tablet, part).await?;
+                self.send_rows(tablet, tombstone::trim(part)).await?;
             }
         }
         self.pending_bytes = 0;

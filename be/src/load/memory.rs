@@ -47,6 +47,10 @@ impl LoadMemory {
         })
     }
 
+    pub(super) fn limit(&self) -> u64 {
+        self.limit
+    }
+
     /// The bytes that each [`Held`] may currently use: an equal share of the budget.
     pub fn share(&self) -> usize {
         (self.limit / self.holders.load(Ordering::Relaxed).max(1)) as usize

@@ -20,6 +20,7 @@ use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::ipc::writer::StreamWriter;
 use coffer_proto::v1;
+use coffer_rowset::tombstone;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_table::Schema;
@@ -203,7 +204,8 @@ impl Receiver {
 
 fn write_runs(writer: &mut SenderWriter, work: Vec<(u64, Vec<RecordBatch>)>) -> Result<Vec<(u64, PathBuf)>> {
     let mut runs = Vec::with_capacity(work.len());
-    for (tablet, batches) in work {
+    for (tablet, mut batches) in work {
+        tombstone::align(&mut batches)?;
         let Some(first) = batches.first() else { continue };
         let path = writer.dir(tablet)?.join(format!("{}.run", uuid::Uuid::new_v4().simple()));
         let file = File::create(&path).context(|| format!("create {}", path.display()))?;

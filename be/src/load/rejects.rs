@@ -11,12 +11,15 @@ use std::sync::{Arc, Mutex};
 
 /// Bytes of a source line shown in a reason.
 const SHOWN_BYTES: usize = 256;
+/// Maximum number of warnings per file.
+const MAX_WARNINGS: usize = 8;
 
-/// Counts rejected rows and keeps the first reasons.
+/// Counts rejected rows and keeps the first reasons, and warnings about rows that were loaded.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Rejects {
     count: u64,
     reasons: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Rejects {
@@ -28,8 +31,20 @@ impl Rejects {
         }
     }
 
+    /// Records a warning, unless it is a repeat.
+    pub(super) fn warn(&mut self, warning: &str) {
+        if self.warnings.len() < MAX_WARNINGS && !self.warnings.iter().any(|known| known == warning) {
+            self.warnings.push(warning.to_owned());
+        }
+    }
+
+    pub(super) fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     pub fn merge(&mut self, other: Rejects) {
         self.count += other.count;
+        other.warnings.iter().for_each(|warning| self.warn(warning));
         let room = KEPT_REASONS - self.reasons.len();
         self.reasons.extend(other.reasons.into_iter().take(room));
     }
@@ -42,9 +57,10 @@ impl Rejects {
         self.reasons.first().map(String::as_str)
     }
 
-    /// The kept reasons as text, one per line.
+    /// The kept reasons and warnings as text, one per line.
     pub fn text(&self) -> String {
-        let mut text = self.reasons.join("\n");
+        let warnings = self.warnings.iter().map(|warning| format!("Warning: {warning}"));
+        let mut text = self.reasons.iter().cloned().chain(warnings).collect::<Vec<_>>().join("\n");
         text.push('\n');
         let more = self.count - self.reasons.len() as u64;
         if more > 0 {

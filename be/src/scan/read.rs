@@ -11,7 +11,7 @@ use arrow::datatypes::{DECIMAL64_MAX_PRECISION, DataType, Field, Schema as Arrow
 use coffer_proto::scan::{AFTER_VERSION, CONDITION, LAYOUT, format_layout, parse_layout};
 use coffer_proto::v1;
 use coffer_rowset::condition::Condition;
-use coffer_rowset::{Origin, ReadPlan, RowReader};
+use coffer_rowset::{Origin, ReadPlan, RowReader, tombstone};
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use std::collections::{HashMap, VecDeque};
@@ -171,10 +171,12 @@ impl Scan {
 /// Drop the rowsets up to `version` from `meta`. Fails if there is a later DELETE, because the remaining rowsets would
 /// not describe every change.
 fn keep_after(meta: &mut TabletMeta, version: u64) -> Result<()> {
-    if let Some(delete) = meta.deletes.iter().find(|delete| delete.version > version) {
+    let signed = meta.rowsets.iter().filter(|rowset| rowset.files.iter().any(tombstone::is_in_file));
+    let deletes = meta.deletes.iter().filter(|delete| !tombstone::is_marker(delete)).map(|delete| delete.version);
+    if let Some(delete) = deletes.chain(signed.map(|rowset| rowset.to)).find(|delete| *delete > version) {
         return Err(Error::conflict(format!(
-            "version {} of tablet {} is a DELETE; read the partition without after_version",
-            delete.version, meta.tablet_id
+            "version {delete} of tablet {} is a DELETE; read the partition without after_version",
+            meta.tablet_id
         )));
     }
     if let Some(emptied) =

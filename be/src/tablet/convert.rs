@@ -19,9 +19,10 @@ pub(crate) fn convert(
     target: &Schema,
     check_cancelled: impl Fn() -> Result<()>,
 ) -> Result<TabletMeta> {
-    let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
+    let (read, written) = (meta.keeping_tombstones(&meta.schema), meta.keeping_tombstones(target));
+    let columns: Vec<usize> = (0..read.columns.len()).collect();
     let origin = Arc::new(Directory(dir.to_owned()));
-    let plan = ReadPlan::build(origin, &meta.schema, &meta.deletes, &columns, meta.schema.arrow(), None)?;
+    let plan = ReadPlan::build(origin, &read, &meta.deletes, &columns, read.arrow(), None)?;
     // A widened SUM column can only be added up over the whole tablet, so merge all rowsets at once.
     let group = if meta.schema.has_widened_sums() { usize::MAX } else { 1 };
     let mut rowsets = Vec::new();
@@ -29,7 +30,7 @@ pub(crate) fn convert(
         let mut batches = plan.clone().merge(inputs)?.peekable();
         let mut files = Vec::new();
         if batches.peek().is_some() {
-            let mut writer = FileWriter::create(dir, target)?;
+            let mut writer = FileWriter::create(dir, &written)?;
             for batch in batches {
                 check_cancelled()?;
                 writer.write(&batch?)?;

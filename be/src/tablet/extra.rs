@@ -28,7 +28,8 @@ pub(super) fn write(
         let name = |file: &str| extra.join(format!("{:010}-{file}", next.to));
         match &renamed {
             Some(target) if !next.files.is_empty() => {
-                let file = rewrite(dir, &meta.schema, next, target)?;
+                let file =
+                    rewrite(dir, &meta.keeping_tombstones(&meta.schema), next, &meta.keeping_tombstones(target))?;
                 fsx::rename(&extra.join(&file), &name(&file))?;
             }
             _ => next.files.iter().try_for_each(|file| fsx::link(&dir.join(&file.name), &name(&file.name)))?,

@@ -8,6 +8,7 @@
 //! atomically, so a crash leaves either the old or the new content.
 
 use crate::tablet::provenance::Provenance;
+use coffer_rowset::tombstone;
 pub use coffer_rowset::{DataFile, Deletion, Rowset};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -19,6 +20,8 @@ use std::path::Path;
 
 const MAGIC: &[u8; 8] = b"COFFERTM";
 const FORMAT: u32 = 1;
+/// The format of metadata that may list files with tombstones.
+const TOMBSTONE_FORMAT: u32 = 2;
 const HEADER_BYTES: usize = 20;
 
 /// The version of a tablet that was never loaded.
@@ -34,7 +37,7 @@ pub struct TabletMeta {
     pub version: u64,
     /// The rowsets in version order, covering 2 to `version` without gaps.
     pub rowsets: Vec<Rowset>,
-    /// The DELETE predicates that apply to older rowsets, in version order.
+    /// The DELETE predicates that apply to older rowsets, in version order, and the tombstone marker if any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<Deletion>,
     /// Versions that compaction avoids merging with later ones. Advisory: losing the list only makes a backup larger.
@@ -77,10 +80,23 @@ impl TabletMeta {
         self.rowsets.iter().flat_map(|rowset| &rowset.files)
     }
 
+    /// Whether any file may have tombstones, including those that compaction replaced.
+    pub(crate) fn has_tombstones(&self) -> bool {
+        self.deletes.iter().any(tombstone::is_marker)
+    }
+
+    /// `schema`, extended if needed so that rewriting this tablet's files keeps their tombstones.
+    pub(crate) fn keeping_tombstones(&self, schema: &Schema) -> Schema {
+        if self.has_tombstones() { tombstone::extend(schema) } else { schema.clone() }
+    }
+
     /// The meta of the next version, which adds `files`.
     pub fn next(&self, files: Vec<DataFile>) -> TabletMeta {
         let mut next = self.clone();
         next.version += 1;
+        if files.iter().any(tombstone::is_in_file) && !self.has_tombstones() {
+            next.deletes.push(tombstone::marker());
+        }
         match next.rowsets.last_mut() {
             Some(last) if files.is_empty() && last.is_vacant() => last.to = next.version,
             _ => {
@@ -106,10 +122,11 @@ impl TabletMeta {
         }
         let mut next = self.next(files);
         next.deletes.push(Deletion { version: next.version, predicate });
+        next.deletes.sort_by_key(|delete| delete.version);
         next
     }
 
-    /// Whether a later DELETE may have removed rows from `rowset`.
+    /// Whether a later DELETE or a tombstone may have removed rows from `rowset`.
     pub fn is_reduced(&self, rowset: &Rowset) -> bool {
         !rowset.files.is_empty() && self.deletes.iter().any(|delete| delete.version > rowset.to)
     }
@@ -144,7 +161,7 @@ impl TabletMeta {
             }
         }
         let mut meta = TabletMeta { version, rowsets: Vec::new(), ..self.clone() };
-        meta.deletes.retain(|delete| delete.version <= version);
+        meta.deletes.retain(|delete| delete.version <= version || tombstone::is_marker(delete));
         let mut at = version;
         while at > FIRST_VERSION {
             let Some((_, Some(last))) = ways.get(&at) else { return Err(self.compacted_error(version)) };
@@ -190,7 +207,7 @@ impl TabletMeta {
     }
 
     pub fn encode(&self) -> Result<Vec<u8>> {
-        encode(self)
+        encode_listing(self, self.has_tombstones())
     }
 
     pub fn decode(bytes: &[u8]) -> Result<TabletMeta> {
@@ -207,11 +224,17 @@ impl TabletMeta {
 
 /// Encode any value in the checksummed format of a meta file.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
+    encode_listing(value, false)
+}
+
+/// Like [`encode`], for a value that lists files. With `has_tombstones`, releases that would misread them refuse it.
+pub(super) fn encode_listing<T: Serialize>(value: &T, has_tombstones: bool) -> Result<Vec<u8>> {
+    let format = if has_tombstones { TOMBSTONE_FORMAT } else { FORMAT };
     let body = serde_json::to_vec(value).map_err(|error| Error::bug(format!("encode meta: {error}")))?;
     let length = u32::try_from(body.len()).map_err(|_| Error::limit("a meta file of 4 GiB or more"))?;
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(MAGIC);
-    bytes.extend_from_slice(&FORMAT.to_le_bytes());
+    bytes.extend_from_slice(&format.to_le_bytes());
     bytes.extend_from_slice(&length.to_le_bytes());
     bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
     bytes.extend_from_slice(&body);
@@ -234,8 +257,10 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     if bytes[..8] != *MAGIC {
         return Err(Error::corrupt("not a meta file of Coffer"));
     }
-    if format > FORMAT {
-        return Err(Error::not_supported(format!("format {format} is newer than this program, which reads {FORMAT}")));
+    if format > TOMBSTONE_FORMAT {
+        return Err(Error::not_supported(format!(
+            "format {format} is newer than this program, which reads {TOMBSTONE_FORMAT}"
+        )));
     }
     let body = &bytes[HEADER_BYTES..];
     if body.len() != length as usize || crc32c::crc32c(body) != sum {
@@ -366,10 +391,10 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = tablet().encode().unwrap();
-        bytes[8] = 2;
+        bytes[8] = 3;
         let error = TabletMeta::decode(&bytes).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotSupported);
-        assert!(error.message().contains("format 2"), "{error}");
+        assert!(error.message().contains("format 3"), "{error}");
     }
 
     proptest! {

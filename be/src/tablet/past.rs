@@ -1,6 +1,7 @@
 //! Chooses the rowsets that make up a tablet's past versions. Pure.
 
 use crate::tablet::meta::{FIRST_VERSION, Rowset, TabletMeta};
+use coffer_rowset::tombstone;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +65,10 @@ pub(crate) fn commits(
             _ => return Err(Error::conflict(format!("tablet {id} no longer keeps the files of version {version}"))),
         }
     }
-    let deletes = meta.deletes.iter().filter(|delete| (is_whole || delete.version > first) && delete.version <= last);
+    let has_files = span.files().next().is_some();
+    let deletes = meta.deletes.iter().filter(|delete| match tombstone::is_marker(delete) {
+        true => has_files,
+        false => (is_whole || delete.version > first) && delete.version <= last,
+    });
     Ok(TabletMeta { version: last, deletes: deletes.cloned().collect(), ..span })
 }

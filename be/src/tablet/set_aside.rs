@@ -11,10 +11,11 @@ use crate::tablet::meta::{DataFile, FIRST_VERSION, Rowset, TabletMeta};
 use crate::tablet::store::TabletStore;
 use crate::tablet::trash::newest_trashed;
 use crate::tablet::{extra, history};
-use coffer_rowset::{Directory, columns_of, has_wider_column};
+use coffer_rowset::{Directory, columns_of, has_wider_column, tombstone};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use coffer_table::Schema;
+use coffer_table::condition::TOMBSTONE_COLUMN;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -59,7 +60,8 @@ impl SetAside {
                 .all(|file| is_there(file) && (same_schema || self.fits(file, rowset.from < rowset.to, schema)))
         };
         let meta = self.meta.at_with(version, &self.replaced, usable).ok()?;
-        let applies = meta.deletes.iter().all(|delete| delete.predicate.compile(schema).is_ok());
+        let applies =
+            meta.deletes.iter().all(|delete| tombstone::is_marker(delete) || delete.predicate.compile(schema).is_ok());
         applies.then(|| TabletMeta { schema: schema.clone(), boundaries: Vec::new(), ..meta })
     }
 
@@ -71,7 +73,8 @@ impl SetAside {
         let wanted: BTreeSet<String> =
             schema.columns.iter().map(|column| schema.stored_name(&column.name).to_ascii_lowercase()).collect();
         // Reject unknown columns: a later ALTER TABLE could add a new column under the same stored name.
-        let has_unknown = stored.difference(&wanted).any(|name| !schema.past.retired.contains(name));
+        let has_unknown =
+            stored.difference(&wanted).any(|name| name != TOMBSTONE_COLUMN && !schema.past.retired.contains(name));
         // Reject a file whose merge omitted a dropped column that `schema` still has; it would seem to predate it.
         let has_lost = is_merged && wanted.difference(&stored).any(|name| self.meta.schema.past.retired.contains(name));
         !has_unknown && !has_lost && has_wider_column(&origin, file, schema).is_ok_and(|is_wider| !is_wider)

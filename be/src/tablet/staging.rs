@@ -184,8 +184,9 @@ pub(super) fn write_manifests(transaction: u64, load: &StagedLoad) -> Result<()>
         manifests[position].1.tablets.insert(*tablet, staged.files.clone());
     }
     for (disk, manifest) in &manifests {
+        let has_tombstones = manifest.tablets.values().flatten().any(coffer_rowset::tombstone::is_in_file);
         let mut batch = fsx::Batch::new();
-        batch.write(&disk.layout().staged_manifest(transaction), &meta::encode(manifest)?)?;
+        batch.write(&disk.layout().staged_manifest(transaction), &meta::encode_listing(manifest, has_tombstones)?)?;
         batch.commit(disk.root())?;
     }
     Ok(())

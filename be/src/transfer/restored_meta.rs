@@ -6,6 +6,7 @@ use crate::tablet::replace::check_ids_and_version;
 use crate::tablet::{DataFile, Deletion, Provenance, Rowset, TabletMeta};
 use coffer_proto::v1;
 use coffer_repo::{DeleteRecord, RowsetRecord, TabletRecord};
+use coffer_rowset::tombstone;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
@@ -60,7 +61,7 @@ pub(super) fn provenance_of(meta: &TabletMeta) -> Result<Provenance> {
         let hashes: String = rowset.files.iter().map(|file| file.blake3.as_str()).collect();
         pieces.push(Fingerprint::new(rowset.from, rowset.to, &hashes));
     }
-    for Deletion { version, predicate } in &meta.deletes {
+    for Deletion { version, predicate } in meta.deletes.iter().filter(|delete| !tombstone::is_marker(delete)) {
         let text = serde_json::to_string(predicate).map_err(|error| Error::bug(format!("write a DELETE: {error}")))?;
         pieces.push(Fingerprint::new(*version, *version, &text));
     }

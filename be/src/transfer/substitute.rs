@@ -9,6 +9,7 @@
 
 use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{DataFile, Deletion, Rowset, TabletMeta};
+use coffer_rowset::tombstone;
 use std::collections::{BTreeMap, HashSet};
 
 /// A version range in which the rowsets of a local tablet (the donor) can replace those of the snapshot.
@@ -65,8 +66,9 @@ pub(super) fn spans<'a>(wanted: &'a TabletMeta, donor: &'a TabletMeta, same_line
         if ours.is_empty() || theirs.is_empty() || ours == theirs || files(&taken).any(clashes) {
             return None;
         }
-        let deletes =
-            donor.deletes.iter().filter(|delete| !by_provenance && delete.version <= wanted.version).collect();
+        let applies =
+            |delete: &&Deletion| tombstone::is_marker(delete) || !by_provenance && delete.version <= wanted.version;
+        let deletes = donor.deletes.iter().filter(applies).collect();
         Some(Span { replaced, taken, deletes, by_provenance })
     };
     span_ranges(wanted, donor).into_iter().filter_map(span).collect()

@@ -27,6 +27,7 @@ pub fn routes(loads: Loads) -> Router {
         .route("/api/{db}/{table}/_stream_load", put(redirect))
         .route("/api/{db}/_stream_load_2pc", put(redirect_end))
         .route("/api/{db}/{table}/_stream_load_2pc", put(redirect_end))
+        .merge(super::connectors::routes())
         .with_state(loads)
 }
 
@@ -38,25 +39,29 @@ async fn redirect_end(
     uri: Uri,
 ) -> Response {
     let Some((user, password)) = basic_credentials(&headers) else {
-        return unauthorized(&Error::denied("stream load needs a user and a password (HTTP Basic)"));
+        return failed(
+            StatusCode::UNAUTHORIZED,
+            &headers,
+            &Error::denied("stream load needs a user and a password (HTTP Basic)"),
+        );
     };
     if let Err(error) = loads.newest().await {
-        return failed(StatusCode::OK, &error);
+        return failed(StatusCode::OK, &headers, &error);
     }
     let host = host_of(&client.to_string());
     if let Err(error) = loads.shared.login.check(&user, password.reveal(), &host).await {
-        return unauthorized(&error);
+        return failed(StatusCode::UNAUTHORIZED, &headers, &error);
     }
-    to_backend(&loads, &user, &password, &uri).await
+    to_backend(&loads, &user, &password, &uri, &headers).await
 }
 
-async fn to_backend(loads: &Loads, user: &str, password: &Secret, uri: &Uri) -> Response {
+async fn to_backend(loads: &Loads, user: &str, password: &Secret, uri: &Uri, headers: &HeaderMap) -> Response {
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let backend = loads.next_backend(|backend| &backend.http).await;
     let answer = backend.and_then(|backend| location(user, password, &backend.http, path));
     match answer {
         Ok(location) => (StatusCode::TEMPORARY_REDIRECT, [(LOCATION, location)]).into_response(),
-        Err(error) => failed(StatusCode::OK, &error),
+        Err(error) => failed(StatusCode::OK, headers, &error),
     }
 }
 
@@ -69,24 +74,26 @@ async fn redirect(
 ) -> Response {
     let since = Instant::now();
     let Some((user, password)) = basic_credentials(&headers) else {
-        return unauthorized(&Error::denied("stream load needs a user and a password (HTTP Basic)"));
+        return failed(
+            StatusCode::UNAUTHORIZED,
+            &headers,
+            &Error::denied("stream load needs a user and a password (HTTP Basic)"),
+        );
     };
     if let Err(error) = loads.newest().await {
-        return failed(StatusCode::OK, &error);
+        return failed(StatusCode::OK, &headers, &error);
     }
     let host = host_of(&client.to_string());
     match loads.authorize(&user, password.reveal(), &host, &database, &table).await {
         Ok(_) => {}
         Err(error) if error.number() == number::TABLE_DENIED => {
-            let label =
-                headers.get("label").and_then(|label| std::str::from_utf8(label.as_bytes()).ok()).unwrap_or_default();
-            let statement = statement(&database, &table, label);
+            let statement = statement(&database, &table, &header(&headers, "label"));
             loads.audit_begin(LoadDetails { user, host, database, statement, since }, Err(&error));
-            return failed(StatusCode::FORBIDDEN, &error);
+            return failed(StatusCode::FORBIDDEN, &headers, &error);
         }
-        Err(error) => return unauthorized(&error),
+        Err(error) => return failed(StatusCode::UNAUTHORIZED, &headers, &error),
     }
-    to_backend(&loads, &user, &password, &uri).await
+    to_backend(&loads, &user, &password, &uri, &headers).await
 }
 
 fn location(user: &str, password: &Secret, backend: &str, path: &str) -> Result<HeaderValue> {
@@ -116,15 +123,31 @@ fn escaped(text: &str, keep: fn(u8) -> bool) -> String {
 }
 
 pub fn unauthorized(error: &Error) -> Response {
-    let mut response = failed(StatusCode::UNAUTHORIZED, error);
-    response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"coffer\""));
-    response
+    failed(StatusCode::UNAUTHORIZED, &HeaderMap::new(), error)
+}
+
+fn header(headers: &HeaderMap, name: &str) -> String {
+    headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
 }
 
 /// A failed load's response, in the JSON format that clients expect.
-fn failed(code: StatusCode, error: &Error) -> Response {
-    let body = serde_json::json!({ "Status": "Fail", "Message": error.message() });
-    (code, [(CONTENT_TYPE, "application/json")], body.to_string()).into_response()
+fn failed(code: StatusCode, request: &HeaderMap, error: &Error) -> Response {
+    let mut body = serde_json::json!({ "Status": "Fail", "Message": error.message() });
+    for (name, field) in [("label", "Label"), ("two_phase_commit", "TwoPhaseCommit")] {
+        if request.contains_key(name) {
+            body[field] = header(request, name).into();
+        }
+    }
+    // The reply to a commit or abort has other field names.
+    if request.contains_key("txn_operation") {
+        body["status"] = "Fail".into();
+        body["msg"] = error.message().into();
+    }
+    let mut response = (code, [(CONTENT_TYPE, "application/json")], body.to_string()).into_response();
+    if code == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"coffer\""));
+    }
+    response
 }
 
 #[cfg(test)]

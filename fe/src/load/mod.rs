@@ -16,10 +16,11 @@
 //! ([`two_phase`]) or it times out.
 //!
 //! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger`, `orphans` | `publication` | this file |
-//! `delete`, `rewrite`, `automatic`, `two_phase`, `broker`, `publisher`, `service`, `http`.
+//! `delete`, `rewrite`, `automatic`, `two_phase`, `broker`, `publisher`, `service`, `connectors`, `http`.
 
 pub mod automatic;
 pub(crate) mod broker;
+mod connectors;
 mod delete;
 pub mod http;
 pub(crate) mod label;

@@ -53,10 +53,10 @@ async fn requests_are_answered_and_heads_are_bounded() {
     assert!(exchange(port.address, put, false).await.ends_with('5'));
     let many = "x: y\r\n".repeat(MAX_HEADERS + 1);
     let long = format!("x: {}\r\n", "y".repeat(2 * MAX_HEAD_BYTES));
-    for (head, code) in [(many, "431"), (long, "431")] {
+    for (head, body) in [(many, "102 headers; send at most 100\n"), (long, "")] {
         let answer =
             exchange(port.address, format!("GET /who HTTP/1.1\r\nHost: h\r\n{head}\r\n").as_bytes(), false).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {code}")), "{answer}");
+        assert!(answer.starts_with("HTTP/1.1 431") && answer.ends_with(body), "{answer}");
     }
     still_serves(port.address).await;
     assert!(port.shutdown.finish(TIMEOUT).await, "it stops");

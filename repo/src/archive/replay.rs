@@ -166,7 +166,10 @@ impl Replay {
         let oldest =
             tablet.rowsets.iter().find(|rowset| !rowset.files.is_empty()).map_or(version, |rowset| rowset.end_version);
         tablet.deletes.extend(added.deletes);
-        tablet.deletes.retain(|delete| oldest < delete.version && delete.version <= version);
+        // The tombstone marker has the largest version.
+        tablet
+            .deletes
+            .retain(|delete| oldest < delete.version && (delete.version <= version || delete.version == u64::MAX));
         tablet.deletes.sort_by_key(|delete| delete.version);
         tablet.deletes.dedup_by_key(|delete| delete.version);
         let rows = tablet.rowsets.iter().map(|rowset| rowset.rows).fold(0, u64::saturating_add);

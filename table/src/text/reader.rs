@@ -34,12 +34,14 @@ impl<'t> Reader<'t> {
         if self.eat(byte) { Ok(()) } else { Err(Misfit::Value) }
     }
 
-    /// Consumes an unquoted NULL if it comes next, and returns whether it did.
+    /// Consumes an unquoted NULL, or Python's `None`, if it comes next, and returns whether it did.
     pub(super) fn eat_null(&mut self) -> bool {
         let mut ahead = self.clone();
         let starts = matches!(ahead.peek(), Some(b'n' | b'N' | b'\\'));
-        let is_null =
-            starts && ahead.bare(b",]}").is_ok_and(|word| word.eq_ignore_ascii_case(b"null") || word == b"\\N");
+        let is_null = starts
+            && ahead
+                .bare(b",]}")
+                .is_ok_and(|word| word.eq_ignore_ascii_case(b"null") || word == b"\\N" || word == b"None");
         if is_null {
             *self = ahead;
         }

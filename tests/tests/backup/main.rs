@@ -4,6 +4,7 @@ mod azure;
 mod backup_statements;
 mod brokers;
 mod copies;
+mod delete_sign;
 mod drills;
 mod explain_and_as_of;
 mod full_storage;

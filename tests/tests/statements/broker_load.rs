@@ -255,3 +255,25 @@ async fn a_user_with_load_and_keys_loads_from_s3() -> Outcome {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_names_fail_the_job_and_warnings_and_deletes_arrive() -> Outcome {
+    let mut fixture = Fixture::start(1).await?;
+    fixture.sql.run("CREATE TABLE t (k INT, v INT) UNIQUE KEY (k) DISTRIBUTED BY HASH (k) BUCKETS 1").await?;
+    let long = "表".repeat(70);
+    for path in ["a/1.csv".to_owned(), format!("a/{long}.csv"), "b/c=1/1.csv".to_owned(), format!("b/c={long}/1.csv")] {
+        fixture.write(&path, "1,1,0\n2,2,0\n")?;
+    }
+    let into = format!("INTO TABLE t {CSV} (k, v, __DORIS_DELETE_SIGN__)");
+    for (pattern, with) in [("a/*", ""), ("b/*/1.csv", ""), ("b/**", BROKER)] {
+        let job = fixture.load("l", &format!("{} {into}", fixture.infile(pattern)), &format!("BROKER {with}")).await?;
+        ensure!(job.get("State") == "CANCELLED" && job.get("ErrorMsg").contains(&long), "{job:?}");
+    }
+    fixture.write("a/2.csv", "1,1,1\n,,\n")?;
+    let job = fixture.must_load("l", &format!("{} {into}", fixture.infile("a/?.csv")), "BROKER").await?;
+    ensure!(job.get("ErrorMsg").starts_with("type:WARNING"), "{job:?}");
+    let log = client()?.get(job.get("URL")).basic_auth("root", Some("")).send().await?.text().await?;
+    ensure!(log.contains("2.csv\nWarning: a line of only separators"), "{log}");
+    assert_eq!(fixture.sql.table("SELECT k FROM t WHERE k > 0").await?, [["2"]]);
+    Ok(())
+}

@@ -4,6 +4,7 @@ mod adopted_tables;
 mod bad_input;
 mod broker_load;
 mod clients;
+mod connectors;
 mod conventions;
 mod definitions;
 mod differential;

@@ -1,6 +1,7 @@
 //! Turns a DATA INFILE clause and the name of a file into stream load options. No I/O.
 
 use crate::load::stream::options::{Assigned, Format, Options, assigned};
+use coffer_proto::messages::SESSION_TIMEZONE;
 use coffer_proto::v1;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -50,6 +51,7 @@ fn build(
         (None, _) => None,
     })
     .context(|| "DATA INFILE, whose clauses act as stream load headers")?;
+    options.timezone_is_explicit &= !group.options.contains_key(SESSION_TIMEZONE);
     let constant = |name: &str| constants.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     let mut fields = group.columns.clone();
     if fields.is_empty() {
@@ -146,6 +148,14 @@ mod tests {
         assert!(matches!(read(&plain, "a.json.gz"), (Format::Json(_), Compression::Gzip)));
         assert_eq!(read(&with_option("format", "csv"), "a.json.zst"), (Format::Csv, Compression::Zstd));
         assert_eq!(read(&with_option("compress_type", "plain"), "a.gz"), (Format::Csv, Compression::Plain));
+    }
+
+    #[test]
+    fn the_zone_of_the_session_is_only_a_default() {
+        let mut group = with_option("timezone", "+02:00");
+        assert!(of_file(&group, &schema(), &file("a")).unwrap().timezone_is_explicit);
+        group.options.insert(SESSION_TIMEZONE.to_owned(), String::new());
+        assert!(!of_file(&group, &schema(), &file("a")).unwrap().timezone_is_explicit);
     }
 
     #[test]

@@ -28,7 +28,8 @@ pub(super) async fn run(
     let _place = deps.load.place()?;
     let plan = request.plan.take().ok_or_else(|| Error::invalid("the request has no load plan"))?;
     let mut coordinator = Coordinator::as_sender(&deps.load, plan, Sender::new(request.sender, request.senders)?)?;
-    let mut reader = Reader { deps, request: &request, progress, store: None, rejects: Vec::new() };
+    let mut reader =
+        Reader { deps, request: &request, progress, store: None, rejects: Vec::new(), warnings: Vec::new() };
     for group in &request.groups {
         coordinator.restrict_to(&group.partitions)?;
         for file in &group.files {
@@ -37,7 +38,7 @@ pub(super) async fn run(
             reader.count(&name, &counts);
         }
     }
-    if reader.rejects.len() > 1 {
+    if reader.rejects.len() > 1 || !reader.warnings.is_empty() {
         reader.keep_error_log();
     }
     if let Some(ids) = coordinator.ids() {
@@ -56,6 +57,8 @@ struct Reader<'a> {
     store: Option<(String, Arc<dyn Store>)>,
     /// The error log text for each file with filtered rows, for up to `LISTED_FILES` files.
     rejects: Vec<String>,
+    /// The same for files that have only warnings.
+    warnings: Vec<String>,
 }
 
 impl Reader<'_> {
@@ -93,6 +96,9 @@ impl Reader<'_> {
                 self.keep_error_log();
             }
         }
+        if counts.rejects.count() == 0 && !counts.rejects.warnings().is_empty() && self.warnings.len() < LISTED_FILES {
+            self.warnings.push(format!("File: {name}\n{}", counts.rejects.text()));
+        }
         let mut progress = sync::lock(self.progress);
         progress.files += 1;
         progress.rows += counts.total;
@@ -101,7 +107,8 @@ impl Reader<'_> {
     }
 
     fn keep_error_log(&self) {
-        let name = self.deps.error_logs.store(&self.request.database, &self.request.table, self.rejects.concat());
+        let text = self.rejects.concat() + &self.warnings.concat();
+        let name = self.deps.error_logs.store(&self.request.database, &self.request.table, text);
         sync::lock(self.progress).error_log = name;
     }
 }

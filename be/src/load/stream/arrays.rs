@@ -85,6 +85,17 @@ pub(super) fn exact(array: &ArrayRef, column: &Column, zone: Option<Tz>) -> Opti
     }
 }
 
+/// Whether `array` has timestamps with digits that a DATETIME column drops, but DATETIME(6) would keep.
+pub(super) fn loses_fraction(array: &ArrayRef, column: &Column) -> bool {
+    let (ColumnType::DateTime { scale: scale @ ..6 }, DataType::Timestamp(..)) = (column.kind, array.data_type())
+    else {
+        return false;
+    };
+    let (step, split) = (10_i64.pow(9 - u32::from(scale)), local_time(array.data_type(), None));
+    cast(array, &DataType::Int64)
+        .is_ok_and(|times| times.as_primitive::<Int64Type>().iter().flatten().any(|time| split(time).1 % step != 0))
+}
+
 /// Formats the values as CSV fields, nested ones as JSON. Zoned timestamps become local times in `zone` (`None`: UTC).
 pub(super) fn to_fields(array: &ArrayRef, zone: Option<Tz>) -> Result<LargeBinaryArray, ArrowError> {
     match array.data_type() {

@@ -1,32 +1,28 @@
 //! Reads Parquet files into batches of complete rows. Columns are matched by name, and values are converted by the CSV
 //! rules (see `arrays`). Invalid rows are rejected and counted.
 
-use super::int96::{Int96Columns, with_nested_micros};
-use super::options::Options;
+use super::delete_sign::Signs;
+use super::footer::{self, malformed};
+use super::int96::with_nested_micros;
+use super::options::{DELETE_SIGN, Options};
+use super::row_group::{Resources, RowGroup};
 use super::text::{Rules, Source, push_row};
-use super::{arrays, hints, sniff};
-use crate::limits::{PARSE_BYTES, SCAN_BATCH_ROWS};
+use super::{arrays, file_zone, hints, pages};
 use crate::load::rejects::Rejects;
 use crate::tablet::rowset::from_arrow;
 use arrow::array::timezone::Tz;
 use arrow::array::{Array, ArrayRef, BooleanArray, LargeBinaryArray, RecordBatch};
-use arrow::compute::filter;
+use arrow::compute::{cast, filter};
+use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use coffer_stdx::{Error, Result};
-use coffer_table::{BatchBuilder, ColumnType, Model, Past, Schema};
-use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use coffer_table::{BatchBuilder, ColumnType, Model, Past, Schema, zone};
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::basic::{ConvertedType, LogicalType};
-use parquet::errors::ParquetError;
-use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use parquet::schema::types::Type;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-
-/// Minimum rows per batch, however large the rows are.
-const MIN_BATCH_ROWS: usize = 64;
 
 /// Read a whole file, passing batches to `emit`. Returns the total row count and the rejected rows.
 pub fn read(
@@ -35,71 +31,44 @@ pub fn read(
     options: &Options,
     emit: impl FnMut(RecordBatch) -> Result<()>,
 ) -> Result<(u64, Rejects)> {
+    read_within(file, schema, options, &Resources { memory: pages::MEMORY_BYTES, disk: None }, emit)
+}
+
+/// Like [`read`], with the given memory and disk.
+pub(super) fn read_within(
+    file: File,
+    schema: &Arc<Schema>,
+    options: &Options,
+    resources: &Resources,
+    emit: impl FnMut(RecordBatch) -> Result<()>,
+) -> Result<(u64, Rejects)> {
     // The Parquet library panics on some inconsistent files. No state is used after a panic.
-    let read = AssertUnwindSafe(|| read_all(file, schema, options, emit));
+    let read = AssertUnwindSafe(|| read_all(&Arc::new(file), schema, options, resources, emit));
     let contradiction = |_| Error::invalid("not a readable Parquet file: its parts contradict each other");
     catch_unwind(read).map_err(contradiction)?
 }
 
 fn read_all(
-    file: File,
+    file: &Arc<File>,
     schema: &Arc<Schema>,
     options: &Options,
+    resources: &Resources,
     mut emit: impl FnMut(RecordBatch) -> Result<()>,
 ) -> Result<(u64, Rejects)> {
-    let broken = |error: ParquetError| Error::invalid(format!("not a readable Parquet file: {error}"));
-    let metadata =
-        ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(|error| no_footer(&file, &error))?;
-    let metadata = with_nested_micros(metadata).map_err(broken)?;
-    let columns = FileColumns::new(schema, &metadata, options)?;
-    let mask = ProjectionMask::roots(metadata.parquet_schema(), columns.wanted.iter().copied());
-    let rows = batch_rows(metadata.metadata());
-    let declared: i128 = metadata.metadata().row_groups().iter().map(|group| i128::from(group.num_rows())).sum();
-    let mut int96 = Int96Columns::open(&file, &metadata, &columns.wanted, rows).map_err(broken)?;
-    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
-    let reader = builder.with_projection(mask).with_batch_size(rows).build().map_err(broken)?;
+    let metadata = with_nested_micros(footer::read(file)?).map_err(malformed)?;
     let (mut total, mut rejects) = (0_u64, Rejects::default());
-    for batch in reader {
-        let mut batch = batch.map_err(|error| Error::invalid(format!("not a readable Parquet file: {error}")))?;
-        if let Some(int96) = &mut int96 {
-            batch = int96.correct(&batch).map_err(broken)?;
-        }
-        let first = total;
-        total += batch.num_rows() as u64;
-        let rows = columns.convert(schema, &batch, first, &mut rejects)?;
-        if rows.num_rows() > 0 {
-            emit(rows)?;
-        }
-    }
-    if i128::from(total) != declared {
-        return Err(Error::invalid(format!(
-            "not a readable Parquet file: it declares {declared} rows, but {total} were read"
-        )));
+    let columns = FileColumns::new(schema, &metadata, options, &mut rejects)?;
+    let budget = pages::Budget { limit: resources.memory, footer: metadata.metadata().memory_size() as u64 };
+    for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
+        let plan = pages::plan(file, group, metadata.schema(), &columns.wanted, budget)?;
+        RowGroup { file, metadata: &metadata, number }.read(&plan, resources.disk.as_deref(), |batch| {
+            let rows = columns.convert(schema, &batch, total, &mut rejects)?;
+            total += batch.num_rows() as u64;
+            drop(batch);
+            if rows.num_rows() > 0 { emit(rows) } else { Ok(()) }
+        })?;
     }
     Ok((total, rejects))
-}
-
-/// The error for a file with unreadable metadata, including a guess at the file's real type.
-fn no_footer(file: &File, error: &ParquetError) -> Error {
-    let mut sample = vec![0; sniff::SAMPLE_BYTES];
-    let read = file.read_at(&mut sample, 0).unwrap_or(0);
-    let advice = match (&sample[..read], sniff::identify(&sample[..read])) {
-        ([], _) => "the file is empty".to_owned(),
-        ([b'P', b'A', b'R', ..], _) => "it may be truncated or encrypted; copy or export it again".to_owned(),
-        (_, Some((kind, _))) => format!("the file is {kind}; send the Parquet file itself, or correct format"),
-        _ => "if the file is text, set format:csv or format:json".to_owned(),
-    };
-    Error::invalid(format!("not a readable Parquet file: {error}; {advice}"))
-}
-
-/// Rows per batch, chosen from the file's metadata so that batches are about as large as those of text formats.
-fn batch_rows(metadata: &ParquetMetaData) -> usize {
-    let sum = |of: fn(&RowGroupMetaData) -> i64| {
-        let all = metadata.row_groups().iter().map(of);
-        usize::try_from(all.fold(0_i64, i64::saturating_add)).unwrap_or(0)
-    };
-    let row_bytes = sum(RowGroupMetaData::total_byte_size) / sum(RowGroupMetaData::num_rows).max(1);
-    (PARSE_BYTES / row_bytes.max(1)).clamp(MIN_BATCH_ROWS, SCAN_BATCH_ROWS)
 }
 
 /// The mapping from a file's columns to the table's.
@@ -108,6 +77,8 @@ struct FileColumns {
     wanted: Vec<usize>,
     /// The columns in `wanted` that hold UUIDs to be loaded as text.
     uuids: Vec<usize>,
+    /// The columns in `wanted` that hold durations to be loaded as numbers, in the file's unit.
+    durations: Vec<usize>,
     names: Vec<String>,
     rules: Rules,
     zone: Tz,
@@ -116,7 +87,7 @@ struct FileColumns {
 }
 
 impl FileColumns {
-    fn new(schema: &Schema, file: &ArrowReaderMetadata, options: &Options) -> Result<FileColumns> {
+    fn new(schema: &Schema, file: &ArrowReaderMetadata, options: &Options, notes: &mut Rejects) -> Result<FileColumns> {
         let stored = file.parquet_schema().root_schema().get_fields();
         let names: Vec<String> = file.schema().fields().iter().map(|field| field.name().clone()).collect();
         let listed = options.columns.as_ref();
@@ -125,7 +96,10 @@ impl FileColumns {
         {
             return Err(Error::invalid(format!("the file has no column '{missing}'; it has {}", names.join(", "))));
         }
-        let usable = |name: &String| listed.is_none_or(|l| l.iter().any(|wanted| wanted.eq_ignore_ascii_case(name)));
+        let is_sign = |name: &String| options.hidden_delete_sign && name.eq_ignore_ascii_case(DELETE_SIGN);
+        let usable = |name: &String| {
+            is_sign(name) || listed.is_none_or(|l| l.iter().any(|wanted| wanted.eq_ignore_ascii_case(name)))
+        };
         // Blank out the names of columns that `columns` does not list, so that they match no table column.
         let names: Vec<String> =
             names.into_iter().map(|name| if usable(&name) { name } else { String::new() }).collect();
@@ -143,11 +117,24 @@ impl FileColumns {
         }
         let is_uuid = |at: &usize| stored[*at].get_basic_info().logical_type_ref() == Some(&LogicalType::Uuid);
         let targets = schema.columns.iter().zip(&rules.sources);
+        let numeric =
+            fields_of(targets.clone().filter(|(column, _)| column.kind.is_numeric()).map(|(_, source)| source));
+        let is_duration = |at: &usize| matches!(file.schema().field(*at).data_type(), DataType::Duration(_));
+        let durations = numeric.into_iter().filter(is_duration).collect();
         let binary = targets.filter(|(column, _)| matches!(column.kind, ColumnType::Binary { .. }));
         let binary = fields_of(binary.map(|(_, source)| source));
         let uuids = wanted.iter().copied().filter(|at| is_uuid(at) && !binary.contains(at)).collect();
-        let zone = options.clock()?.zone();
-        Ok(FileColumns { wanted, uuids, names, rules, zone, non_utc_zone: (options.timezone != "UTC").then_some(zone) })
+        let zone_name = file_zone::choose(file.metadata().file_metadata(), &wanted, options, notes)?;
+        let zone = zone::zone(&zone_name)?;
+        Ok(FileColumns {
+            wanted,
+            uuids,
+            durations,
+            names,
+            rules,
+            zone,
+            non_utc_zone: (zone_name != "UTC").then_some(zone),
+        })
     }
 
     /// Convert a batch and return the rows that fit the table; `first` is the number of rows before the batch.
@@ -158,7 +145,13 @@ impl FileColumns {
         // Indexed by column position in the file.
         let mut read: Vec<Option<ArrayRef>> = vec![None; self.names.len()];
         for (&at, array) in self.wanted.iter().zip(batch.columns()) {
-            let array = if self.uuids.contains(&at) { arrays::uuids_to_text(array) } else { arrays::plain(array) };
+            let array = if self.uuids.contains(&at) {
+                arrays::uuids_to_text(array)
+            } else if self.durations.contains(&at) {
+                cast(array, &DataType::Int64)
+            } else {
+                arrays::plain(array)
+            };
             read[at] = Some(array.map_err(|error| unreadable(at, error))?);
         }
         let exact = schema.columns.iter().zip(&self.rules.sources).map(|(column, source)| match source {
@@ -174,6 +167,7 @@ impl FileColumns {
             return RecordBatch::try_new(schema.arrow(), exact.into_iter().flatten().collect()).map_err(from_arrow);
         }
 
+        self.warn_of_rounding(schema, &parsed, &read, rejects);
         let mut fields: Vec<Option<LargeBinaryArray>> = vec![None; read.len()];
         let sources = fields_of(parsed.iter().map(|column| &self.rules.sources[*column]));
         for at in sources.into_iter().chain(self.rules.markers.iter().copied()) {
@@ -183,11 +177,11 @@ impl FileColumns {
         let columns = parsed.iter().map(|column| schema.columns[*column].clone()).collect();
         let part = Schema { columns, model: Model::Duplicate, past: Past::default() };
         let mut builder = BatchBuilder::new(&part).in_zone(self.zone);
-        let mut kept = vec![true; batch.num_rows()];
+        let (mut kept, mut signs) = (vec![true; batch.num_rows()], Signs::default());
         for (row, keep) in kept.iter_mut().enumerate() {
             let field = |at: usize| fields[at].as_ref().filter(|all| all.is_valid(row)).map(|all| all.value(row));
             match push_row(&mut builder, &self.rules, parsed.iter().copied(), field) {
-                Ok(()) => builder.end_row(),
+                Ok(is_delete) => signs.end_row(&mut builder, is_delete),
                 Err(refusal) => {
                     builder.abandon_row();
                     *keep = false;
@@ -204,7 +198,22 @@ impl FileColumns {
             None => built.next().map(Ok),
         });
         let columns = columns.collect::<std::result::Result<_, _>>().map_err(from_arrow)?;
-        RecordBatch::try_new(schema.arrow(), columns).map_err(from_arrow)
+        signs.attach(RecordBatch::try_new(schema.arrow(), columns).map_err(from_arrow)?)
+    }
+
+    /// A DATETIME of StarRocks has microseconds, so its table definition would lose them unnoticed.
+    fn warn_of_rounding(&self, schema: &Schema, columns: &[usize], read: &[Option<ArrayRef>], notes: &mut Rejects) {
+        for at in columns {
+            let column = &schema.columns[*at];
+            if let Source::Field(field) = self.rules.sources[*at]
+                && read[field].as_ref().is_some_and(|array| arrays::loses_fraction(array, column))
+            {
+                notes.warn(&format!(
+                    "fractions of a second were rounded in column '{}'; make it DATETIME(6) to keep them",
+                    column.name
+                ));
+            }
+        }
     }
 }
 

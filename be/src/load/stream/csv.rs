@@ -1,6 +1,6 @@
 //! Splits CSV text into records and fields, chunk by chunk, without copying fields.
 //!
-//! A record ends at the line delimiter (a `\r` before a line feed delimiter is part of it) or at the end of the file.
+//! A record ends at the line delimiter (a line feed includes up to two `\r` before it) or at the end of the file.
 //! If a quote character (`enclose`) is set, a field that starts with it runs to the closing quote. Separators and
 //! delimiters inside are text, a doubled or escaped quote is literal, and text between the closing quote and the
 //! separator is kept. Such text after a multi-line field is an error: a stray quote has paired with the opening quote
@@ -12,6 +12,8 @@ use crate::limits::LINE_BYTES;
 use coffer_stdx::{Error, Result};
 use std::ops::Range;
 
+/// Python's CSV writer ends lines with CR CR LF when it writes to a text-mode file on Windows.
+const MAX_RETURNS: usize = 2;
 const NULL: &[u8] = b"\\N";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -248,8 +250,8 @@ impl Reader {
                 return None;
             }
         };
-        if self.shape.delimiter == b"\n" && to > self.start && self.buffer[to - 1] == b'\r' {
-            to -= 1;
+        if self.shape.delimiter == b"\n" {
+            to -= count_returns(self.buffer[self.start..to].iter().rev());
         }
         self.fields.clear();
         let mut from = self.start;
@@ -362,8 +364,11 @@ impl Reader {
             if rest.starts_with(delimiter) {
                 return Some((at, End::Record(at + delimiter.len())));
             }
-            if delimiter == b"\n" && rest.starts_with(b"\r\n") {
-                return Some((at, End::Record(at + 2)));
+            if delimiter == b"\n" && rest[0] == b'\r' {
+                let returns = count_returns(rest.iter());
+                if rest.get(returns) == Some(&b'\n') {
+                    return Some((at, End::Record(at + returns + 1)));
+                }
             }
             at += 1;
         }
@@ -375,6 +380,10 @@ impl Reader {
 enum End {
     Separator,
     Record(usize),
+}
+
+fn count_returns<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {
+    bytes.take(MAX_RETURNS).take_while(|byte| **byte == b'\r').count()
 }
 
 fn find(hay: &[u8], from: usize, needle: &[u8]) -> Option<usize> {

@@ -18,6 +18,12 @@ pub(super) fn is_names(record: &Record<'_>, names: &[String]) -> bool {
     (0..record.width()).all(|at| record.field(at).is_some_and(|field| is_name(field, names)))
 }
 
+/// Whether the header has one of `names` at another position.
+pub(super) fn is_reordered(header: &[String], names: &[String]) -> bool {
+    let position = |name: &String| header.iter().position(|field| field.trim_matches('"').eq_ignore_ascii_case(name));
+    names.iter().enumerate().any(|(at, name)| position(name).is_some_and(|found| found != at))
+}
+
 /// Fails if the first line is JSON, whose commas could pass for separators. Allowed if the file has only one column.
 pub(super) fn check_not_json(sample: &[u8], width: usize) -> Result<()> {
     let text = String::from_utf8_lossy(sample);

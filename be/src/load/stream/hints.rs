@@ -2,6 +2,8 @@
 
 use super::options::Shape;
 use coffer_table::ColumnType;
+use coffer_table::nested::Container;
+use serde_json::Value;
 
 /// Common separators, and how `column_separator` spells them.
 const SEPARATORS: [(u8, &str); 5] = [(b',', ","), (b'\t', "\\t"), (b';', ";"), (b'|', "|"), (1, "\\x01")];
@@ -55,8 +57,13 @@ pub(super) fn for_value(kind: ColumnType, field: &[u8]) -> Option<String> {
     let number = text.parse::<f64>().ok();
     let hint = if NULL_WORDS.iter().any(|word| text.eq_ignore_ascii_case(word)) {
         "NULL is \\N in CSV; strict_mode:false loads every invalid value as NULL"
-    } else if is_time && number.is_some() {
-        "convert seconds since 1970 with columns, as in 'tmp, t = from_unixtime(tmp)'"
+    } else if let Some(number) = number.filter(|_| is_time) {
+        for_number_as_time(number)
+    } else if matches!(kind, ColumnType::Nested(_)) {
+        let name = unknown_field(kind, &serde_json::from_str(text).ok()?)?;
+        return Some(format!(
+            "the struct has no field '{name:.64}'; remove it from the file, or load into a JSON column"
+        ));
     } else if is_time && has_digits {
         "dates are YYYY-MM-DD and zones are Z, UTC, an offset or a name like Europe/Berlin; convert other formats with \
          columns, as in \"tmp, d = str_to_date(tmp, '%d/%m/%Y')\""
@@ -68,6 +75,35 @@ pub(super) fn for_value(kind: ColumnType, field: &[u8]) -> Option<String> {
         return None;
     };
     Some(hint.to_owned())
+}
+
+/// Guesses the unit of a number in a date or time column from its magnitude.
+fn for_number_as_time(number: f64) -> &'static str {
+    match number.abs() {
+        ..1e5 => "a spreadsheet stores dates as day numbers; format the cells as YYYY-MM-DD and export them again",
+        1e7..1e8 | 1e13..1e14 => {
+            "dates without separators are YYYYMMDD or YYYYMMDDHHMMSS; convert others with str_to_date() in columns"
+        }
+        1e11..1e13 => "convert milliseconds since 1970 with columns, as in 'tmp, t = from_unixtime(tmp / 1000)'",
+        1e14..1e17 => "convert microseconds since 1970 with columns, as in 'tmp, t = from_unixtime(tmp * 0.000001)'",
+        1e17.. => "convert nanoseconds since 1970 with columns, as in 'tmp, t = from_unixtime(tmp * 0.000000001)'",
+        _ => "convert seconds since 1970 with columns, as in 'tmp, t = from_unixtime(tmp)'",
+    }
+}
+
+/// The first key in `value`, at any depth, for which a struct in `kind` has no field.
+fn unknown_field(kind: ColumnType, value: &Value) -> Option<String> {
+    let ColumnType::Nested(nested) = kind else { return None };
+    match nested.container() {
+        Container::Array(element) => value.as_array()?.iter().find_map(|item| unknown_field(*element, item)),
+        Container::Map { value: kind, .. } => value.as_object()?.values().find_map(|item| unknown_field(*kind, item)),
+        Container::Struct(fields) => value.as_object()?.iter().find_map(|(name, item)| {
+            match fields.iter().find(|field| field.name.eq_ignore_ascii_case(name)) {
+                Some(field) => unknown_field(field.kind, item),
+                None => Some(name.clone()),
+            }
+        }),
+    }
 }
 
 /// The hint for a JSON document that produced no row.

@@ -20,6 +20,8 @@ use std::net::SocketAddr;
 
 pub fn routes(deps: StreamDeps) -> Router {
     Router::new()
+        // Connectors request this to find a live backend.
+        .route("/", get(|| async { "Coffer backend\n" }))
         .route("/api/{db}/{table}/_stream_load", put(stream_load))
         .route("/api/{db}/_stream_load_2pc", put(end_of_database))
         .route("/api/{db}/{table}/_stream_load_2pc", put(end_of_table))
@@ -40,14 +42,14 @@ async fn stream_load(
         Ok(credentials) => credentials,
         Err(error) => {
             intake.drain().await;
-            return answer(&Reply::new("", "").fail(&error));
+            return answer(&refusal(&headers, &error));
         }
     };
     let options = match Options::parse(|name| headers.get(name).map(|value| value.as_bytes())) {
         Ok(options) => options,
         Err(error) => {
             intake.drain().await;
-            return answer(&Reply::new("", "").fail(&error));
+            return answer(&refusal(&headers, &error));
         }
     };
     let request =
@@ -57,8 +59,16 @@ async fn stream_load(
     let load = shutdown.spawn(async move { run::run(&deps, request, &mut intake).await });
     match load.await {
         Ok(reply) => answer(&reply),
-        Err(_) => answer(&Reply::new("", "").fail(&Error::bug("the load panicked; see the log of this backend"))),
+        Err(_) => answer(&refusal(&headers, &Error::bug("the load panicked; see the log of this backend"))),
     }
+}
+
+/// The reply for a load that failed outside [`run::run`]. Connectors check the headers that it repeats.
+fn refusal(headers: &HeaderMap, error: &Error) -> Reply {
+    let text =
+        |name: &str| String::from_utf8_lossy(headers.get(name).map_or(&[][..], |value| value.as_bytes().trim_ascii()));
+    let two_phase_commit = if text("two_phase_commit").eq_ignore_ascii_case("true") { "true" } else { "false" };
+    Reply { two_phase_commit, ..Reply::new(&text("label"), &text("comment")) }.fail(error)
 }
 
 async fn end_of_database(

@@ -67,12 +67,13 @@ pub(super) struct Int96Columns {
 }
 
 impl Int96Columns {
-    /// Opens a second reader that matches a main reader of the `wanted` columns (ascending) in batches of `rows`.
+    /// Opens a second reader for a main reader of the `wanted` columns (ascending) of a row group, in batches of `rows`.
     /// Returns `None` if no wanted column is a top-level INT96 read as nanoseconds.
     pub(super) fn open(
         file: &File,
         metadata: &ArrowReaderMetadata,
         wanted: &[usize],
+        group: usize,
         rows: usize,
     ) -> Result<Option<Int96Columns>> {
         let stored = metadata.parquet_schema().root_schema().get_fields();
@@ -95,7 +96,7 @@ impl Int96Columns {
         let metadata = ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.try_clone()?, metadata);
         Ok(Some(Int96Columns {
-            seconds: builder.with_projection(mask).with_batch_size(rows).build()?,
+            seconds: builder.with_row_groups(vec![group]).with_projection(mask).with_batch_size(rows).build()?,
             positions,
             zone,
         }))

@@ -39,6 +39,10 @@ pub struct Options {
     pub strict: Option<bool>,
     /// `timezone`: the zone of `now()` and similar functions, and the target zone for timestamps with a zone or offset.
     pub timezone: String,
+    /// Whether the load names its `timezone`. If not, a Parquet file from Doris is read in the zone of its export.
+    pub timezone_is_explicit: bool,
+    /// `hidden_columns`: records have the delete sign after the table's columns.
+    pub hidden_delete_sign: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,6 +116,8 @@ impl Default for Shape {
     }
 }
 
+/// The field with which Doris marks a row as a delete.
+pub(super) const DELETE_SIGN: &str = "__DORIS_DELETE_SIGN__";
 const MAX_TIMEOUT_S: u32 = 259_200;
 /// Unsupported headers. Each is accepted only if it is empty or has one of the listed values, which change nothing.
 const UNSUPPORTED: &[(&str, &[&str])] = &[
@@ -119,7 +125,7 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("merge_type", &["append"]),
     ("delete", &[]),
     ("function_column.sequence_col", &[]),
-    ("hidden_columns", &[]),
+    ("hidden_columns", &[DELETE_SIGN]),
     ("group_commit", &["off_mode"]),
     ("partial_columns", &["false"]),
     ("unique_key_update_mode", &["upsert"]),
@@ -128,7 +134,6 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("merge_condition", &[]),
     ("trim_space", &["false"]),
     ("envelope", &[]),
-    ("content-encoding", &["identity"]),
 ];
 /// Header names and their StarRocks aliases.
 const ALIASES: [(&str, &str); 3] =
@@ -151,6 +156,7 @@ impl Options {
             *json = parse_json(text)?;
         }
         let compression = parse_compression(text("compress_type")?.as_deref().unwrap_or_default(), &format)?;
+        let compression = with_encoding(compression, &text("content-encoding")?.unwrap_or_default(), &format)?;
         let mut shape = Shape::default();
         if let Some(value) = header("column_separator").filter(|value| !value.is_empty()) {
             shape.separator = unescape("column_separator", value)?;
@@ -177,6 +183,8 @@ impl Options {
         zone::zone(&timezone).map_err(|error| Error::invalid(format!("timezone: {error}")))?;
         Ok(Options {
             timezone: zone::standard(&timezone).to_owned(),
+            timezone_is_explicit: !timezone.is_empty(),
+            hidden_delete_sign: text("hidden_columns")?.is_some_and(|names| !names.is_empty()),
             label: text("label")?.filter(|label| !label.is_empty()),
             comment: text("comment")?.unwrap_or_default(),
             format,
@@ -240,6 +248,20 @@ fn parse_compression(name: &str, format: &Format) -> Result<Compression> {
         ("lz4" | "lz4frame" | "lz4_frame", _) => Ok(Compression::Lz4),
         ("zstd" | "zst", _) => Ok(Compression::Zstd),
         _ => Err(Error::not_supported(format!("compress_type '{name}' is not supported; use gz, lz4 or zstd"))),
+    }
+}
+
+/// Applies `Content-Encoding`. Connectors send it with `compress_type` for a body that is compressed once.
+fn with_encoding(compression: Compression, encoding: &str, format: &Format) -> Result<Compression> {
+    match (encoding.to_ascii_lowercase().as_str(), compression) {
+        ("" | "identity", _) => Ok(compression),
+        ("gzip" | "x-gzip", Compression::Plain | Compression::Gzip) if *format != Format::Parquet => {
+            Ok(Compression::Gzip)
+        }
+        _ => Err(Error::not_supported(format!(
+            "header 'content-encoding: {encoding}' is not supported here; only gzip is, for CSV and JSON without another \
+             compress_type"
+        ))),
     }
 }
 
@@ -491,6 +513,8 @@ mod tests {
             ("partial_columns", "true"),
             ("partial_update", "true"),
             ("merge_condition", "v"),
+            ("hidden_columns", "__DORIS_SEQUENCE_COL__"),
+            ("content-encoding", "br"),
             ("trim_space", "true"),
             ("columns", "a, b = a +"),
             ("columns", "a, b = to_bitmap(a)"),

@@ -3,12 +3,13 @@
 //! The body reader, parser and router run concurrently with small queues between them, so memory use is low for any
 //! file size and the slowest stage sets the pace.
 
-use super::columnar;
 use super::json::rows::JsonParser;
 use super::options::{Compression, Format, Options};
 use super::row_filter::RowFilter;
+use super::row_group::{Resources, temporary_file};
 use super::text::TextParser;
 use super::unpack::unpack;
+use super::{columnar, pages};
 use crate::load::LoadDeps;
 use crate::load::coordinator::Coordinator;
 use crate::load::rejects::{Rejects, describe_key};
@@ -170,9 +171,10 @@ async fn parse_parquet(
         file = blocking(write).await?;
     }
     let options = options.clone();
+    let resources = Resources { memory: deps.memory.limit().max(pages::MEMORY_BYTES), disk: Some(disk) };
     blocking(move || {
         file.rewind().context(|| "read the Parquet file of a load")?;
-        let (total, rejects) = columnar::read(file, &schema, &options, emit_to(batches))?;
+        let (total, rejects) = columnar::read_within(file, &schema, &options, &resources, emit_to(batches))?;
         Ok(Counts { total, unselected: 0, rejects })
     })
     .await
@@ -183,12 +185,7 @@ async fn spool_file(deps: &LoadDeps) -> Result<(File, Arc<Disk>)> {
     let store = deps.store.clone();
     blocking(move || {
         let disk = store.disk_with_most_free_space()?;
-        let path = disk.layout().spool(&uuid::Uuid::new_v4().simple().to_string());
-        let open = || {
-            let file = File::options().read(true).write(true).create_new(true).open(&path)?;
-            std::fs::remove_file(&path).map(|()| file)
-        };
-        open().map(|file| (file, disk)).context(|| format!("create {}", path.display()))
+        Ok((temporary_file(&disk)?, disk))
     })
     .await
 }

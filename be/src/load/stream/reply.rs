@@ -18,7 +18,7 @@ pub struct Reply {
     /// With `Label Already Exists`: RUNNING, PRECOMMITTED or FINISHED.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub existing_job_status: Option<&'static str>,
-    /// `OK`, or the error message.
+    /// `OK` followed by any warnings, or the error message.
     pub message: String,
     pub number_total_rows: u64,
     pub number_loaded_rows: u64,

@@ -5,6 +5,7 @@ use super::options::Options;
 use crate::tablet::rowset::from_arrow;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, SchemaRef};
+use coffer_rowset::tombstone;
 use coffer_stdx::Result;
 use coffer_table::condition::Filter;
 use coffer_table::{Column, ColumnType, Schema};
@@ -34,12 +35,18 @@ impl RowFilter {
     }
 
     pub(super) fn choose(&self, batch: &RecordBatch) -> Result<RecordBatch> {
-        let mut columns = batch.columns().to_vec();
+        let width = self.extended.fields().len() - self.as_numbers.len();
+        let (table, tombstones) = batch.columns().split_at(width);
+        let mut columns = table.to_vec();
         for at in &self.as_numbers {
             columns.push(arrow::compute::cast(batch.column(*at), &DataType::Float64).map_err(from_arrow)?);
         }
-        let chosen = self.filter.choose(&RecordBatch::try_new(self.extended.clone(), columns).map_err(from_arrow)?)?;
-        RecordBatch::try_new(batch.schema(), chosen.columns()[..batch.num_columns()].to_vec()).map_err(from_arrow)
+        columns.extend_from_slice(tombstones);
+        let extended =
+            RecordBatch::try_new(tombstone::schema_for(batch, &self.extended), columns).map_err(from_arrow)?;
+        let mut chosen = self.filter.choose(&extended)?.columns().to_vec();
+        chosen.drain(width..width + self.as_numbers.len());
+        RecordBatch::try_new(batch.schema(), chosen).map_err(from_arrow)
     }
 }
 

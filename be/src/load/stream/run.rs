@@ -133,10 +133,10 @@ async fn commit(deps: &StreamDeps, transaction_id: u64, two_phase: bool, written
         Ok(finished) => {
             reply.number_loaded_rows = rows;
             (reply.status, reply.message) = if finished.visible || two_phase {
-                (Outcome::Success, "OK".to_owned())
+                (Outcome::Success, format!("OK{}", reply.message))
             } else {
                 let message = "committed; becomes visible later, do not send it again";
-                (Outcome::PublishTimeout, message.to_owned())
+                (Outcome::PublishTimeout, format!("{message}{}", reply.message))
             };
             reply
         }
@@ -166,6 +166,8 @@ async fn load(
     let filtered = counts.rejects.count();
     (reply.number_total_rows, reply.number_filtered_rows) = (counts.total, filtered);
     reply.number_unselected_rows = counts.unselected;
+    // `commit` puts the outcome in front of the warnings.
+    reply.message = counts.rejects.warnings().iter().flat_map(|warning| ["; warning: ", warning]).collect();
     if filtered > 0 {
         let name = deps.error_logs.store(&request.database, &request.table, counts.rejects.text());
         reply.error_url = Some(format!("{}/api/_load_error_log?file={name}", request.base_url));

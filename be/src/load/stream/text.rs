@@ -1,8 +1,9 @@
 //! Converts the records of a text file to batches of complete rows. Invalid records are rejected and counted.
 
 use super::csv::{Reader, Record};
+use super::delete_sign::{self, Signs};
 use super::expression::{Clock, Expression, Problem};
-use super::first_lines::{check_first_row, check_header, check_not_json, is_names, is_quoted};
+use super::first_lines::{check_first_row, check_header, check_not_json, is_names, is_quoted, is_reordered};
 use super::hints;
 use super::options::{Assigned, Options, Shape};
 use super::sniff::{self, Sample};
@@ -15,13 +16,10 @@ use coffer_table::{BatchBuilder, ColumnType, Schema};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The fields with which StarRocks and Doris mark a row as a delete.
-const DELETE_MARKERS: [&str; 2] = ["__op", "__DORIS_DELETE_SIGN__"];
-
-/// The `DELETE_MARKERS` that apply to this table: none unless its loads replace rows, and none that names a column.
-pub(super) fn delete_markers(schema: &Schema) -> impl Iterator<Item = &'static str> {
-    DELETE_MARKERS.into_iter().filter(|name| schema.model.replaces_rows() && schema.index_of(name).is_none())
-}
+const ONLY_SEPARATORS: &str = "a line of only separators was loaded as a row of NULLs and empty strings; remove such \
+                               lines, or exclude them with where";
+const OTHER_ORDER: &str = "the header has the columns in another order than the table, but fields were loaded by \
+                           position; list the file's order in columns";
 
 /// Where the values of a table column come from.
 #[derive(Debug)]
@@ -79,6 +77,9 @@ pub(super) struct Rules {
     pub(super) sources: Vec<Source>,
     /// The fields that may mark the record as a delete.
     pub(super) markers: Vec<usize>,
+    can_delete: bool,
+    /// Per table column, whether a delete needs its value: the key and the sequence column.
+    identifies: Vec<bool>,
     /// The expected number of fields per record.
     width: usize,
     /// Whether an invalid value of a nullable column becomes NULL.
@@ -94,9 +95,17 @@ impl Rules {
             column.nullable && !takes_blanks && options.strict != Some(true)
         };
         let position = |marker| names.iter().position(|name| name.eq_ignore_ascii_case(marker));
+        let sequence = schema.sequence();
         Ok(Rules {
             sources: sources(schema, names, options)?,
-            markers: delete_markers(schema).filter_map(position).collect(),
+            markers: delete_sign::names(schema, options).filter_map(position).collect(),
+            can_delete: schema.model.replaces_rows(),
+            identifies: schema
+                .columns
+                .iter()
+                .enumerate()
+                .map(|(at, column)| column.key || sequence == Some(at))
+                .collect(),
             width: names.len(),
             lenient: options.strict == Some(false),
             blank_is_null: schema.columns.iter().map(blank).collect(),
@@ -117,10 +126,13 @@ pub struct TextParser {
     sample: Sample,
     /// The expected fields of a record.
     names: Vec<String>,
+    /// Whether `names` comes from the `columns` header.
+    names_are_explicit: bool,
     /// The header's names are quoted, but no option says to remove quotes.
     undeclared_quotes: bool,
     schema: Arc<Schema>,
     builder: BatchBuilder,
+    signs: Signs,
     rules: Rules,
     total: u64,
     rejects: Rejects,
@@ -128,10 +140,7 @@ pub struct TextParser {
 
 impl TextParser {
     pub fn new(schema: Arc<Schema>, options: &Options) -> Result<TextParser> {
-        let file_columns = options
-            .columns
-            .clone()
-            .unwrap_or_else(|| schema.columns.iter().map(|column| column.name.clone()).collect());
+        let file_columns = delete_sign::positional_fields(&schema, options);
         Ok(TextParser {
             reader: Reader::with_columns(options.shape.clone(), &file_columns),
             shape: options.shape.clone(),
@@ -139,8 +148,10 @@ impl TextParser {
             undeclared_quotes: false,
             builder: BatchBuilder::new(&schema).in_zone(options.clock()?.zone()),
             rules: Rules::new(&schema, options, &file_columns)?,
+            names_are_explicit: options.columns.is_some(),
             names: file_columns,
             schema,
+            signs: Signs::default(),
             total: 0,
             rejects: Rejects::default(),
         })
@@ -160,7 +171,7 @@ impl TextParser {
             check_header(self.reader.header(), &self.names, &self.schema)?;
         }
         if self.builder.rows() > 0 {
-            emit(self.builder.finish()?)?;
+            emit(self.signs.attach(self.builder.finish()?)?)?;
         }
         Ok((self.total, self.rejects))
     }
@@ -178,12 +189,20 @@ impl TextParser {
             if self.total == 0 && !record.header.is_empty() {
                 check_header(record.header, &self.names, &self.schema)?;
                 check_first_row(&record, &self.names)?;
+                if !self.names_are_explicit && is_reordered(record.header, &self.names) {
+                    self.rejects.warn(OTHER_ORDER);
+                }
                 let declared = self.shape.enclose.is_some() || self.shape.trim_double_quotes;
                 self.undeclared_quotes = !declared && record.header.iter().all(|name| is_quoted(name.as_bytes()));
             }
             self.total += 1;
             match row(&mut self.builder, &record, &self.rules, self.undeclared_quotes) {
-                Ok(()) => self.builder.end_row(),
+                Ok(is_delete) => {
+                    self.signs.end_row(&mut self.builder, is_delete);
+                    if record.line.len() == (record.width() - 1) * self.shape.separator.len() {
+                        self.rejects.warn(ONLY_SEPARATORS);
+                    }
+                }
                 Err(refusal) => {
                     self.builder.abandon_row();
                     self.rejects.add(|| {
@@ -197,7 +216,7 @@ impl TextParser {
             looked += 1;
             // Counting bytes is slower than counting rows, so do it only every 64 records.
             if self.builder.rows() >= PARSE_ROWS || (looked % 64 == 0 && self.builder.bytes() >= PARSE_BYTES) {
-                emit(self.builder.finish()?)?;
+                emit(self.signs.attach(self.builder.finish()?)?)?;
             }
         }
         Ok(())
@@ -208,8 +227,7 @@ impl TextParser {
 fn hint(refusal: &Refusal, record: &Record<'_>, shape: &Shape, names: &[String]) -> Option<String> {
     let header: Vec<&str> = record.header.iter().map(|name| name.trim_matches('"')).collect();
     let position = |name: &String| header.iter().position(|field| field.eq_ignore_ascii_case(name));
-    let is_moved = |(at, name)| position(name).is_some_and(|found| found != at);
-    let differs = names.iter().enumerate().any(is_moved)
+    let differs = is_reordered(record.header, names)
         || (header.len() != names.len() && names.iter().any(|name| position(name).is_some()));
     match refusal {
         _ if differs && header.len() == record.width() => Some(
@@ -230,6 +248,7 @@ fn hint(refusal: &Refusal, record: &Record<'_>, shape: &Shape, names: &[String])
 
 pub(super) enum Refusal {
     Delete,
+    InvalidSign,
     StrayQuote,
     UndeclaredQuotes,
     Width { found: usize, wanted: usize },
@@ -260,9 +279,9 @@ impl Refusal {
     pub(super) fn describe<'f>(&self, schema: &Schema, field: impl Fn(usize) -> Option<&'f [u8]>) -> String {
         match self {
             Refusal::Delete => {
-                "__op or __DORIS_DELETE_SIGN__ marks the row as a delete, and loads cannot delete; use DELETE"
-                    .to_owned()
+                "the row is marked as a delete, which needs a UNIQUE KEY or PRIMARY KEY table".to_owned()
             }
+            Refusal::InvalidSign => "__op and __DORIS_DELETE_SIGN__ must be 0 (upsert) or 1 (delete)".to_owned(),
             Refusal::StrayQuote => "an enclosed field contains a quote that is neither doubled nor escaped".to_owned(),
             Refusal::UndeclaredQuotes => {
                 "the header and this row are quoted, and the quotes would be stored; set enclose:\"".to_owned()
@@ -282,7 +301,12 @@ impl Refusal {
     }
 }
 
-fn row(builder: &mut BatchBuilder, record: &Record<'_>, rules: &Rules, undeclared_quotes: bool) -> Result<(), Refusal> {
+fn row(
+    builder: &mut BatchBuilder,
+    record: &Record<'_>,
+    rules: &Rules,
+    undeclared_quotes: bool,
+) -> Result<bool, Refusal> {
     if record.stray_quote {
         return Err(Refusal::StrayQuote);
     }
@@ -297,15 +321,18 @@ fn row(builder: &mut BatchBuilder, record: &Record<'_>, rules: &Rules, undeclare
 }
 
 /// Appends the current row's values; the caller then finishes or abandons the row. `columns` gives the table column
-/// index of each column in `builder`.
+/// index of each column in `builder`. Returns whether the row is a delete.
 pub(super) fn push_row<'f>(
     builder: &mut BatchBuilder,
     rules: &Rules,
     columns: impl Iterator<Item = usize>,
     field_of: impl Fn(usize) -> Option<&'f [u8]>,
-) -> Result<(), Refusal> {
-    let is_delete = |text: &[u8]| ["1", "true", "delete"].iter().any(|word| word.as_bytes().eq_ignore_ascii_case(text));
-    if rules.markers.iter().filter_map(|at| field_of(*at)).any(|text| is_delete(text.trim_ascii())) {
+) -> Result<bool, Refusal> {
+    let mut is_delete = false;
+    for sign in rules.markers.iter().filter_map(|at| field_of(*at)) {
+        is_delete |= delete_sign::parse(sign).ok_or(Refusal::InvalidSign)?;
+    }
+    if is_delete && !rules.can_delete {
         return Err(Refusal::Delete);
     }
     for (slot, column) in columns.enumerate() {
@@ -329,12 +356,17 @@ pub(super) fn push_row<'f>(
             },
         };
         let Some(refusal) = refusal else { continue };
-        // In lenient mode the value becomes NULL, unless the column is NOT NULL.
-        if !rules.lenient || refusal.is_of_null() || builder.push(slot, None).is_err() {
+        let is_replaced = match is_delete {
+            // Even in lenient mode, an invalid key must not delete the row whose key is NULL.
+            true => !rules.identifies[column] && delete_sign::push_placeholder(builder, slot),
+            // In lenient mode the value becomes NULL, unless the column is NOT NULL.
+            false => rules.lenient && !refusal.is_of_null() && builder.push(slot, None).is_ok(),
+        };
+        if !is_replaced {
             return Err(refusal);
         }
     }
-    Ok(())
+    Ok(is_delete)
 }
 
 #[cfg(test)]

@@ -35,7 +35,11 @@ pub fn unpack(
     let broken = |error: io::Error| {
         Error::invalid(format!("compress_type says {name}, but the body is not {name} or is cut short: {error}"))
     };
-    let body = Body { next, chunk: Bytes::new(), trailing_zeros: 0 };
+    let mut body = Body { next, chunk: Bytes::new(), trailing_zeros: 0 };
+    // Flink probes a label with an empty body and its usual headers.
+    if body.is_at_end() {
+        return Ok(());
+    }
     let mut reader: Box<dyn Read + '_> = match compression {
         Compression::Plain | Compression::Gzip => Box::new(MultiGzDecoder::new(body)),
         Compression::Lz4 => Box::new(Lz4 { frames: FrameDecoder::new(body) }),

@@ -6,6 +6,7 @@
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Properties;
+use coffer_proto::messages::SESSION_TIMEZONE;
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -57,6 +58,7 @@ pub(super) struct JobProperties {
     pub(super) warnings: Vec<String>,
     /// Default reader options for every DATA INFILE clause.
     options: HashMap<String, String>,
+    session_zone: Option<String>,
 }
 
 impl JobProperties {
@@ -66,7 +68,8 @@ impl JobProperties {
             max_filter_ratio: 0.0,
             readers_per_backend: DEFAULT_READERS,
             warnings: Vec::new(),
-            options: session_zone.map(|zone| ("timezone".to_owned(), zone.to_owned())).into_iter().collect(),
+            options: HashMap::new(),
+            session_zone: session_zone.map(str::to_owned),
         };
         for (name, value) in properties {
             match name.to_ascii_lowercase().as_str() {
@@ -84,6 +87,9 @@ impl JobProperties {
     pub(super) fn options(&self, properties: &Properties) -> Result<HashMap<String, String>> {
         let mut options = self.options.clone();
         properties.iter().try_for_each(|(name, value)| set_option(&mut options, name, value))?;
+        if let Some(zone) = self.session_zone.as_ref().filter(|_| !options.contains_key("timezone")) {
+            options.extend([("timezone".to_owned(), zone.clone()), (SESSION_TIMEZONE.to_owned(), String::new())]);
+        }
         Ok(options)
     }
 }
@@ -122,9 +128,10 @@ mod tests {
         let job = JobProperties::parse(&properties(&given), Some("+02:00")).unwrap();
         assert_eq!((job.timeout_s, job.max_filter_ratio, job.warnings.len()), (9, 0.0, 1));
         let options = job.options(&properties(&[("skip_header", "2")])).unwrap();
-        assert_eq!((options["skip_lines"].as_str(), options["timezone"].as_str(), options.len()), ("2", "+02:00", 2));
+        assert_eq!((options["skip_lines"].as_str(), options["timezone"].as_str(), options.len()), ("2", "+02:00", 3));
+        assert!(options.contains_key(SESSION_TIMEZONE));
         let job = JobProperties::parse(&properties(&[("timezone", "UTC")]), Some("+02:00")).unwrap();
-        assert_eq!(job.options(&Properties::new()).unwrap()["timezone"], "UTC");
+        assert_eq!(job.options(&Properties::new()).unwrap(), [("timezone".to_owned(), "UTC".to_owned())].into());
     }
 
     #[test]

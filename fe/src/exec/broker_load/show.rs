@@ -83,6 +83,9 @@ fn row(transaction: &Transaction, job: &BrokerLoadJob) -> [String; 19] {
     let none = || NONE.to_owned();
     let read = (job.read_bytes as f64 * 100.0 / job.bytes.max(1) as f64).min(99.0);
     let (percent, finished_ms, error) = match &transaction.state {
+        TransactionState::Visible { at_ms, .. } if job.filtered_rows == 0 && !job.error_url.is_empty() => {
+            (100.0, *at_ms, "type:WARNING; msg:some values may not be loaded as intended; see URL".to_owned())
+        }
         TransactionState::Visible { at_ms, .. } => (100.0, *at_ms, none()),
         TransactionState::Aborted { reason, at_ms } => {
             (read, *at_ms, format!("type:{}; msg:{reason}", error_type(reason, job)))

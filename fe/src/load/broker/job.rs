@@ -196,7 +196,8 @@ impl Job {
         record.rows = sum(|progress| progress.rows);
         record.filtered_rows = sum(|progress| progress.filtered_rows);
         record.unselected_rows = sum(|progress| progress.unselected_rows);
-        if let Some(Reader { backend, progress }) = first_with_rejects(readers) {
+        let with_warnings = || readers.iter().find(|reader| !reader.progress.error_log.is_empty());
+        if let Some(Reader { backend, progress }) = first_with_rejects(readers).or_else(with_warnings) {
             let scheme = tls::http_scheme();
             record.error_url = format!("{scheme}://{}/api/_load_error_log?file={}", backend.http, progress.error_log);
         }

@@ -3,7 +3,7 @@
 //! Only directories that can hold a match are listed, and a path without wildcards needs no listing at all.
 
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::{Child, Store, path};
+use coffer_store::{Child, Entry, Store, path};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 
@@ -131,6 +131,7 @@ async fn walk(store: &dyn Store, segments: &[Segment], files: &mut BTreeMap<Stri
                 None
             }
         };
+        refuse_unreadable(store, &directory, glob, is_last).await?;
         let mut children = store.children(&directory).await?;
         while let Some(child) = children.try_next().await? {
             let name = child.path().rsplit('/').next().unwrap_or_default();
@@ -146,6 +147,31 @@ async fn walk(store: &dyn Store, segments: &[Segment], files: &mut BTreeMap<Stri
             if files.len().max(pending.len()) > MAX_FILES {
                 return Err(too_many());
             }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a wildcard matches an entry that the store cannot read and `children` omits, such as one with a long name.
+/// This takes its own listing because `entries` follows symbolic links, which wildcards do not.
+async fn refuse_unreadable(
+    store: &dyn Store,
+    directory: &str,
+    glob: Option<&glob::Pattern>,
+    is_last: bool,
+) -> Result<()> {
+    let mut entries = store.entries(directory, false).await?;
+    while let Some(entry) = entries.try_next().await? {
+        let Entry::Unreadable { path, is_leaf, reason } = entry else { continue };
+        let name = path.rsplit('/').next().unwrap_or_default();
+        let matches =
+            glob.is_none_or(|glob| glob.matches(name)) && !is_hidden(name, glob.map_or("", glob::Pattern::as_str));
+        // Anything else is a broken link. The store replaces characters that it cannot represent.
+        let is_misnamed = path::check(&path).is_err() || name.contains(char::REPLACEMENT_CHARACTER);
+        if matches && is_misnamed && is_leaf == is_last {
+            return Err(Error::invalid(format!(
+                "'{path}' matches but cannot be read: {reason}; rename it, or use a pattern that leaves it out"
+            )));
         }
     }
     Ok(())

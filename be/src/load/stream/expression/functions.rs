@@ -197,8 +197,8 @@ fn str_to_date(args: &[Value], _: &Clock) -> Answer {
 }
 
 fn from_unixtime(args: &[Value], clock: &Clock) -> Answer {
-    let seconds = number(&args[0])?.to_whole();
-    let local = seconds.and_then(|seconds| zone::to_local(seconds.checked_mul(SECOND_US)?, clock.zone));
+    let micros = number(&args[0])?.apply(Operation::Multiply, Number::whole(SECOND_US));
+    let local = micros.and_then(|micros| zone::to_local(micros.rounded(0).to_whole()?, clock.zone));
     let calendar = i64::from(FIRST_DAY) * DAY_US..(i64::from(LAST_DAY) + 1) * DAY_US;
     let Some(local) = local.filter(|local| calendar.contains(local)) else { return Ok(Value::Null) };
     Ok(args.get(1).map_or_else(|| datetime_value(local), |form| text_or_null(date_format::format(local, &text(form)))))

@@ -86,6 +86,8 @@ enum Part {
     Choose(Vec<(Part, Part)>, Box<Part>),
     /// The first argument that is not NULL.
     Coalesce(Vec<Part>),
+    /// The first argument, or NULL if it equals the second.
+    NullIf([Box<Part>; 2]),
 }
 
 impl Expression {
@@ -117,7 +119,11 @@ impl Expression {
                 Part::Value(_) => {}
                 Part::Column(at) => found.push(*at),
                 Part::Call(_, parts) | Part::Coalesce(parts) => left.extend(parts),
-                Part::Calculate(_, two) | Part::Compare(_, two) | Part::And(two) | Part::Or(two) => {
+                Part::Calculate(_, two)
+                | Part::Compare(_, two)
+                | Part::And(two)
+                | Part::Or(two)
+                | Part::NullIf(two) => {
                     left.extend(two.iter().map(|part| &**part));
                 }
                 Part::IsNull(one) | Part::Not(one) => left.push(one),
@@ -163,6 +169,14 @@ impl Expression {
             Part::Compare(holds, [left, right]) => {
                 let order = compare(&self.evaluate(left, field)?, &self.evaluate(right, field)?)?;
                 of_truth(order.map(holds))
+            }
+            Part::NullIf([left, right]) => {
+                let value = self.evaluate(left, field)?;
+                if compare(&value, &self.evaluate(right, field)?)? == Some(Ordering::Equal) {
+                    Value::Null
+                } else {
+                    value
+                }
             }
             Part::IsNull(part) => of_truth(Some(matches!(self.evaluate(part, field)?, Value::Null))),
             Part::Not(part) => of_truth(self.truth(part, field)?.map(|holds| !holds)),
@@ -276,6 +290,10 @@ mod tests {
             ("year(d) * 100 + month(d)", "202402"),
             ("to_date(d)", "2024-02-29"),
             ("hour(d) + minute(d) + second(d)", "47"),
+            ("from_unixtime(1709547630123 / 1000)", "2024-03-04 12:20:30.123000"),
+            ("from_unixtime(1709547630123456 * 0.000001)", "2024-03-04 12:20:30.123456"),
+            ("from_unixtime(1709547630123456 / 1000000)", "2024-03-04 12:20:30.123456"),
+            ("concat(nullif('a', 'b'), nullif('c', NULL), nvl(nullif('1.0', 1), '-'))", "ac-"),
             ("from_unixtime(0)", "1970-01-01 02:00:00"),
             ("from_unixtime(0, '%H')", "02"),
             ("unix_timestamp('1970-01-01 02:00:01')", "1"),

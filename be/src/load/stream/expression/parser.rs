@@ -204,6 +204,7 @@ fn call(name: &str, arguments: Vec<Part>) -> Result<Part> {
             let [condition, then, last] = <[Part; 3]>::try_from(arguments).map_err(|_| refused())?;
             Ok(Part::Choose(vec![(condition, then)], Box::new(last)))
         }
+        "nullif" => Ok(Part::NullIf(<[Part; 2]>::try_from(arguments).map_err(|_| refused())?.map(Box::new))),
         "ifnull" | "nvl" if count != 2 => Err(refused()),
         "coalesce" if count == 0 => Err(refused()),
         "ifnull" | "nvl" | "coalesce" => Ok(Part::Coalesce(arguments)),
@@ -211,7 +212,7 @@ fn call(name: &str, arguments: Vec<Part>) -> Result<Part> {
             let Some(function) = FUNCTIONS.iter().find(|function| function.name == name) else {
                 let names = FUNCTIONS.iter().map(|function| function.name).collect::<Vec<_>>().join(", ");
                 return Err(Error::not_supported(format!(
-                    "columns: function '{name}' is not supported; there are coalesce, if, ifnull, nvl, {names}"
+                    "columns: function '{name}' is not supported; there are coalesce, if, ifnull, nullif, nvl, {names}"
                 )));
             };
             let (least, most) = function.arguments;

@@ -4,10 +4,12 @@ use super::split::{Frame, Splitter};
 use super::value::{Value, document, elements, members};
 use crate::limits::{PARSE_BYTES, PARSE_ROWS};
 use crate::load::rejects::{Rejects, with_line};
+use crate::load::stream::delete_sign::{self, Signs};
 use crate::load::stream::hints;
-use crate::load::stream::options::{Format, Json, Options};
+use crate::load::stream::json_syntax::path::Path;
+use crate::load::stream::options::{DELETE_SIGN, Format, Json, Options};
 use crate::load::stream::sniff::{self, Sample};
-use crate::load::stream::text::{Rules, Source, default_of, delete_markers, push_row};
+use crate::load::stream::text::{Rules, Source, default_of, push_row};
 use arrow::array::RecordBatch;
 use coffer_stdx::{Error, Result};
 use coffer_table::{BatchBuilder, Schema};
@@ -21,6 +23,7 @@ pub struct JsonParser {
     sample: Sample,
     schema: Arc<Schema>,
     builder: BatchBuilder,
+    signs: Signs,
     rules: Rules,
     json: Json,
     /// The field names of a row.
@@ -37,19 +40,27 @@ pub struct JsonParser {
 
 impl JsonParser {
     pub fn new(schema: Arc<Schema>, options: &Options) -> Result<JsonParser> {
-        let Format::Json(json) = options.format.clone() else {
+        let Format::Json(mut json) = options.format.clone() else {
             return Err(Error::bug("a parser of JSON for another format"));
         };
-        let columns = schema.columns.iter().map(|column| column.name.clone());
-        let mut names = options.columns.clone().unwrap_or_else(|| columns.collect());
+        let mut names = delete_sign::positional_fields(&schema, options);
         if let Some(paths) = &json.paths {
             if paths.len() > names.len() || (options.columns.is_some() && paths.len() != names.len()) {
                 let (paths, names) = (paths.len(), names.len());
                 return Err(Error::invalid(format!("jsonpaths has {paths} paths for {names} columns")));
             }
             names.truncate(paths.len());
-        } else if options.columns.is_none() {
-            names.extend(delete_markers(&schema).map(str::to_owned));
+        }
+        // With `hidden_columns`, the sign is read even if `columns` or `jsonpaths` leave it out.
+        let by_name = options.columns.is_none() && json.paths.is_none();
+        for sign in delete_sign::names(&schema, options) {
+            let is_announced = options.hidden_delete_sign && sign == DELETE_SIGN;
+            if (by_name || is_announced) && !names.iter().any(|name| name.eq_ignore_ascii_case(sign)) {
+                names.push(sign.to_owned());
+                if let Some(paths) = &mut json.paths {
+                    paths.push(Path::parse(&format!("$.{sign}"))?);
+                }
+            }
         }
         let frame = match (json.by_line, json.strip_outer_array && json.root.is_none()) {
             (true, _) => Frame::Lines,
@@ -76,6 +87,7 @@ impl JsonParser {
             defaults: absent,
             as_json,
             schema,
+            signs: Signs::default(),
             total: 0,
             rejects: Rejects::default(),
         })
@@ -92,7 +104,7 @@ impl JsonParser {
         self.splitter.finish();
         self.drain(&mut emit)?;
         if self.builder.rows() > 0 {
-            emit(self.builder.finish()?)?;
+            emit(self.signs.attach(self.builder.finish()?)?)?;
         }
         Ok((self.total, self.rejects))
     }
@@ -107,6 +119,7 @@ impl JsonParser {
                 names: &self.names,
                 defaults: &self.defaults,
                 as_json: &self.as_json,
+                signs: &self.rules.markers,
                 nested: self.nested,
             };
             let reason = |why: &str, hint| hints::append(with_line(&format!("document {number}: {why}"), bytes), hint);
@@ -123,7 +136,7 @@ impl JsonParser {
                 };
                 let (schema, field) = (&self.schema, |at: usize| row[at].as_deref());
                 match push_row(&mut self.builder, &self.rules, 0..schema.columns.len(), field) {
-                    Ok(()) => self.builder.end_row(),
+                    Ok(is_delete) => self.signs.end_row(&mut self.builder, is_delete),
                     Err(refusal) => {
                         self.builder.abandon_row();
                         self.rejects.add(|| reason(&refusal.describe(schema, field), refusal.hint(schema, field)));
@@ -131,7 +144,7 @@ impl JsonParser {
                 }
             }
             if self.builder.rows() >= PARSE_ROWS || self.builder.bytes() >= PARSE_BYTES {
-                emit(self.builder.finish()?)?;
+                emit(self.signs.attach(self.builder.finish()?)?)?;
             }
         }
         Ok(())
@@ -144,6 +157,8 @@ struct Shape<'a> {
     names: &'a [String],
     defaults: &'a [Option<String>],
     as_json: &'a [usize],
+    /// The fields that are delete signs.
+    signs: &'a [usize],
     nested: bool,
 }
 
@@ -183,7 +198,7 @@ impl Shape<'_> {
             };
             self.names.iter().map(|name| value(name).map(|(_, value)| value.clone())).collect()
         };
-        if found.iter().all(Option::is_none) {
+        if found.iter().enumerate().all(|(at, value)| value.is_none() || self.signs.contains(&at)) {
             return Err(Error::invalid(match self.json.paths {
                 Some(_) => "no path in jsonpaths matches this object; check jsonpaths and json_root",
                 None => "no key of this object matches a column; set json_root, jsonpaths or columns",
