@@ -136,7 +136,11 @@ impl<'a> Copier<'a> {
         let mut warn = |is_due: bool, text: &str| report.warnings.extend(is_due.then(|| text.to_owned()));
         warn(
             self.source.is_encrypted() && !self.target.is_encrypted(),
-            "The target is not encrypted. Global snapshots arrive there without repository credentials",
+            "The target is not encrypted, so all data is stored decrypted. Global snapshots arrive there without repository credentials",
+        );
+        warn(
+            report.entries.iter().any(|entry| entry.damaged_metadata),
+            "Snapshot metadata was found damaged in the target; check its storage",
         );
         let health = self.target.health().await?;
         warn(

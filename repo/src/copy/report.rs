@@ -32,6 +32,8 @@ pub struct Entry {
     pub error: Option<Error>,
     /// Its packs that are damaged in the source.
     pub damaged_packs: Vec<PackId>,
+    /// Whether the target had the snapshot with a damaged info, meta or manifest part.
+    pub(super) damaged_metadata: bool,
 }
 
 impl Entry {
@@ -45,7 +47,7 @@ impl Entry {
         match (&self.error, self.was_present, self.packs) {
             (Some(_), ..) => "FAIL",
             (None, false, _) => "COPY",
-            (None, true, 0) => "UNCHANGED",
+            (None, true, 0) if !self.damaged_metadata => "UNCHANGED",
             (None, true, _) => "REPAIR",
         }
     }

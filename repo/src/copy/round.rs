@@ -48,7 +48,8 @@ impl<'a> Round<'a> {
                 Ok(snapshot) => {
                     count += snapshot.references.packs.len();
                     round.references.include(&snapshot.references);
-                    let entry = Entry { was_present: snapshot.is_present, ..entry };
+                    let entry =
+                        Entry { was_present: snapshot.is_present, damaged_metadata: snapshot.is_damaged, ..entry };
                     round.members.push((snapshot, entry));
                 }
                 Err(error) => round.fail(entry, error).await?,

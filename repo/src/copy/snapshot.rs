@@ -26,6 +26,8 @@ pub(super) struct Snapshot {
     other_meta: Option<Bytes>,
     pub(super) references: References,
     pub(super) is_present: bool,
+    /// Whether it is present with damaged metadata.
+    pub(super) is_damaged: bool,
 }
 
 impl Snapshot {
@@ -44,7 +46,18 @@ impl Snapshot {
             snapshot.is_present |= found.kind == ObjectKind::Info;
         }
         snapshot.references = source.references_in(&snapshot.info).await?;
+        snapshot.is_damaged = snapshot.is_present && !snapshot.has_intact_metadata(target).boxed().await?;
         Ok(snapshot)
+    }
+
+    async fn has_intact_metadata(&self, target: &Repository) -> Result<bool> {
+        let mut objects = vec![self.info_object()];
+        for name in self.info.manifests.iter().map(|part| &part.name).chain([&self.info.meta.name]) {
+            objects.push(checksum_in(name, "an object of a snapshot")?);
+        }
+        let intact =
+            concurrently(objects, |object| async move { self.is_intact(target, &object).await }.boxed()).await?;
+        Ok(!intact.contains(&false))
     }
 
     async fn load(repository: &Repository, id: SnapshotId, object: &SnapshotObject) -> Result<Snapshot> {
@@ -53,7 +66,15 @@ impl Snapshot {
         if info.id()? != id {
             return Err(Error::corrupt(format!("'{path}' describes snapshot '{}': it was moved", info.label)));
         }
-        Ok(Snapshot { id, info, encoded_info, other_meta: None, references: References::default(), is_present: false })
+        Ok(Snapshot {
+            id,
+            info,
+            encoded_info,
+            other_meta: None,
+            references: References::default(),
+            is_present: false,
+            is_damaged: false,
+        })
     }
 
     async fn read_meta(&self, repository: &Repository) -> Result<Bytes> {

@@ -77,7 +77,9 @@ async fn copying_again_heals_whatever_a_verification_found_in_the_target() {
     for (path, objects) in mutations(&fixture.objects) {
         let target = fixture.open(store_of(&objects).await).await.unwrap();
         assert!(crate::fixture::run_job(&target, &everything(), &target).await.unwrap().damaged_objects > 0, "{path}");
-        assert_eq!(copy(&source, &target, None).await.unwrap().error(), None, "{path}");
+        let report = copy(&source, &target, None).await.unwrap();
+        assert_eq!(report.error(), None, "{path}");
+        assert!(report.entries.iter().any(|entry| entry.action() != "UNCHANGED"), "{path}");
         assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{path}");
     }
 }

@@ -166,3 +166,32 @@ async fn a_resumed_schedule_keeps_the_snapshots_whose_rows_were_not_restored() -
     assert_eq!([namesake, restored, later].map(|label| labels.contains(&label)), [true, false, true]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_failed_to_come_back_is_reported_and_can_be_found() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.load("t", 1).await?;
+    db.incremental("s").await?;
+    db.moments(&["BACKUP GLOBAL SNAPSHOT g1 TO d", "BACKUP GLOBAL SNAPSHOT g2 TO d"]).await?;
+    db.files("packs").iter().try_for_each(|pack| crate::copies::rot(pack))?;
+
+    let there = attach(&db, &other).await?;
+    assert!(format!("{:?}", other.cluster.sql().query(RESTORE).await?).contains("older than the accounts"));
+    assert_eq!(there.sql().job_end("SHOW RESTORE").await?.get("State"), "CANCELLED");
+    assert_eq!(there.sql().query("SHOW PROC '/protection'").await?[0].get("Cause"), "FAILING");
+    there.run("BACKUP GLOBAL SNAPSHOT g3 TO d").await?;
+    there.check_refused(RESTORE, "only an earlier cluster").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continuous_schedule_saves_the_accounts_before_its_first_run() -> Outcome {
+    let site = Site::small().await?;
+    let db = site.database("d").await?;
+    db.run(&format!("{SCHEDULE} PROPERTIES ('continuous' = '1 SECOND')")).await?;
+    eventually("there is a global snapshot", TIMEOUT, || async {
+        ensure!(db.labels_in("d").await?.iter().any(|label| label.contains("_global")));
+        Ok(())
+    })
+    .await
+}

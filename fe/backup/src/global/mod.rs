@@ -2,6 +2,7 @@
 
 pub mod execute;
 
+use coffer_fe_cluster::protection::{MASTER_KEY, PASSPHRASE};
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::database::{Database, portable};
@@ -249,7 +250,7 @@ impl Plan {
             }
             (None, _) if saved.omitted.is_empty() => ("CREATE", String::new()),
             (None, _) => {
-                let omitted = saved.omitted.join(", ");
+                let omitted = saved.omitted.join(", ").replace(MASTER_KEY, PASSPHRASE);
                 ("CREATE", format!("the snapshot is not encrypted and lacks {omitted}; use ALTER REPOSITORY"))
             }
         };

@@ -70,6 +70,13 @@ impl Cluster<'_> {
         Some((content.databases.as_deref()?, summary.backup_time_ms))
     }
 
+    /// Whether `at_ms` is closer to the previous global snapshot than to the newest. A scheduled run takes one of them
+    /// at about the same time as those of its databases.
+    pub(super) fn predates_last_run(&self, at_ms: u64) -> bool {
+        let mut times = self.snapshots.iter().filter(|one| one.is_global()).map(|one| one.backup_time_ms);
+        times.next().zip(times.next()).is_some_and(|(newest, previous)| at_ms < newest.midpoint(previous))
+    }
+
     /// The databases of the global snapshot, and all others that have a snapshot.
     pub(super) fn databases(&self) -> Vec<Evidence<'_>> {
         let (catalog, listed_ms) = self.catalog().unwrap_or_default();

@@ -76,7 +76,7 @@ impl<'a> Source<'a> {
         changes: &mut Vec<Change>,
     ) -> Result<Vec<(String, Step<'a>)>> {
         let (mut found, mut steps, mut previous) = (Vec::new(), Vec::new(), None);
-        let listed_ms = cluster.catalog().map_or(0, |(_, at_ms)| at_ms);
+
         for mut database in cluster.databases() {
             if database.was_dropped {
                 continue;
@@ -99,7 +99,7 @@ impl<'a> Source<'a> {
                     format!("an earlier database of this name was dropped or renamed, and is not restored{last}"),
                 )
             } else {
-                match self.decide(&database, newest, listed_ms).boxed().await {
+                match self.decide(cluster, &database, newest, changes).boxed().await {
                     Err(error) if error.kind().is_transient() && error.kind() != ErrorKind::Limit => return Err(error),
                     decided => decided.unwrap_or_else(|error| Decision::nothing(FAIL, error.to_string())),
                 }
@@ -131,12 +131,13 @@ impl<'a> Source<'a> {
         }))
     }
 
-    /// `listed_ms` is the time of the global snapshot.
+    /// Adds the warnings about the chosen snapshot to `changes`.
     async fn decide(
         &self,
+        cluster: &Cluster<'_>,
         database: &Evidence<'_>,
         newest: Result<Option<Newest>>,
-        listed_ms: u64,
+        changes: &mut Vec<Change>,
     ) -> Result<Decision<'a>> {
         let (state, name) = (self.context.meta.view(State::clone), &database.name);
         let existing = state.find_database(name);
@@ -148,7 +149,7 @@ impl<'a> Source<'a> {
         {
             return Ok(Decision::nothing("KEEP", format!("job {} is restoring it", job.id)));
         }
-        let newest = newest?;
+        let (newest, listed_ms) = (newest?, cluster.catalog().map_or(0, |(_, at_ms)| at_ms));
         if let Some(saved) =
             database.saved.filter(|saved| saved.empty && newest.as_ref().is_none_or(|one| one.at_ms <= listed_ms))
         {
@@ -161,8 +162,11 @@ impl<'a> Source<'a> {
                 step,
             });
         }
-        let Newest { choice, archived, at_ms } = newest.ok_or_else(|| {
-            Error::not_found("it had tables, but this repository has no snapshot of them from that time")
+        let Newest { choice, archived, at_ms } = newest.ok_or_else(|| match cluster.left_behind.get(name) {
+            Some(id) => {
+                Error::not_found(format!("only an earlier cluster has snapshots of it; set \"cluster_id\" = \"{id}\""))
+            }
+            None => Error::not_found("it had tables, but this repository has no snapshot of them from that time"),
         })?;
         let request =
             RestoreRequest::internal(self.context, self.record, choice.id, name, &Objects::All, self.properties)?;
@@ -170,13 +174,15 @@ impl<'a> Source<'a> {
         let prepared = prepare::prepare(self.context, request.clone()).await?;
         prepared.check()?;
         let new = prepared.new;
-        let mut detail = vec![format!(
-            "as of {}, {} from snapshot {}",
-            exact_time(at_ms),
-            coffer_fe_schema::text::size(new.bytes),
-            new.label
-        )];
-        detail.extend(new.warnings);
-        Ok(Decision { action: "RESTORE", detail: detail.join("; "), step: Some(Step::Restore(Box::new(request))) })
+        let size = coffer_fe_schema::text::size(new.bytes);
+        let detail = format!("as of {}, {size} from snapshot {}", exact_time(at_ms), new.label);
+        let older = cluster.predates_last_run(at_ms).then(|| {
+            format!(
+                "database '{name}' comes back older than the accounts; another repository may have a newer snapshot"
+            )
+        });
+        changes
+            .extend(new.warnings.into_iter().chain(older).map(|text| change("WARNING", "SNAPSHOT", &new.label, text)));
+        Ok(Decision { action: "RESTORE", detail, step: Some(Step::Restore(Box::new(request))) })
     }
 }

@@ -5,6 +5,7 @@ use super::{ownership, properties, retention_pass, timing};
 use crate::context::Context;
 use crate::repository::check_copy_target;
 use crate::submit::backup::objects;
+use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
 use coffer_fe_meta::catalog::schedule::{CONTINUOUS, ScheduleSpec};
@@ -35,17 +36,23 @@ pub async fn alter(
     Ok(warnings)
 }
 
-/// Checks the `given` properties that concern the second repository, and returns a warning about them.
-fn check_copies(state: &State, spec: &ScheduleSpec, given: &Properties) -> Result<Option<String>> {
+/// Checks the `given` properties that concern the second repository, and returns warnings about them.
+fn check_copies(state: &State, spec: &ScheduleSpec, given: &Properties) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
     let set = |key: &str| given.get(key).or(spec.properties.get(key)).filter(|value| !value.is_empty());
     if let Some(key) = given.keys().find(|key| key.starts_with(COPY_PREFIX) && set(key).is_some()) {
         let target =
             set(COPY_TO).ok_or_else(|| Error::invalid(format!("{key} has no effect without {COPY_TO}; set both")))?;
-        check_copy_target(&state.repositories[&spec.repository], state.repository(target)?)?;
+        let (source, target) = (&state.repositories[&spec.repository], state.repository(target)?);
+        check_copy_target(source, target)?;
+        if source.properties.contains_key(MASTER_KEY) && !target.properties.contains_key(MASTER_KEY) {
+            warnings.push(format!("repository {} is not encrypted, so the copies are stored decrypted", target.name));
+        }
     }
     let keys = [COPY_TO, CONTINUOUS];
     let has_both = keys.iter().all(|key| set(key).is_some()) && keys.iter().any(|key| given.contains_key(*key));
-    Ok(has_both.then(|| format!("{COPY_TO} copies the snapshots, but not the archive between them")))
+    warnings.extend(has_both.then(|| format!("{COPY_TO} copies the snapshots, but not the archive between them")));
+    Ok(warnings)
 }
 
 /// Creates a schedule. Returns the warnings.

@@ -8,7 +8,8 @@ use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
-use coffer_fe_meta::catalog::job::BackupState;
+use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
+use coffer_fe_meta::catalog::resilience::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::jobs::JobRef;
@@ -217,7 +218,9 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
             findings.push(Finding::note(Status::Empty, "It is an attached snapshot"));
         }
         None if database.tables.is_empty() && database.views.is_empty() => {
-            findings.push(Finding::note(Status::Empty, "It has no tables"));
+            findings.push(
+                failed_recovery(state, database).unwrap_or_else(|| Finding::note(Status::Empty, "It has no tables")),
+            );
         }
         None => {
             let text = "No recent backup by this cluster is in a repository";
@@ -238,6 +241,14 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     }
     findings.sort();
     Health { findings, newest }
+}
+
+fn failed_recovery(state: &State, database: &Database) -> Option<Finding> {
+    let job = state.restores.values().rfind(|job| job.db == database.id)?;
+    (job.state == RestoreState::Cancelled && job.properties.contains_key(RECOVERS_CLUSTER)).then(|| {
+        let text = format!("RESTORE ALL DATABASES failed to restore it from {}; see SHOW RESTORE", job.label);
+        Finding::new(Status::Warning, Cause::Failing, text)
+    })
 }
 
 fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now_ms: u64) -> Vec<Finding> {

@@ -3,10 +3,11 @@
 use crate::catalog::archive::{Anchor, Archive, OpenSegment};
 use crate::catalog::history::Journal;
 use crate::catalog::job::BackupState;
-use crate::catalog::schedule::{CONTINUOUS, Failure, Selection};
+use crate::catalog::schedule::{CONTINUOUS, Failure, GLOBAL, Selection};
 use crate::catalog::table::Table;
 use crate::command::{ArchiveStep, Outcome};
 use crate::error::{Error, Result};
+use crate::feature_version;
 use crate::limits::MAX_PENDING_SEGMENTS;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
@@ -93,6 +94,14 @@ pub(super) fn step(state: &mut State, db: DbId, schedule: &String, step: &Archiv
             if !is_running || first_job.is_none() {
                 schedule.revision += 1;
                 target.ticket.get_or_insert(schedule.revision);
+            }
+            // RESTORE ALL DATABASES needs a global snapshot, and the first run may be days away.
+            if state.rules >= feature_version::RESILIENCE
+                && schedule.spec.database.is_none()
+                && !schedule.targets.contains_key(GLOBAL)
+            {
+                schedule.revision += 1;
+                schedule.targets.entry(GLOBAL.to_owned()).or_default().ticket = Some(schedule.revision);
             }
         }
         (ArchiveStep::Stored { segment, number: 0, checksum, .. }, Some((archive, _))) => {

@@ -138,7 +138,7 @@ fn verdict(job: &VerifyJob) -> String {
     } else if any("packs") && !is_repair {
         "try REPAIR SNAPSHOT"
     } else if any("packs") || any("__ss_") {
-        "take a new backup"
+        "take a new backup, or heal it with COPY SNAPSHOT from another repository"
     } else if any("archive") {
         "see SHOW ARCHIVE for the times that can be restored"
     } else {
