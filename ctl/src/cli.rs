@@ -9,7 +9,7 @@ mod operate;
 mod repository;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-pub(crate) use import::ImportArgs;
+pub(crate) use import::{ImportArgs, TransferArgs};
 pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
 pub(crate) use migrate::MigrateArgs;
 pub(crate) use operate::{CompletionArgs, DoctorArgs};
@@ -51,6 +51,9 @@ pub(crate) enum Command {
     Migrate(MigrateArgs),
     /// Copy the tables of a Doris, StarRocks, Coffer, MariaDB or MySQL database into a cluster, and compare them.
     Import(ImportArgs),
+    /// Copy the tables of a database to Doris, StarRocks or another cluster, and compare them.
+    #[command(after_help = import::EXPORT)]
+    Export(TransferArgs),
     /// Read a repository without a cluster: list, describe, verify and export its snapshots.
     #[command(subcommand, after_help = repository::EXAMPLES)]
     Repository(RepositoryCommand),

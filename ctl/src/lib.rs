@@ -91,6 +91,7 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         cli::Command::Doctor(args) => return doctor::run(&args).await,
         cli::Command::Migrate(args) => return migrate::run(&args).await,
         cli::Command::Import(args) => return import::run(&args).await,
+        cli::Command::Export(args) => return import::export(&args).await,
         cli::Command::Repository(command) => return Ok(repository::run(&command).await),
         cli::Command::Completion(args) => match find_program(BENCH_PROGRAM) {
             // Delegate to coffer-bench if it is installed, because only it knows the benchmarks' options.

@@ -18,6 +18,18 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 /// Maximum number of characters of a failed statement that an error shows.
 const STATEMENT_CHARS: usize = 120;
 
+/// The TLS server name under [`Verify::Ca`]. mysql_async 0.37 tolerates a name mismatch only if the error's text contains
+/// `NotValidForName`. rustls 0.23 no longer prints that word, but it prints the expected name. It checks the chain first.
+const UNCHECKED_HOST: &str = "NotValidForName.invalid";
+
+/// What a TLS connection checks of the server's certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verify {
+    /// The CA and the host name.
+    Identity,
+    Ca,
+}
+
 #[derive(Debug, Clone)]
 pub struct Login {
     /// `host:port` of the MySQL protocol.
@@ -34,14 +46,18 @@ impl Login {
         Login { address: address.to_owned(), user: "root".to_owned(), password: String::new(), ca: None }
     }
 
-    fn opts(&self, setup: &[String]) -> Result<Opts> {
+    fn opts(&self, setup: &[String], verify: Verify) -> Result<Opts> {
         let (host, port) = self
             .address
             .rsplit_once(':')
             .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)))
             .ok_or_else(|| Error::invalid(format!("address {:?} is not host:port", self.address)))?;
         let only = |ca: &PathBuf| {
-            SslOpts::default().with_root_certs(vec![ca.clone().into()]).with_disable_built_in_roots(true)
+            SslOpts::default()
+                .with_root_certs(vec![ca.clone().into()])
+                .with_disable_built_in_roots(true)
+                .with_danger_skip_domain_validation(verify == Verify::Ca)
+                .with_danger_tls_hostname_override((verify == Verify::Ca).then_some(UNCHECKED_HOST))
         };
         let builder = OptsBuilder::default()
             .ip_or_hostname(host.to_owned())
@@ -142,17 +158,20 @@ pub struct Session {
     login: Login,
     setup: Vec<String>,
     conn: Option<Conn>,
+    verify: Verify,
+    /// What error messages call the server.
+    peer: &'static str,
 }
 
 impl Session {
     /// Creates a session, which connects on its first statement.
     pub fn new(login: Login) -> Session {
-        Session::with_setup(login, Vec::new())
+        Session { peer: "frontend", ..Session::of_server(login, Verify::Identity, Vec::new()) }
     }
 
-    /// A session that runs `setup` whenever it connects.
-    pub(crate) fn with_setup(login: Login, setup: Vec<String>) -> Session {
-        Session { login, setup, conn: None }
+    /// A session with any MySQL-compatible server, which runs `setup` whenever it connects.
+    pub(crate) fn of_server(login: Login, verify: Verify, setup: Vec<String>) -> Session {
+        Session { login, setup, conn: None, verify, peer: "server" }
     }
 
     /// Run a query whose rows are read one at a time. The connection closes with the stream.
@@ -208,11 +227,12 @@ impl Session {
 
     async fn connect(&self) -> Result<Conn> {
         let address = &self.login.address;
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.login.opts(&self.setup)?));
+        let peer = self.peer;
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.login.opts(&self.setup, self.verify)?));
         match connecting.await {
             Ok(Ok(conn)) => Ok(conn),
-            Ok(Err(error)) => Err(classify(&error, format!("connect to the frontend at {address}: {}", cause(&error)))),
-            Err(_) => Err(Error::timeout(format!("the frontend at {address} does not answer"))),
+            Ok(Err(error)) => Err(classify(&error, format!("connect to the {peer} at {address}: {}", cause(&error)))),
+            Err(_) => Err(Error::timeout(format!("the {peer} at {address} does not answer"))),
         }
     }
 }
@@ -291,7 +311,7 @@ mod tests {
 
     #[test]
     fn an_address_without_a_port_is_refused() {
-        assert_eq!(Login::root("localhost").opts(&[]).unwrap_err().kind(), ErrorKind::Invalid);
+        assert_eq!(Login::root("localhost").opts(&[], Verify::Identity).unwrap_err().kind(), ErrorKind::Invalid);
     }
 
     #[test]

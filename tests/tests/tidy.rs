@@ -55,7 +55,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl", &["repo", "store", "rowset", "ddl", "table", "mysql", "proto", "stdx"]),
     ("bench", &["ctl", "ddl", "proto", "stdx", "store"]),
-    ("tests", &["stdx"]),
+    ("tests", &["mysql", "stdx"]),
     ("test-servers", &["stdx"]),
 ];
 

@@ -1,5 +1,5 @@
 //! Compares `cofferctl import` with `mariadb-dump | mariadb`, copying the same rows from one MariaDB server into the
-//! same Coffer table.
+//! same Coffer table. Then `cofferctl export` copies the imported table to another database of that cluster.
 //!
 //! The import's time includes planning, creating the table and comparing both sides. The dump's time covers only the
 //! rows. A missed performance target is only printed; a copy with wrong rows fails the command.
@@ -63,6 +63,33 @@ pub(crate) async fn run(args: &ImportBenchArgs) -> Result<()> {
     measured.and(destroyed)
 }
 
+/// The measurements of one cofferctl command.
+#[derive(Default)]
+struct Runs {
+    times: Vec<Duration>,
+    peak_bytes: u64,
+}
+
+impl Runs {
+    async fn measure(&mut self, command: impl Future<Output = Result<Value>>) -> Result<()> {
+        common::settle().await?;
+        let begun = Instant::now();
+        let report = command.await?;
+        self.times.push(begun.elapsed());
+        self.peak_bytes = self.peak_bytes.max(report["peak_memory_bytes"].as_u64().unwrap_or(0));
+        Ok(())
+    }
+
+    fn report_memory(&self, verb: &str) -> Result<()> {
+        if self.peak_bytes == 0 {
+            return Err(Error::unavailable(format!("the {verb} did not report its memory; /proc is needed")));
+        }
+        let what = format!("peak memory of the {verb} in MiB ({})", mebibytes(self.peak_bytes));
+        report::target(&what, report::ratio(self.peak_bytes, 1 << 20), Target::AtMost(MAX_MEMORY_MIB));
+        Ok(())
+    }
+}
+
 struct Stage<'a> {
     args: &'a ImportBenchArgs,
     source: &'a str,
@@ -112,56 +139,58 @@ impl Stage<'_> {
     }
 
     async fn measure_size(&self, rows: u64) -> Result<()> {
-        let (mut imports, mut dumps, mut peak) = (Vec::new(), Vec::new(), 0);
+        let mut imports = Runs::default();
+        let mut exports = Runs::default();
+        let mut dumps = Vec::new();
         for round in 0..self.args.rounds {
             let mut copies = Vec::new();
             for is_peer in [round % 2 == 1, round % 2 == 0] {
                 if !is_peer {
-                    common::settle().await?;
-                    let begun = Instant::now();
-                    let report = self.import(&[]).await?;
-                    imports.push(begun.elapsed());
-                    peak = peak.max(report["peak_memory_bytes"].as_u64().unwrap_or(0));
+                    imports.measure(self.cofferctl("import", self.source, &[])).await?;
+                    exports.measure(self.cofferctl("export", self.target, &["--to-database", "exported"])).await?;
+                    copies.push(self.fingerprint_and_drop("exported").await?);
                 } else if self.args.no_peer {
                     continue;
                 } else {
                     dumps.push(self.dump().await?);
                 }
-                copies.push(self.fingerprint_and_drop_copy().await?);
+                copies.push(self.fingerprint_and_drop("bench").await?);
             }
             if copies.iter().any(|copy| *copy != copies[0] || copy.number("n").ok() != Some(rows)) {
                 return Err(Error::corrupt(format!("the copies of {rows} rows differ: {copies:?}")));
             }
         }
-        report::times("cofferctl import, with its comparison", &imports);
+        report::times("cofferctl import, with its comparison", &imports.times);
         if !dumps.is_empty() {
             report::times("mariadb-dump | mariadb", &dumps);
-            report::target("times as fast", report::time_ratio(&dumps, &imports), Target::AtLeast(3.0));
+            report::target("times as fast", report::time_ratio(&dumps, &imports.times), Target::AtLeast(3.0));
         }
-        if peak == 0 {
-            return Err(Error::unavailable("the import did not report its memory; /proc is needed"));
-        }
-        let what = format!("peak memory of the import in MiB ({})", mebibytes(peak));
-        report::target(&what, report::ratio(peak, 1 << 20), Target::AtMost(MAX_MEMORY_MIB));
-        Ok(())
+        imports.report_memory("import")?;
+        report::times("cofferctl export, with its comparison", &exports.times);
+        report::target(
+            "export rate over import rate",
+            report::time_ratio(&imports.times, &exports.times),
+            Target::AtLeast(1.0),
+        );
+        exports.report_memory("export")
     }
 
-    async fn import(&self, more: &[&str]) -> Result<Value> {
+    async fn cofferctl(&self, verb: &str, source: &str, more: &[&str]) -> Result<Value> {
         let dir = tempfile::tempdir_in(self.scratch)?;
-        let [from, to] = [self.source, self.target].map(|address| format!("mysql://root:@{address}"));
+        let [from, to] = [source, self.target].map(|address| format!("mysql://root:@{address}"));
         let mut command = Command::new(find_program("cofferctl")?);
-        command.args(["import", "--output", "json", "--database", "bench", "--from", &from, "--to", &to]);
+        command.args([verb, "--output", "json", "--database", "bench", "--from", &from, "--to", &to]);
         command.args(more).arg("--dir").arg(dir.path()).stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.context(|| "run cofferctl import")?;
+        let output = command.output().await.context(|| format!("run cofferctl {verb}"))?;
         let report = serde_json::from_slice(&output.stdout).ok().filter(|_| output.status.success());
         report.ok_or_else(|| {
-            Error::unavailable(format!("the import failed: {}", String::from_utf8_lossy(&output.stderr)))
+            Error::unavailable(format!("the {verb} failed: {}", String::from_utf8_lossy(&output.stderr)))
         })
     }
 
     /// Times `mariadb-dump | mariadb`. Creates the table from the import's plan, because Coffer rejects MariaDB's DDL.
     async fn dump(&self) -> Result<Duration> {
-        let plan = self.import(&["--dry-run"]).await?;
+        let plan = self.cofferctl("import", self.source, &["--dry-run"]).await?;
         let create = plan["tables"]["orders"]["definition"].as_str();
         let mut target = session(self.target);
         target.query("CREATE DATABASE bench").await?;
@@ -182,10 +211,10 @@ impl Stage<'_> {
         Ok(begun.elapsed())
     }
 
-    async fn fingerprint_and_drop_copy(&self) -> Result<Row> {
+    async fn fingerprint_and_drop(&self, database: &str) -> Result<Row> {
         let mut target = session(self.target);
-        let row = target.query(&format!("SELECT {FINGERPRINT} FROM bench.orders")).await?.pop();
-        target.query("DROP DATABASE bench FORCE").await?;
+        let row = target.query(&format!("SELECT {FINGERPRINT} FROM {database}.orders")).await?.pop();
+        target.query(&format!("DROP DATABASE {database} FORCE")).await?;
         target.query("ADMIN CLEAN TRASH").await?;
         row.ok_or_else(|| Error::bug("a count without a row"))
     }

@@ -96,6 +96,18 @@ fn number(text: &[u8]) -> Option<u64> {
     has_digit.then(|| mix(Tag::Number as u64, digits.map_or(0, |digits| mix(digits, sign_and_scale))))
 }
 
+/// Decodes a JSON string that may contain raw control characters: StarRocks escapes only `\` and `"`.
+fn unescape(quoted: &[u8]) -> Option<String> {
+    let mut json = Vec::with_capacity(quoted.len());
+    for byte in quoted {
+        match byte {
+            0..0x20 => json.extend(format!("\\u{byte:04x}").bytes()),
+            _ => json.push(*byte),
+        }
+    }
+    serde_json::from_slice(&json).ok()
+}
+
 /// A hashing parser for JSON, and for the JSON-like text of nested values, in which keys and dates may lack quotes.
 struct Document<'a> {
     rest: &'a [u8],
@@ -162,7 +174,7 @@ impl<'a> Document<'a> {
             at += if text[at] == b'\\' { 2 } else { 1 };
         }
         self.rest = &text[at + 1..];
-        let decoded = escaped.then(|| serde_json::from_slice::<String>(&text[..=at]).ok()).flatten();
+        let decoded = escaped.then(|| unescape(&text[..=at])).flatten();
         Some(bytes(decoded.as_ref().map_or(&text[1..at], String::as_bytes)))
     }
 

@@ -7,7 +7,7 @@ use super::table::{Column, Kind};
 pub(super) struct Checksum {
     pub(super) rows: u64,
     /// Checksum over whole rows; it changes when values move between rows.
-    of_rows: u64,
+    pub(super) of_rows: u64,
     of_columns: Vec<u64>,
 }
 
@@ -17,9 +17,13 @@ impl Checksum {
     }
 
     pub(super) fn add_row<'a>(&mut self, kinds: &[Kind], values: impl Iterator<Item = Option<&'a [u8]>>) {
+        self.add_hashes(kinds.iter().zip(values).map(|(kind, value)| hash(*kind, value)));
+    }
+
+    /// Adds a row, given the hash of each value.
+    pub(super) fn add_hashes(&mut self, hashes: impl Iterator<Item = u64>) {
         let mut row = 0;
-        for ((sum, kind), value) in self.of_columns.iter_mut().zip(kinds).zip(values) {
-            let hashed = hash(*kind, value);
+        for (sum, hashed) in self.of_columns.iter_mut().zip(hashes) {
             *sum = sum.wrapping_add(hashed);
             row = mix(row, hashed);
         }
@@ -65,7 +69,8 @@ mod tests {
 
     #[test]
     fn order_does_not_matter_and_every_change_is_named() {
-        let columns = ["k", "v"].map(|name| Column { name: name.into(), kind: Kind::Bytes, select: String::new() });
+        let columns =
+            ["k", "v"].map(|name| Column { name: name.into(), kind: Kind::Bytes, select: String::new(), shape: None });
         let source = of(&[["1", "a"], ["2", "b"]]);
         let mut parts = of(&[["2", "b"]]);
         parts.add(&of(&[["1", "a"]]));

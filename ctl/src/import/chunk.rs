@@ -1,56 +1,20 @@
-//! Reads one chunk (a partition or key range) of a table, batch by batch, to checksum it or send it as a stream load.
+//! Checksums one chunk (a partition or key range) of a table, or copies it with a stream load.
 
 use super::checksum::Checksum;
-use super::server::Server;
+use super::reader::Reader;
+use super::server::{self, Server};
 use super::stream_load::{Client, Load, Outcome};
-use super::table::{Kind, Table};
+use super::table::{Product, Table};
 use super::{csv, target};
-use crate::sql::{RawRow, RowStream};
+use crate::sql::Session;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use futures::StreamExt;
 use tokio::sync::oneshot;
 
-const BATCH_BYTES: usize = 256 << 10;
-
-struct Reader {
-    rows: RowStream,
-    kinds: Vec<Kind>,
-    checksum: Checksum,
-}
-
-impl Reader {
-    async fn open(server: &Server, table: &Table, columns: &str, chunk: &str) -> Result<Reader> {
-        let select = format!("SELECT {columns} FROM {} {chunk}", server.qualified(&table.name));
-        let rows = server.session().stream(&select).await?;
-        Ok(Reader { rows, kinds: table.kinds(), checksum: Checksum::empty(table.columns.len()) })
-    }
-
-    async fn next(&mut self) -> Result<Option<RawRow>> {
-        let row = self.rows.next().await?;
-        if let Some(row) = &row {
-            self.checksum.add_row(&self.kinds, row.values());
-        }
-        Ok(row)
-    }
-
-    /// The next rows as CSV; `None` after the last.
-    async fn next_batch(&mut self) -> Result<Option<Bytes>> {
-        let mut batch = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);
-        while batch.len() < BATCH_BYTES
-            && let Some(row) = self.next().await.context(|| "source")?
-        {
-            csv::write_row(&mut batch, row.values());
-        }
-        Ok((!batch.is_empty()).then(|| batch.into()))
-    }
-}
-
-pub(super) async fn checksum(server: &Server, table: &Table, columns: &str, chunk: &str) -> Result<Checksum> {
-    let mut reader = Reader::open(server, table, columns, chunk).await?;
-    while reader.next().await?.is_some() {}
-    Ok(reader.checksum)
+pub(super) async fn checksum(server: &Server, table: &Table, chunk: &str) -> Result<Checksum> {
+    Reader::open(server, table, chunk).await?.finish().await
 }
 
 /// Copies one chunk. Safe to retry after any failure, because the target loads each label only once.
@@ -71,36 +35,51 @@ pub(super) struct Copied {
 }
 
 impl Transfer<'_> {
+    /// Waits for the end of the load with this label. Returns its row count, or `None` if nothing was loaded.
+    pub(super) async fn loaded_rows(&self, at_target: &mut Session) -> Result<Option<u64>> {
+        if self.target.product == Product::Coffer {
+            return target::loaded_rows(at_target, &self.target.database, self.label).await;
+        }
+        if !target::is_loaded(self.client, &self.target.database, self.label).await? {
+            return Ok(None);
+        }
+        // Doris and StarRocks report only the state. Loads filter no rows, so the source has the count.
+        let from = format!("{} {}", self.source.qualified(&self.table.name), self.chunk);
+        server::count(&mut self.source.session(), &from).await.map(Some)
+    }
+
     pub(super) async fn run(&self) -> Result<Copied> {
         let Transfer { source, target, table, chunk, label, .. } = *self;
-        let select = table.source_columns();
-        let mut reader = Reader::open(source, table, &select, chunk).await.context(|| "source")?;
-        let Some(first) = reader.next_batch().await? else {
+        let product = target.product;
+        let mut reader = Reader::open(source, table, chunk).await.context(|| "source")?;
+        let Some(first) = reader.next_batch(product).await.context(|| "source")? else {
             return Ok(Copied { rows: 0, checksum: reader.checksum });
         };
         let (finished, mut sent) = oneshot::channel();
-        let rest = futures::stream::try_unfold((reader, finished), |(mut reader, finished)| async move {
-            let Some(batch) = reader.next_batch().await? else {
+        let rest = futures::stream::try_unfold((reader, finished), move |(mut reader, finished)| async move {
+            let Some(batch) = reader.next_batch(product).await.context(|| "source")? else {
                 // The receiver is dropped only if the load has failed.
                 let _ = finished.send(reader.checksum);
                 return Ok(None);
             };
             Ok(Some((batch, (reader, finished))))
         });
-        let body = futures::stream::iter([Ok(Bytes::from(csv::preamble())), Ok(first)]).chain(rest);
-        let load = Load { database: &target.database, table: &table.name, columns: &table.target_columns(), label };
+        let preamble = (product == Product::Coffer).then(|| Bytes::from(csv::preamble()));
+        let body = futures::stream::iter(preamble.into_iter().chain([first]).map(Ok)).chain(rest);
+        let load =
+            Load { database: &target.database, table: &table.target_name, columns: &table.target_columns(), label };
         let outcome = self.client.load(load, body).await.context(|| format!("load {label}"))?;
         let rows = match outcome {
             Outcome::Visible(rows) => Some(rows),
             Outcome::Committed | Outcome::LabelTaken => {
-                target::loaded_rows(&mut target.session(), &target.database, label).await.context(|| "target")?
+                self.loaded_rows(&mut target.session()).await.context(|| "target")?
             }
         };
         let rows = rows.ok_or_else(|| Error::unavailable(format!("load {label} was aborted")))?;
         // A backend may reject a duplicate label before it reads the body; then read the chunk again for its checksum.
         let checksum = match sent.try_recv() {
             Ok(checksum) => checksum,
-            Err(_) => checksum(source, table, &select, chunk).await.context(|| "source")?,
+            Err(_) => checksum(source, table, chunk).await.context(|| "source")?,
         };
         Ok(Copied { rows, checksum })
     }

@@ -2,23 +2,17 @@
 
 use super::checksum::Checksum;
 use super::chunk::{self, Transfer};
-use super::journal::{Journal, Progress, Record};
+use super::journal::{Journal, Progress, Record, unique_name};
 use super::plan::{Planned, Start};
+use super::pool::{Pool, RETRIES};
 use super::report::{Comparison, Meter};
 use super::server::{self, Server};
 use super::split::split;
 use super::stream_load::Client;
-use super::table::Table;
+use super::table::{Direction, Table};
+use coffer_stdx::Result;
 use coffer_stdx::error::Context;
-use coffer_stdx::retry::Policy;
-use coffer_stdx::{Error, Result};
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use tokio::sync::Semaphore;
-use tokio::task::{JoinError, JoinSet};
-
-/// The retry policy; long enough to outlast a restart or an election.
-const RETRIES: Policy = Policy { attempts: 6, first_ms: 1_000, max_ms: 16_000 };
 
 pub(super) struct Copier {
     pub(super) source: Server,
@@ -26,8 +20,8 @@ pub(super) struct Copier {
     pub(super) client: Client,
     pub(super) journal: Journal,
     pub(super) meter: Meter,
-    /// Limits the number of chunks being read concurrently, across all tables.
-    pub(super) slots: Arc<Semaphore>,
+    pub(super) pool: Pool,
+    pub(super) direction: Direction,
     pub(super) parallel: u64,
     pub(super) chunk_rows: u64,
 }
@@ -40,7 +34,7 @@ impl Copier {
             let (this, table, progress) = (Arc::clone(self), Arc::clone(&table), Arc::clone(&progress));
             async move { this.copy_chunk(&table, &progress, number).await }
         });
-        let source = self.sum(&table, copies).await?;
+        let source = self.pool.sum(&table, copies).await?;
         let count = async { server::count(&mut self.source.session(), &self.source.qualified(&table.name)).await };
         let (target, rows_now) = tokio::join!(self.read_back(&table), count);
         let (target, rows_now) = (target.context(|| "target")?, rows_now.context(|| "source")?);
@@ -62,8 +56,7 @@ impl Copier {
             }
         }
         let chunks = split(&self.source, table, self.chunk_rows).await.context(|| "source")?;
-        let prefix =
-            format!("import_{}_{:016x}", coffer_stdx::time::now_ms(), RandomState::new().hash_one(&table.name));
+        let prefix = unique_name(self.direction.verb());
         let progress = Progress { prefix, chunks, ..Progress::default() };
         self.journal.append(&Record::Table { name: table.name.clone(), progress: progress.clone() })?;
         Ok(progress)
@@ -73,8 +66,7 @@ impl Copier {
     async fn copy_chunk(&self, table: &Table, progress: &Progress, number: usize) -> Result<Checksum> {
         let (chunk, label) = (&progress.chunks[number], &progress.label(number));
         let (rows, checksum) = if let Some(rows) = progress.loaded.get(&number) {
-            let columns = table.source_columns();
-            (*rows, RETRIES.run(|| chunk::checksum(&self.source, table, &columns, chunk)).await.context(|| "source")?)
+            (*rows, RETRIES.run(|| chunk::checksum(&self.source, table, chunk)).await.context(|| "source")?)
         } else {
             let transfer =
                 Transfer { source: &self.source, target: &self.target, client: &self.client, table, chunk, label };
@@ -89,43 +81,18 @@ impl Copier {
 
     /// Checksums the target table. It is split into chunks again, because its partition names and collation may differ
     /// from the source's.
-    async fn read_back(self: &Arc<Self>, table: &Arc<Table>) -> Result<Checksum> {
+    async fn read_back(self: &Arc<Self>, table: &Table) -> Result<Checksum> {
+        let table = &Arc::new(table.at_target());
         let chunk_rows = self.chunk_rows.max(table.rows.div_ceil(self.parallel));
         let chunks = RETRIES.run(|| split(&self.target, table, chunk_rows)).await?;
         let reads = chunks.into_iter().map(|chunk| {
             let (this, table) = (Arc::clone(self), Arc::clone(table));
             async move {
-                let columns = table.target_columns();
-                let checksum = RETRIES.run(|| chunk::checksum(&this.target, &table, &columns, &chunk)).await?;
+                let checksum = RETRIES.run(|| chunk::checksum(&this.target, &table, &chunk)).await?;
                 this.meter.compared(checksum.rows);
                 Ok(checksum)
             }
         });
-        self.sum(table, reads).await
-    }
-
-    /// Runs each job in a task that holds one of `slots`, and sums the checksums. The first failure cancels the rest.
-    async fn sum<F>(&self, table: &Table, jobs: impl Iterator<Item = F>) -> Result<Checksum>
-    where
-        F: Future<Output = Result<Checksum>> + Send + 'static,
-    {
-        let (mut running, mut total) = (JoinSet::new(), Checksum::empty(table.columns.len()));
-        let joined = |ended: Result<Result<Checksum>, JoinError>| {
-            ended.map_err(|error| Error::bug(format!("the task of a chunk failed: {error}")))?
-        };
-        for job in jobs {
-            let slot = Arc::clone(&self.slots).acquire_owned().await;
-            while let Some(ended) = running.try_join_next() {
-                total.add(&joined(ended)?);
-            }
-            running.spawn(async move {
-                let _slot = slot;
-                job.await
-            });
-        }
-        while let Some(ended) = running.join_next().await {
-            total.add(&joined(ended)?);
-        }
-        Ok(total)
+        self.pool.sum(table, reads).await
     }
 }

@@ -8,6 +8,7 @@ use coffer_stdx::{Error, Result, fsx};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,11 @@ pub(super) struct Progress {
     /// Loaded row counts by chunk number.
     #[serde(skip)]
     pub(super) loaded: BTreeMap<usize, u64>,
+}
+
+/// A name that no other run generates.
+pub(super) fn unique_name(prefix: &str) -> String {
+    format!("{prefix}_{}_{:016x}", coffer_stdx::time::now_ms(), RandomState::new().hash_one(prefix))
 }
 
 impl Progress {

@@ -45,6 +45,28 @@ pub(super) fn tokens(sql: &str) -> Vec<Token<'_>> {
     found.map(|(_, span)| Token { text: &sql[span.clone()], span }).collect()
 }
 
+/// Replaces runs of tokens. `rule` gets the remaining tokens, and returns how many of them to replace and with what.
+pub(super) fn rewrite(sql: &str, mut rule: impl FnMut(&[Token<'_>]) -> Option<(usize, String)>) -> String {
+    let all = tokens(sql);
+    let (mut text, mut copied, mut at) = (String::new(), 0, 0);
+    while at < all.len() {
+        let Some((count, replacement)) = rule(&all[at..]) else {
+            at += 1;
+            continue;
+        };
+        text.push_str(&sql[copied..all[at].span.start]);
+        text.push_str(&replacement);
+        at += count;
+        copied = all[at - 1].span.end;
+    }
+    text + &sql[copied..]
+}
+
+pub(super) fn unhex(hex: &[u8]) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    hex.chunks(2).map(|pair| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! `cofferctl import`: copies definitions and rows from a server that speaks the MySQL protocol into Coffer.
+//! `cofferctl import` and `export`: copy definitions and rows between Coffer and a server that speaks the MySQL protocol.
 //!
 //! `plan` checks every table first. `copy` then loads each table in chunks, under labels that `journal` keeps across
 //! runs, and reads it back. cofferctl computes both sides' checksums itself, so the source needs no SQL function.
@@ -8,11 +8,20 @@ mod checksum;
 mod chunk;
 mod copy;
 mod csv;
+mod definition;
+mod endpoints;
+mod follow;
+mod foreign;
 mod journal;
+mod json;
 mod lexer;
 mod mysql;
+mod names;
+mod nested;
 mod olap;
 mod plan;
+mod pool;
+mod reader;
 mod report;
 mod server;
 mod split;
@@ -20,30 +29,38 @@ mod stream_load;
 mod table;
 mod target;
 
-use crate::cli::{ImportArgs, Output};
-use crate::{interrupt, screen, url};
+use crate::cli::{ImportArgs, Output, TransferArgs};
+use crate::{interrupt, screen};
 use coffer_mysql::quote_identifier;
 use coffer_stdx::error::{Context, Reason};
 use coffer_stdx::{Error, ErrorKind, Result};
 use copy::Copier;
+use endpoints::Endpoints;
 use futures::StreamExt;
-use journal::{Journal, Request};
+use journal::Journal;
 use plan::{Planned, Planner};
+use pool::Pool;
 use report::{Meter, Report};
-use server::{ListedTable, Server};
-use std::path::PathBuf;
+use server::ListedTable;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
-use stream_load::Client;
-use tokio::sync::Semaphore;
+use table::Direction;
 
 pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode> {
+    if args.follow { follow::run(args).await } else { run_once(&args.transfer, Direction::Import).await }
+}
+
+pub(crate) async fn export(args: &TransferArgs) -> Result<ExitCode> {
+    run_once(args, Direction::Export).await
+}
+
+async fn run_once(args: &TransferArgs, direction: Direction) -> Result<ExitCode> {
     let (begun, as_json) = (Instant::now(), args.output == Output::Json);
     if as_json {
         screen::reserve_stdout();
     }
-    let report = interrupt::run_until_signal(import(args)).await.map_err(|error| match error.kind() {
+    let report = interrupt::run_until_signal(transfer(args, direction)).await.map_err(|error| match error.kind() {
         ErrorKind::Cancelled => Error::cancelled(format!("{}; run the same command to resume", error.message())),
         _ => error,
     });
@@ -58,25 +75,13 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode> {
     Ok(ExitCode::from(report.exit_code()))
 }
 
-async fn import(args: &ImportArgs) -> Result<Report> {
-    let (source, target) = connect(args).await?;
-    let selected = select(source.list().await.context(|| "source")?, args)?;
-    let backends = target::live_backends(&target).await.context(|| "target")?;
-    let http = match &args.to_http {
-        Some(address) => address.clone(),
-        None => target::http_address(&target).await.context(|| "target")?,
-    };
-    let client = Client::new(&http, &target.login)?;
-    client.check().await.context(|| "target")?;
-
-    let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(format!("coffer-import-{}", target.database)));
-    let dir = std::path::absolute(&dir).context(|| format!("directory {}", dir.display()))?;
-    let request = Request {
-        from: source.login.address.clone(),
-        database: source.database.clone(),
-        to: target.login.address.clone(),
-        to_database: target.database.clone(),
-    };
+async fn transfer(args: &TransferArgs, direction: Direction) -> Result<Report> {
+    let endpoints = Endpoints::connect(args, direction).await?;
+    let selected = endpoints::select(&endpoints.source, &args.tables).await?;
+    let backends = target::live_backends(&endpoints.target).await.context(|| "target")?;
+    let client = endpoints.client(args).await?;
+    let request = endpoints.request();
+    let Endpoints { source, target, dir } = endpoints;
     let (journal, saved) = if args.dry_run {
         (None, Journal::peek(&dir, &request)?)
     } else {
@@ -86,11 +91,12 @@ async fn import(args: &ImportArgs) -> Result<Report> {
     let planner = Planner {
         source: &source,
         target: &target,
+        client: &client,
         backends,
         existing: existing.as_deref().unwrap_or(&[]),
         saved: &saved,
     };
-    let (mut report, parallel) = (Report::default(), usize::from(args.parallel));
+    let (mut report, parallel) = (Report::new(direction), usize::from(args.parallel));
     let plans = plan_all(&planner, &selected, parallel, &mut report).await?;
     let Some(journal) = journal.filter(|_| report.exit_code() != 2) else { return Ok(report) };
 
@@ -99,11 +105,18 @@ async fn import(args: &ImportArgs) -> Result<Report> {
         target.session().query(&create).await.context(|| "target")?;
     }
     screen::line(&format!("\nCopying; the progress is kept in {}", dir.display()));
-    let (meter, slots) =
-        (Meter::new(plans.iter().map(|plan| plan.table.rows).sum()), Arc::new(Semaphore::new(parallel)));
-    let (parallel_reads, chunk_rows) = (args.parallel.into(), args.chunk_rows);
-    let copier =
-        Arc::new(Copier { source, target, client, journal, meter, slots, parallel: parallel_reads, chunk_rows });
+    let meter = Meter::new(plans.iter().map(|plan| plan.table.rows).sum());
+    let copier = Arc::new(Copier {
+        source,
+        target,
+        client,
+        journal,
+        meter,
+        direction,
+        pool: Pool::new(args.parallel),
+        parallel: args.parallel.into(),
+        chunk_rows: args.chunk_rows,
+    });
     let copies = plans.into_iter().map(|plan| async { (plan.table.name.clone(), copier.import(plan).await) });
     let mut copies = futures::stream::iter(copies).buffer_unordered(parallel);
     while let Some((name, result)) = copies.next().await {
@@ -111,33 +124,6 @@ async fn import(args: &ImportArgs) -> Result<Report> {
     }
     copier.meter.finish();
     Ok(report)
-}
-
-async fn connect(args: &ImportArgs) -> Result<(Server, Server)> {
-    let from = url::login(&args.from, &args.from_password, args.from_ca.as_deref())?;
-    let to = url::login(&args.to, &args.to_password, args.to_ca.as_deref())?;
-    let to_database = args.to_database.as_ref().unwrap_or(&args.database);
-    if !to_database.chars().all(coffer_table::name::is_name_char) || to_database.is_empty() {
-        return Err(Error::invalid(format!(
-            "{to_database:?} cannot name a Coffer database; give --to-database a name of letters, digits, _ and -"
-        )));
-    }
-    let source = Server::connect(from, &args.database).await.context(|| "source")?;
-    let target = Server::connect(to, to_database).await.context(|| "target")?;
-    if !target.is_coffer {
-        return Err(Error::invalid(format!("the server at {} is not Coffer; check --to", target.login.address)));
-    }
-    Ok((source, target))
-}
-
-fn select(listed: Option<Vec<ListedTable>>, args: &ImportArgs) -> Result<Vec<ListedTable>> {
-    let missing = |what: String| Error::invalid(format!("the source has no {what}, or the account may not see it"));
-    let mut listed = listed.ok_or_else(|| missing(format!("database {}", args.database)))?;
-    if let Some(name) = args.tables.iter().find(|name| listed.iter().all(|table| table.name != **name)) {
-        return Err(missing(format!("table {}.{name}", args.database)));
-    }
-    listed.retain(|table| args.tables.is_empty() || args.tables.contains(&table.name));
-    Ok(listed)
 }
 
 /// Prints the plan of every table, and returns the plans of the tables that can be imported.

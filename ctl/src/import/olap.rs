@@ -1,27 +1,73 @@
 //! Table definitions from Doris, StarRocks and Coffer. SHOW CREATE TABLE is passed through, with replica counts capped
 //! at the target's number of live backends. No I/O.
 
-use super::lexer::{Token, tokens};
-use super::table::{Column, Kind, Literal, SplitKey, Table};
+use super::lexer::{Token, rewrite, tokens};
+use super::nested::Shape;
+use super::table::{Column, Kind, Literal, Product, SplitKey, Table};
 use crate::sql::Row;
 use coffer_ddl::properties::{REPLICATION_ALLOCATION, REPLICATION_NUM, quoted, show_allocation};
 use coffer_mysql::quote_identifier;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeSet;
 
-/// A table from its SHOW CREATE TABLE and SHOW COLUMNS. `backends` is the target's number of live backends, if known.
-pub(super) fn table(name: &str, create: &str, columns: &[Row], backends: Option<u32>) -> Result<Table> {
-    let (definition, notes) = definition(create, backends)?;
-    let mut table = Table { name: name.to_owned(), definition, notes, ranges_are_cheap: true, ..Table::default() };
+/// The two servers of a copy.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Route {
+    pub(super) source: Product,
+    pub(super) target: Product,
+    /// The target's number of live backends, if known.
+    pub(super) backends: Option<u32>,
+}
+
+/// A table from its SHOW CREATE TABLE and SHOW COLUMNS.
+pub(super) fn table(name: &str, create: &str, columns: &[Row], route: Route) -> Result<Table> {
+    let (definition, notes) = definition(create, route.backends)?;
+    let compares_hex = route.source == Product::Doris || route.target == Product::Doris;
+    let mut table =
+        Table { name: name.to_owned(), definition, notes, compares_hex, ranges_are_cheap: true, ..Table::default() };
+    if route.source == Product::StarRocks {
+        let precise = with_microseconds(&table.definition);
+        if precise != table.definition {
+            table.definition = precise;
+            table.notes.push("DATETIME becomes DATETIME(6), because StarRocks stores microseconds".to_owned());
+        }
+    }
     for column in columns {
         let name = column.get("Field").to_owned();
         let (kind, literal) = classify(column.get("Type"));
         // Assume nullable: servers print NOT NULL in several ways, and a redundant IS NULL costs nothing.
         let key = literal.map(|literal| SplitKey { name: name.clone(), literal, nullable: true, unique: false });
         table.split_keys.extend(key);
-        table.columns.push(Column { select: quote_identifier(&name), name, kind });
+        let mut shape = None;
+        if kind == Kind::Nested && (compares_hex || route.target != Product::Coffer) {
+            let unknown = || Error::not_supported(format!("column {name} has the unknown type {}", column.get("Type")));
+            let parsed = Shape::parse(column.get("Type")).ok_or_else(unknown)?;
+            // Coffer loads Doris' text as it is unless it contains strings.
+            shape = (route.target != Product::Coffer || !parsed.hex_selects(&name).is_empty()).then_some(parsed);
+        }
+        table.columns.push(Column { select: quote_identifier(&name), name, kind, shape });
     }
     Ok(table)
+}
+
+/// Replaces each DATETIME type in the column list with DATETIME(6). Columns and fields of that name are left alone.
+fn with_microseconds(definition: &str) -> String {
+    // For each open bracket, whether its items start with a name.
+    let mut brackets = Vec::new();
+    let mut previous = String::new();
+    let mut in_columns = true;
+    rewrite(definition, |run| {
+        let is_name = matches!(previous.as_str(), "(" | "<" | ",") && brackets.last() == Some(&true);
+        match run[0].text {
+            "(" => brackets.push(true),
+            "<" => brackets.push(previous.eq_ignore_ascii_case("struct")),
+            ")" | ">" => in_columns &= brackets.pop().is_some() && !brackets.is_empty(),
+            _ => {}
+        }
+        run[0].text.clone_into(&mut previous);
+        let is_bare = run[0].is("datetime") && run.get(1).is_some_and(|next| !next.is("("));
+        (in_columns && is_bare && !is_name).then(|| (1, "datetime(6)".to_owned()))
+    })
 }
 
 fn classify(column_type: &str) -> (Kind, Option<Literal>) {

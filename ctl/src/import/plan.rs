@@ -1,9 +1,11 @@
 //! Decides for each table whether the target can hold it, and whether to start or resume its copy. Changes nothing.
 
+use super::chunk::Transfer;
 use super::journal::{Progress, Saved};
 use super::server::{self, ListedTable, Server};
-use super::table::{Dialect, Table};
-use super::{mysql, olap, target};
+use super::stream_load::Client;
+use super::table::{Dialect, Product, Table};
+use super::{foreign, mysql, names, olap};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 
@@ -24,6 +26,7 @@ pub(super) struct Planned {
 pub(super) struct Planner<'a> {
     pub(super) source: &'a Server,
     pub(super) target: &'a Server,
+    pub(super) client: &'a Client,
     pub(super) backends: Option<u32>,
     /// The tables and views of the target database.
     pub(super) existing: &'a [ListedTable],
@@ -34,7 +37,16 @@ impl Planner<'_> {
     /// Plan one table. A non-transient error means that the table cannot be imported.
     pub(super) async fn plan(&self, listed: &ListedTable) -> Result<Planned> {
         let mut table = Table { bytes: listed.bytes, ..self.describe(listed).await.context(|| "source")? };
-        let start = match self.existing.iter().find(|existing| existing.name == table.name) {
+        names::apply(&mut table, &listed.target_name);
+        let is_foreign = self.target.product != Product::Coffer;
+        if is_foreign {
+            foreign::translate(&mut table, self.target.product)?;
+        }
+        let start = match self.existing.iter().find(|existing| existing.name == table.target_name) {
+            None if is_foreign => {
+                table.notes.push("the target checks the definition only when it creates the table".to_owned());
+                Ok(Start::Create)
+            }
             None => self.validate(&mut table).await.map(|()| Start::Create),
             Some(existing) if existing.is_view_or_sequence() => {
                 Err(Error::conflict("a view has this name; drop or rename it"))
@@ -55,7 +67,8 @@ impl Planner<'_> {
         let (mut session, name) = (self.source.session(), self.source.qualified(&listed.name));
         let create = server::show_create(&mut session, &name).await?;
         let columns = session.query(&format!("SHOW COLUMNS FROM {name}")).await?;
-        let table = olap::table(&listed.name, &create, &columns, self.backends)?;
+        let route = olap::Route { source: self.source.product, target: self.target.product, backends: self.backends };
+        let table = olap::table(&listed.name, &create, &columns, route)?;
         Ok(Table { rows: server::count(&mut session, &name).await?, ..table })
     }
 
@@ -71,12 +84,21 @@ impl Planner<'_> {
 
     /// Decide how to proceed with a table that already exists at the target.
     async fn examine(&self, table: &Table) -> Result<Start> {
-        let (mut session, name) = (self.target.session(), self.target.qualified(&table.name));
+        let (mut session, name) = (self.target.session(), self.target.qualified(&table.target_name));
         let mut progress = self.saved.get(&table.name).cloned();
         if let Some(progress) = &mut progress {
             // Loads can commit without being recorded, even after the process that sent them has died.
             for chunk in progress.pending() {
-                let rows = target::loaded_rows(&mut session, &self.target.database, &progress.label(chunk)).await?;
+                let Planner { source, target, client, .. } = *self;
+                let transfer = Transfer {
+                    source,
+                    target,
+                    client,
+                    table,
+                    chunk: &progress.chunks[chunk],
+                    label: &progress.label(chunk),
+                };
+                let rows = transfer.loaded_rows(&mut session).await?;
                 progress.loaded.extend(rows.map(|rows| (chunk, rows)));
             }
         }
@@ -99,7 +121,7 @@ fn decide(target_rows: u64, progress: Option<Progress>) -> Result<Start> {
             return Ok(Start::Fill);
         }
         return Err(Error::conflict(format!(
-            "the table already has {target_rows} rows; resume an earlier import with its --dir, drop the table, or \
+            "the table already has {target_rows} rows; resume an earlier run with its --dir, drop the table, or \
              use --to-database"
         )));
     };
@@ -110,14 +132,14 @@ fn decide(target_rows: u64, progress: Option<Progress>) -> Result<Start> {
         Ok(Start::Resume(progress))
     } else {
         Err(Error::conflict(format!(
-            "the table has {target_rows} rows, but this import is known to have loaded {loaded}; drop the table to \
+            "the table has {target_rows} rows, but this command is known to have loaded {loaded}; drop the table to \
              copy it again"
         )))
     }
 }
 
 /// Strip the quoted start of the statement from a server error; it does not help explain a rejected definition.
-fn without_statement(error: Error) -> Error {
+pub(super) fn without_statement(error: Error) -> Error {
     let answer = error.message().find(&format!("ERROR {} (", error.number())).unwrap_or(0);
     Error::new(error.kind(), &error.message()[answer..]).with_reason(error.reason())
 }

@@ -2,6 +2,7 @@
 
 use super::checksum::Checksum;
 use super::plan::{Planned, Start};
+use super::table::Direction;
 use crate::client::progress;
 use crate::cluster::process::Identity;
 use crate::screen;
@@ -51,12 +52,21 @@ struct Entry {
 /// The result of each table, by name. The methods that record a result return the text to print.
 #[derive(Debug, Default)]
 pub(super) struct Report {
+    direction: Direction,
     tables: BTreeMap<String, Entry>,
 }
 
 impl Report {
+    pub(super) fn new(direction: Direction) -> Report {
+        Report { direction, ..Report::default() }
+    }
+
     pub(super) fn ignored(&mut self, name: &str, table_type: &str) -> String {
-        let reason = format!("a {} is not imported; create it at the target yourself", table_type.to_lowercase());
+        let reason = format!(
+            "a {} is not {}ed; create it at the target yourself",
+            table_type.to_lowercase(),
+            self.direction.verb()
+        );
         let line = format!("{name}: {reason}");
         self.tables
             .insert(name.to_owned(), Entry { status: Status::Ignored, reason: Some(reason), ..Entry::default() });
@@ -121,8 +131,9 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> String {
+        let planned = format!("can be {}ed", self.direction.verb());
         let words = [
-            (Status::Planned, "can be imported"),
+            (Status::Planned, planned.as_str()),
             (Status::Equal, "equal"),
             (Status::Different, "different"),
             (Status::Failed, "failed"),

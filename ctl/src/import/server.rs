@@ -1,7 +1,8 @@
 //! The source or the target of an import: its dialect, sessions and catalog.
 
-use super::table::{Dialect, qualified};
-use crate::sql::{Login, Row, Session};
+use super::names;
+use super::table::{Dialect, Product, qualified};
+use crate::sql::{Login, Row, Session, Verify};
 use coffer_mysql::quote_identifier;
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
@@ -14,13 +15,16 @@ pub(super) struct Server {
     pub(super) login: Login,
     pub(super) dialect: Dialect,
     pub(super) database: String,
-    pub(super) is_coffer: bool,
+    pub(super) product: Product,
+    verify: Verify,
 }
 
 /// A table, view or sequence.
 #[derive(Debug, Clone)]
 pub(super) struct ListedTable {
     pub(super) name: String,
+    /// The name that a copy of the table gets.
+    pub(super) target_name: String,
     /// Such as `BASE TABLE` or `VIEW`.
     pub(super) table_type: String,
     pub(super) bytes: u64,
@@ -35,8 +39,8 @@ impl ListedTable {
 }
 
 impl Server {
-    pub(super) async fn connect(login: Login, database: &str) -> Result<Server> {
-        let mut session = Session::new(login.clone());
+    pub(super) async fn connect(login: Login, verify: Verify, database: &str) -> Result<Server> {
+        let mut session = Session::of_server(login.clone(), verify, Vec::new());
         let version = session.query("SELECT version() AS version, @@version_comment AS product").await?.pop();
         let version = version.ok_or_else(|| Error::not_supported("the server does not report its version"))?;
         // Doris, StarRocks and Coffer report a MySQL version, so recognize them by their `query_timeout` variable.
@@ -47,8 +51,22 @@ impl Server {
         } else {
             Dialect::MySql
         };
-        let is_coffer = version.get("product").starts_with("Coffer");
-        Ok(Server { login, dialect, database: database.to_owned(), is_coffer })
+        let product = match version.get("product") {
+            _ if dialect != Dialect::Olap => Product::Other,
+            comment if comment.starts_with("Coffer") => Product::Coffer,
+            comment if comment.to_lowercase().contains("doris") => Product::Doris,
+            // StarRocks' comment is only a version number, so recognize it by a function that Doris lacks.
+            _ => match session.query("SELECT current_version()").await {
+                Ok(_) => Product::StarRocks,
+                Err(error) if error.message().to_lowercase().contains("function") => Product::Doris,
+                Err(error) => return Err(error),
+            },
+        };
+        Ok(Server { login, dialect, database: database.to_owned(), product, verify })
+    }
+
+    pub(super) fn with_database(&self, database: String) -> Server {
+        Server { database, ..self.clone() }
     }
 
     /// A new session in which no server setting cuts a result short or changes how values are printed.
@@ -61,14 +79,17 @@ impl Server {
             );
             vec!["SET NAMES utf8mb4".to_owned(), settings]
         };
-        let setup = match self.dialect {
+        let mut setup = match self.dialect {
             Dialect::Olap => {
                 vec![format!("SET query_timeout = {CHUNK_TIMEOUT_S}"), format!("SET sql_select_limit = {}", i64::MAX)]
             }
             Dialect::MariaDb => mysql("max_statement_time"),
             Dialect::MySql => mysql("max_execution_time"),
         };
-        Session::with_setup(self.login.clone(), setup)
+        if self.product == Product::Coffer {
+            setup.push(format!("SET insert_timeout = {CHUNK_TIMEOUT_S}"));
+        }
+        Session::of_server(self.login.clone(), self.verify, setup)
     }
 
     pub(super) fn qualified(&self, table: &str) -> String {
@@ -83,17 +104,18 @@ impl Server {
         }
         let status = session.query(&format!("SHOW TABLE STATUS FROM {database}")).await?;
         let status: HashMap<&str, &Row> = status.iter().map(|row| (row.get("Name"), row)).collect();
+        let tables = session.query(&format!("SHOW FULL TABLES FROM {database}")).await?;
         let listed = |row: &Row| {
             let of = |column: &str| status.get(cell(row, 0)).map_or("", |status| status.get(column));
             ListedTable {
                 name: cell(row, 0).to_owned(),
+                target_name: names::table_name(cell(row, 0), tables.iter().map(|row| cell(row, 0))),
                 table_type: cell(row, 1).to_uppercase(),
                 bytes: of("Data_length").parse().unwrap_or(0),
                 comment: of("Comment").to_owned(),
             }
         };
-        let mut all: Vec<ListedTable> =
-            session.query(&format!("SHOW FULL TABLES FROM {database}")).await?.iter().map(listed).collect();
+        let mut all: Vec<ListedTable> = tables.iter().map(listed).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Some(all))
     }

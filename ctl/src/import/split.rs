@@ -8,6 +8,7 @@ use super::table::{Dialect, Literal, SplitKey, Table};
 use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::Result;
+use std::collections::HashSet;
 
 /// Target maximum size of a chunk in stored bytes. As CSV it can be ten times as large, and must fit into one load.
 const CHUNK_BYTES: u64 = 256 << 20;
@@ -28,7 +29,9 @@ pub(super) async fn split(server: &Server, table: &Table, chunk_rows: u64) -> Re
         let listed = session.query(&format!("SHOW PARTITIONS FROM {name}")).await?;
         // Skip names that start with `$`: StarRocks has an empty `$shadow_automatic_partition` that cannot be read.
         let names = listed.iter().map(|row| row.get("PartitionName")).filter(|name| !name.starts_with('$'));
-        partitions.extend(names.map(|name| format!("PARTITION ({})", quote_identifier(name))));
+        // StarRocks lists each physical partition under the name of its logical partition.
+        let mut seen = HashSet::new();
+        partitions.extend(names.filter(|name| seen.insert(*name)).map(partition_chunk));
     }
     if partitions.len() < 2 {
         partitions = vec![String::new()];
@@ -40,15 +43,32 @@ pub(super) async fn split(server: &Server, table: &Table, chunk_rows: u64) -> Re
     for partition in partitions {
         let from = format!("{name} {partition}");
         let rows = if partition.is_empty() { table.rows } else { server::count(&mut session, &from).await? };
-        let ranges = ranges_wanted(table, rows, chunk_rows);
-        let sampler = Sampler { dialect: server.dialect, from: &from, rows, ranges };
-        let conditions = sampler.best_conditions(&mut session, &table.split_keys).await?;
-        if conditions.is_empty() {
-            chunks.push(partition.clone());
-        }
-        chunks.extend(conditions.iter().map(|condition| format!("{partition} WHERE {condition}")));
+        chunks.extend(key_ranges(server, table, &partition, rows, chunk_rows).await?);
     }
     Ok(chunks)
+}
+
+/// The chunk that is a whole partition, or the whole table if `name` is empty.
+pub(super) fn partition_chunk(name: &str) -> String {
+    if name.is_empty() { String::new() } else { format!("PARTITION ({})", quote_identifier(name)) }
+}
+
+/// Splits a [`partition_chunk`] that has `rows` rows.
+pub(super) async fn key_ranges(
+    server: &Server,
+    table: &Table,
+    partition: &str,
+    rows: u64,
+    chunk_rows: u64,
+) -> Result<Vec<String>> {
+    let from = format!("{} {partition}", server.qualified(&table.name));
+    let sampler =
+        Sampler { dialect: server.dialect, from: &from, rows, ranges: ranges_wanted(table, rows, chunk_rows) };
+    let conditions = sampler.best_conditions(&mut server.session(), &table.split_keys).await?;
+    if conditions.is_empty() {
+        return Ok(vec![partition.to_owned()]);
+    }
+    Ok(conditions.iter().map(|condition| format!("{partition} WHERE {condition}")).collect())
 }
 
 fn ranges_wanted(table: &Table, rows: u64, chunk_rows: u64) -> u64 {

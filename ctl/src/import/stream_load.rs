@@ -2,9 +2,9 @@
 //!
 //! Such a body cannot be resent after a redirect, so an empty request first gets the frontend's redirect to a backend.
 
-use super::csv;
-use super::server::CHUNK_TIMEOUT_S;
-use crate::sql::Login;
+use super::server::{CHUNK_TIMEOUT_S, Server};
+use super::table::Product;
+use super::{csv, json};
 use base64::Engine;
 use bytes::Bytes;
 use coffer_proto::authority::{Authority, Refused};
@@ -14,7 +14,7 @@ use futures::{Stream, TryStreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty, Limited, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{AUTHORIZATION, HOST, LOCATION};
+use hyper::header::{AUTHORIZATION, EXPECT, HOST, LOCATION};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use reqwest::Url;
@@ -26,6 +26,7 @@ use tokio::net::TcpStream;
 /// Timeout for connecting, and for the frontend's response, which may wait for an election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const MAX_REDIRECTS: usize = 3;
 
 type Body = UnsyncBoxBody<Bytes, Error>;
 
@@ -50,8 +51,9 @@ pub(super) enum Outcome {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Answer {
+    #[serde(alias = "status")]
     status: String,
-    #[serde(default)]
+    #[serde(default, alias = "msg")]
     message: String,
     #[serde(default)]
     number_loaded_rows: u64,
@@ -62,18 +64,20 @@ pub(super) struct Client {
     frontend: Url,
     authorization: String,
     authority: Option<Authority>,
+    product: Product,
 }
 
 impl Client {
     /// A client of the frontend at `address`, an `http://` or `https://` URL.
-    pub(super) fn new(address: &str, login: &Login) -> Result<Client> {
+    pub(super) fn new(address: &str, target: &Server) -> Result<Client> {
+        let login = &target.login;
         let frontend = Url::parse(address).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let frontend =
             frontend.ok_or_else(|| Error::invalid("write --to-http as http://host:port or https://host:port"))?;
         let credentials =
             base64::engine::general_purpose::STANDARD.encode(format!("{}:{}", login.user, login.password));
         let authority = login.ca.as_deref().map(Authority::read).transpose()?;
-        Ok(Client { frontend, authorization: format!("Basic {credentials}"), authority })
+        Ok(Client { frontend, authorization: format!("Basic {credentials}"), authority, product: target.product })
     }
 
     pub(super) async fn check(&self) -> Result<()> {
@@ -97,23 +101,56 @@ impl Client {
             path.clear().extend(["api", load.database, load.table, "_stream_load"]);
         }
         let redirect = with_timeout(&url, self.send(&url, self.request(&url, load, empty())?)).await?;
-        // The redirect URL contains the password, so keep it out of error messages.
-        let location = redirect.headers().get(LOCATION).and_then(|value| Url::parse(value.to_str().ok()?).ok());
-        let Some(backend) = location.filter(|backend| backend.scheme() == url.scheme()) else {
+        let Some(backend) = location(&redirect, &url) else {
             return outcome(&redirect).and(Err(Error::conflict("the frontend did not name a backend for the load")));
         };
         let body = StreamBody::new(rows.map_ok(Frame::data)).boxed_unsync();
         outcome(&self.send(&backend, self.request(&backend, load, body)?).await?)
     }
 
+    /// The state of the load with this label, such as `VISIBLE`, or `UNKNOWN` if the target has no such label.
+    pub(super) async fn load_state(&self, database: &str, label: &str) -> Result<String> {
+        let mut url = self.frontend.clone();
+        if let Ok(mut path) = url.path_segments_mut() {
+            path.clear().extend(["api", database, "get_load_state"]);
+        }
+        url.query_pairs_mut().clear().append_pair("label", label);
+        for _ in 0..=MAX_REDIRECTS {
+            let request = Request::get(path_and_query(&url))
+                .header(HOST, address(&url))
+                .header(AUTHORIZATION, &self.authorization);
+            let response = with_timeout(&url, self.send(&url, request.body(empty()).map_err(invalid_request)?)).await?;
+            if let Some(leader) = location(&response, &url) {
+                url = leader;
+                continue;
+            }
+            let answer: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+            // Doris puts the state in `data`, and StarRocks in `state`.
+            let state = answer["data"].as_str().filter(|_| answer["code"] == 0).or(answer["state"].as_str());
+            return state.map(str::to_owned).ok_or_else(|| {
+                Error::unavailable(format!(
+                    "get the state of load {label}: HTTP status {}: {answer}",
+                    response.status()
+                ))
+            });
+        }
+        Err(Error::unavailable(format!("get the state of load {label}: too many redirects; check --to-http")))
+    }
+
     fn request(&self, url: &Url, load: Load<'_>, body: Body) -> Result<Request<Body>> {
-        let mut request = Request::put(url.path())
+        let mut request = Request::put(path_and_query(url))
             .header(HOST, address(url))
             .header(AUTHORIZATION, &self.authorization)
             .header("label", load.label)
             .header("columns", load.columns.as_bytes())
             .header("timeout", CHUNK_TIMEOUT_S);
-        for (name, value) in csv::HEADERS {
+        let mut format = csv::HEADERS;
+        if self.product != Product::Coffer {
+            // The frontends of Doris and StarRocks refuse a load without this header.
+            request = request.header(EXPECT, "100-continue");
+            format = json::HEADERS;
+        }
+        for (name, value) in format {
             request = request.header(name, value);
         }
         request.body(body).map_err(invalid_request)
@@ -175,10 +212,21 @@ fn outcome(response: &Response<Bytes>) -> Result<Outcome> {
         "Publish Timeout" => Ok(Outcome::Committed),
         "Label Already Exists" => Ok(Outcome::LabelTaken),
         _ if matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(Error::denied(answer.message)),
-        _ if answer.message.contains(DATA_QUALITY_ERROR) => Err(Error::conflict(answer.message)),
+        _ if answer.message.contains(DATA_QUALITY_ERROR) || answer.message.contains("too many filtered rows") => {
+            Err(Error::conflict(answer.message))
+        }
         // The response does not say whether the failure is transient. Assume so, because the label makes a retry safe.
         _ => Err(Error::unavailable(answer.message)),
     }
+}
+
+/// The target of a redirect that keeps the scheme. It may contain the password, so keep it out of error messages.
+fn location(response: &Response<Bytes>, from: &Url) -> Option<Url> {
+    Url::parse(response.headers().get(LOCATION)?.to_str().ok()?).ok().filter(|to| to.scheme() == from.scheme())
+}
+
+fn path_and_query(url: &Url) -> String {
+    url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()))
 }
 
 fn address(url: &Url) -> String {

@@ -1,5 +1,6 @@
 //! A server-independent description of a source table.
 
+use super::nested::Shape;
 use coffer_mysql::quote_identifier;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,6 +9,31 @@ pub(super) enum Dialect {
     Olap,
     MariaDb,
     MySql,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Product {
+    Coffer,
+    Doris,
+    StarRocks,
+    /// MariaDB or MySQL.
+    Other,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Direction {
+    #[default]
+    Import,
+    Export,
+}
+
+impl Direction {
+    pub(super) fn verb(self) -> &'static str {
+        match self {
+            Direction::Import => "import",
+            Direction::Export => "export",
+        }
+    }
 }
 
 /// How a column's text values are normalized for comparison.
@@ -28,10 +54,13 @@ pub(super) enum Kind {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Column {
+    /// The name at the target.
     pub(super) name: String,
     pub(super) kind: Kind,
     /// The expression that reads the column from the source without loss.
     pub(super) select: String,
+    /// The type of a nested column whose text must be converted to JSON.
+    pub(super) shape: Option<Shape>,
 }
 
 /// How a value of a [`SplitKey`] is written as an SQL literal in a WHERE condition.
@@ -56,6 +85,9 @@ pub(super) struct SplitKey {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Table {
     pub(super) name: String,
+    pub(super) target_name: String,
+    /// Whether checksums include nested strings in hex, because one side is Doris.
+    pub(super) compares_hex: bool,
     /// The target's CREATE TABLE statement after the table name.
     pub(super) definition: String,
     pub(super) columns: Vec<Column>,
@@ -72,14 +104,23 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn create_statement(&self, database: &str) -> String {
-        format!("CREATE TABLE {} {}", qualified(database, &self.name), self.definition)
+        format!("CREATE TABLE {} {}", qualified(database, &self.target_name), self.definition)
     }
 
-    pub(super) fn source_columns(&self) -> String {
-        self.columns.iter().map(|column| column.select.as_str()).collect::<Vec<_>>().join(", ")
+    /// The description for reading the table back from the target.
+    pub(super) fn at_target(&self) -> Table {
+        let mut table = Table { name: self.target_name.clone(), ..self.clone() };
+        for column in &mut table.columns {
+            if let Some(key) = table.split_keys.iter_mut().find(|key| quote_identifier(&key.name) == column.select) {
+                key.name.clone_from(&column.name);
+            }
+            column.select = quote_identifier(&column.name);
+            column.shape.take_if(|_| !self.compares_hex);
+        }
+        table
     }
 
-    /// The select list at the target, and the `columns` header of loads.
+    /// The `columns` header of loads.
     pub(super) fn target_columns(&self) -> String {
         self.columns.iter().map(|column| quote_identifier(&column.name)).collect::<Vec<_>>().join(", ")
     }

@@ -1,6 +1,7 @@
 //! Queries to the target cluster for its backends, its HTTP address and the outcome of a load.
 
 use super::server::Server;
+use super::stream_load::Client;
 use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -28,9 +29,29 @@ pub(super) async fn http_address(target: &Server) -> Result<String> {
     let unknown = |why: &str| Error::invalid(format!("cannot find the HTTP port ({why}); give it with --to-http"));
     let frontends = target.session().query("SHOW FRONTENDS").await.map_err(|error| unknown(error.message()))?;
     let connected = frontends.iter().find(|row| matches!(row.get("CurrentConnected"), "Yes" | "true"));
+    // StarRocks does not mark the connected frontend, but all of its frontends have the same HTTP port.
+    let connected = connected
+        .or(frontends.first().filter(|first| frontends.iter().all(|row| row.get("HttpPort") == first.get("HttpPort"))));
     let port = connected.ok_or_else(|| unknown("SHOW FRONTENDS does not list this frontend"))?.number("HttpPort")?;
     let host = target.login.address.rsplit_once(':').map_or("", |(host, _)| host);
     Ok(format!("{}://{host}:{port}", if target.login.ca.is_some() { "https" } else { "http" }))
+}
+
+/// Waits until a load into Doris or StarRocks has ended, and returns whether it is visible.
+pub(super) async fn is_loaded(client: &Client, database: &str, label: &str) -> Result<bool> {
+    let begun = Instant::now();
+    loop {
+        match client.load_state(database, label).await?.as_str() {
+            "VISIBLE" => return Ok(true),
+            "ABORTED" | "UNKNOWN" => return Ok(false),
+            state if begun.elapsed() > LOAD_END_TIMEOUT => {
+                return Err(Error::timeout(format!(
+                    "load {label} is still {state}; run the command again after it ends"
+                )));
+            }
+            _ => tokio::time::sleep(POLL).await,
+        }
+    }
 }
 
 /// Waits until the load with this label is visible or aborted. Returns its row count, or `None` if nothing was loaded.
@@ -47,7 +68,7 @@ pub(super) async fn loaded_rows(session: &mut Session, database: &str, label: &s
         }
         if begun.elapsed() > LOAD_END_TIMEOUT {
             return Err(Error::timeout(format!(
-                "load {label} is still open; run the import again after it ends: {show}"
+                "load {label} is still open; run the command again after it ends: {show}"
             )));
         }
         tokio::time::sleep(POLL).await;

@@ -1,8 +1,13 @@
-//! `cofferctl import` from a real MariaDB server and from a second cluster.
+//! `cofferctl import` and `export`, with a real MariaDB server, a second cluster, and doubles of other servers.
 
+mod double;
+mod export;
+mod follow;
 mod from_coffer;
+mod from_doubles;
 mod from_mariadb;
 mod interrupted;
+mod tls;
 
 use anyhow::{Context, Result, ensure};
 use coffer_tests::node::program;
@@ -12,6 +17,7 @@ use tokio::process::Command;
 
 /// A source, a target and the directory in which the imports keep their progress.
 struct Importer {
+    verb: &'static str,
     from: String,
     to: String,
     dir: tempfile::TempDir,
@@ -20,13 +26,13 @@ struct Importer {
 impl Importer {
     fn new(source: &str, target: &Cluster) -> Result<Importer> {
         let (from, to) = (format!("mysql://root:@{source}"), format!("mysql://root:@{}", target.frontend().mysql));
-        Ok(Importer { from, to, dir: tempfile::tempdir()? })
+        Ok(Importer { verb: "import", from, to, dir: tempfile::tempdir()? })
     }
 
     /// Build the import command; `options` are separated by spaces.
     fn command(&self, options: &str) -> Result<Command> {
         let mut command = Command::new(program("cofferctl")?);
-        command.args(["import", "--output", "json", "--from", &self.from, "--to", &self.to]);
+        command.args([self.verb, "--output", "json", "--from", &self.from, "--to", &self.to]);
         command.args(options.split(' ')).current_dir(self.dir.path()).kill_on_drop(true);
         Ok(command)
     }

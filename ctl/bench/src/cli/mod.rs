@@ -85,7 +85,7 @@ pub(crate) enum BenchCommand {
     Protection(ProtectionArgs),
     /// The write pause of `migrate --cutover` under a steady writer, for a small and a large database.
     Cutover(CutoverArgs),
-    /// Time and memory of `import` from MariaDB, compared with `mariadb-dump | mariadb`.
+    /// Time and memory of `import` from MariaDB, compared with `mariadb-dump | mariadb`, and of `export`.
     Import(ImportBenchArgs),
     /// Broker Load, compared with stream loads of the same Parquet files.
     BrokerLoad(BrokerLoadArgs),
@@ -310,7 +310,7 @@ pub(crate) struct ImportBenchArgs {
     /// Rounds per size, each starting with a different tool; medians are reported.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
-    /// Measure only the import, without `mariadb-dump | mariadb`.
+    /// Measure only the import and the export, without `mariadb-dump | mariadb`.
     #[arg(long)]
     pub(crate) no_peer: bool,
     /// First of 20 consecutive ports.

@@ -1,6 +1,7 @@
 //! Reads the definition of a MariaDB or MySQL table, and scans it for values that decide a column's type.
 
 mod column;
+mod defaults;
 mod translate;
 
 use super::lexer::tokens;
@@ -45,7 +46,10 @@ pub(super) async fn describe(source: &Server, listed: &ListedTable, backends: Op
         create,
     };
     let rows = scan(&mut session, &name, &mut table.columns).await?;
-    Ok(Table { rows, ..table.translate(source.dialect, backends)? })
+    let notes = defaults::correct(&mut session, source.dialect, &name, &table.create, &mut table.columns).await?;
+    let mut table = table.translate(source.dialect, backends)?;
+    table.notes.extend(notes);
+    Ok(Table { rows, ..table })
 }
 
 fn column(row: &Row, create: &str) -> SourceColumn {

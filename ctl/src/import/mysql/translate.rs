@@ -51,7 +51,12 @@ impl SourceTable {
             let (source, target) = (&self.columns[at], &mut mapped[at]);
             lines.push(format!("  {}", source.definition(target, dialect)));
             notes.extend(target.notes.iter().map(|note| format!("column {}: {note}", source.name)));
-            columns.push(Column { name: source.name.clone(), kind: target.kind, select: target.select.clone() });
+            columns.push(Column {
+                name: source.name.clone(),
+                kind: target.kind,
+                select: target.select.clone(),
+                shape: None,
+            });
         }
         notes.extend(self.dropped_features());
         let (model, distribution) = match key {
@@ -138,7 +143,7 @@ mod tests {
     fn the_primary_key_moves_to_the_front() {
         let translated = table(&["b", "a"]).translate(Dialect::MariaDb, Some(3)).unwrap();
         assert_eq!(translated.target_columns(), "`b`, `a`, `x`");
-        assert_eq!(translated.source_columns(), "`b`, `a`, `x` * 1e0");
+        assert_eq!(translated.columns[2].select, "`x` * 1e0");
         assert!(translated.definition.ends_with("PRIMARY KEY(`b`, `a`)\nDISTRIBUTED BY HASH(`b`, `a`) BUCKETS 3"));
         assert_eq!(translated.notes, ["the primary key columns move to the front: `b`, `a`"]);
         assert!(translated.ranges_are_cheap && matches!(&translated.split_keys[..], [b] if b.name == "b" && !b.unique));

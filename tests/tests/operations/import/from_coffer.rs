@@ -6,7 +6,7 @@ use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome};
 
 /// A name, a definition and rows.
-const TABLES: [(&str, &str, &str); 5] = [
+pub(super) const TABLES: [(&str, &str, &str); 5] = [
     (
         "totals",
         "(k LARGEINT, flag BOOLEAN, n BIGINT SUM, f FLOAT MAX, last STRING REPLACE) AGGREGATE KEY(k, flag) \

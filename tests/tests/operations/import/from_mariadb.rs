@@ -50,6 +50,7 @@ async fn mariadb_is_imported() -> Outcome {
     values_survive(&importer, source, target).await?;
     every_kind_of_key_splits_a_table(&importer, source).await?;
     refused_tables_and_differences_are_reported(&importer, source, target).await?;
+    names_are_mapped_and_defaults_kept(&importer, source, target).await?;
     interrupted::an_import_resumes(&importer, source, target).await
 }
 
@@ -99,6 +100,24 @@ async fn values_survive(importer: &Importer, source: &mut Sql, target: &mut Sql)
     let bytes = "SELECT hex(b), hex(`a b`), hex(p) FROM types.`données` ORDER BY 1";
     assert_eq!(target.table(bytes).await?, source.table(bytes).await?);
     Ok(())
+}
+
+async fn names_are_mapped_and_defaults_kept(importer: &Importer, source: &mut Sql, target: &mut Sql) -> Outcome {
+    let statements = [
+        "CREATE DATABASE odd CHARSET utf8mb4",
+        "CREATE TABLE odd._prisma_migrations (`x=y` INT PRIMARY KEY, `% done` INT, mood VARCHAR(9) DEFAULT '😀?')",
+        "INSERT INTO odd._prisma_migrations SELECT seq, 1, '' FROM odd.seq_1_to_9",
+        "CREATE TABLE odd.`2024 sales` (`Price (EUR)` INT, mood VARCHAR(9) DEFAULT '?')",
+    ];
+    run_all(source, &statements).await?;
+    for _ in 0..2 {
+        let report = importer.run("--database odd --chunk-rows 3", 0).await?;
+        assert_table(&report["_prisma_migrations"], "equal", &["renamed to t_prisma_migrations", "`c_% done`"]);
+        assert_table(&report["2024 sales"], "equal", &["t_2024_sales", "`Price _EUR_`", "a ? in its DEFAULT"]);
+    }
+    target.run("INSERT INTO odd.t_prisma_migrations (x_y) VALUES (0)").await?;
+    assert_eq!(target.scalar("SELECT mood FROM odd.t_prisma_migrations WHERE x_y = 0").await?, "😀?");
+    importer.run("--database odd --follow", 2).await.map(drop)
 }
 
 async fn every_kind_of_key_splits_a_table(importer: &Importer, source: &mut Sql) -> Outcome {
@@ -171,6 +190,7 @@ async fn the_benchmark_runs_both_contenders() -> Outcome {
     let output = command.arg(ports.address()?.replace("127.0.0.1:", "--port-base=")).output().await?;
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("times as fast") && text.contains("peak memory"), "{output:?}");
+    assert!(text.contains("export rate") && text.contains("memory of the export"), "{text}");
     assert!(!dir.path().join("b").exists());
     Ok(())
 }
