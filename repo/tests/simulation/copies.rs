@@ -3,7 +3,7 @@
 use crate::job::{Job, LEASE_MS};
 use crate::store::{Client, START_MS, complete};
 use coffer_repo::copy::{Copier, Leases, LocalMover};
-use coffer_repo::{ Remover, Repository};
+use coffer_repo::{Remover, Repository};
 use coffer_stdx::Result;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
