@@ -2,8 +2,23 @@
 //!
 //! Text that does not parse as its column's [`Kind`] is hashed byte by byte, so it equals only itself. No I/O.
 
-use super::table::Kind;
 use twox_hash::XxHash64;
+
+/// How a column's text values are normalized for comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Integers and decimals.
+    Number,
+    Float,
+    Double,
+    /// Dates and timestamps.
+    Time,
+    Json,
+    /// ARRAY, MAP and STRUCT.
+    Nested,
+    /// Text and binary values, compared byte by byte.
+    Bytes,
+}
 
 /// Maximum JSON nesting depth. A deeper document is compared as text.
 const MAX_DEPTH: usize = 128;

@@ -1,7 +1,7 @@
 //! Row counts and checksums that do not depend on row order, so that the results for parts of a table can be summed.
 
-use super::canonical::{hash, mix};
-use super::table::{Column, Kind};
+use super::canonical::{Kind, hash, mix};
+use super::table::Column;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Checksum {

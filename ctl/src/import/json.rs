@@ -1,6 +1,7 @@
 //! Encodes rows as JSON lines for a stream load into Doris or StarRocks, whose CSV quoting rules differ. No I/O.
 
-use super::table::{Column, Kind};
+use super::canonical::Kind;
+use super::table::Column;
 use coffer_stdx::{Error, Result};
 
 /// The load headers that describe the body. `ignore_json_size` lifts StarRocks' limit on the size of a JSON body.

@@ -1,9 +1,10 @@
 //! Table definitions from Doris, StarRocks and Coffer. SHOW CREATE TABLE is passed through, with replica counts capped
 //! at the target's number of live backends. No I/O.
 
+use super::canonical::Kind;
 use super::lexer::{Token, rewrite, tokens};
 use super::nested::Shape;
-use super::table::{Column, Kind, Literal, Product, SplitKey, Table};
+use super::table::{Column, Literal, Product, SplitKey, Table};
 use crate::sql::Row;
 use coffer_ddl::properties::{REPLICATION_ALLOCATION, REPLICATION_NUM, quoted, show_allocation};
 use coffer_mysql::quote_identifier;

@@ -1,9 +1,9 @@
 //! Reads the rows of one chunk, checksums them, and encodes them for a stream load.
 
-use super::canonical::hash;
+use super::canonical::{Kind, hash};
 use super::checksum::Checksum;
 use super::server::Server;
-use super::table::{Column, Kind, Product, Table};
+use super::table::{Column, Product, Table};
 use super::{csv, json};
 use crate::sql::{RawRow, RowStream};
 use bytes::Bytes;

@@ -1,5 +1,6 @@
 //! A server-independent description of a source table.
 
+use super::canonical::Kind;
 use super::nested::Shape;
 use coffer_mysql::quote_identifier;
 
@@ -34,22 +35,6 @@ impl Direction {
             Direction::Export => "export",
         }
     }
-}
-
-/// How a column's text values are normalized for comparison.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Integers and decimals.
-    Number,
-    Float,
-    Double,
-    /// Dates and timestamps.
-    Time,
-    Json,
-    /// ARRAY, MAP and STRUCT.
-    Nested,
-    /// Text and binary values, compared byte by byte.
-    Bytes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

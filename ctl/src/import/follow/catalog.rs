@@ -4,7 +4,9 @@ use super::state::Versions;
 use crate::import::definition::Definition;
 use crate::import::server;
 use crate::sql::Session;
+use coffer_mysql::quote;
 use coffer_stdx::{Error, Result};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Observed {
@@ -30,7 +32,8 @@ pub(super) async fn observe(session: &mut Session, table: &str) -> Result<Observ
         // StarRocks' `$shadow_automatic_partition` is empty and cannot be read.
         if !name.starts_with('$') {
             let version = observed.versions.entry(name.to_owned()).or_default();
-            version.insert(row.number("PartitionId")?, row.number("VisibleVersion")?);
+            let visible = format!("{} {}", row.number("VisibleVersion")?, row.get("VisibleVersionTime"));
+            version.insert(row.number("PartitionId")?, visible);
             observed.rows += row.number("RowCount").unwrap_or(0);
         }
     }
@@ -38,4 +41,11 @@ pub(super) async fn observe(session: &mut Session, table: &str) -> Result<Observ
         return Err(Error::not_supported("the table has no partition versions, so its changes cannot be detected"));
     }
     Ok(observed)
+}
+
+/// The ids of a Coffer database's tables, by name.
+pub(super) async fn table_ids(session: &mut Session, database: &str) -> Result<BTreeMap<String, u64>> {
+    let select = "SELECT TABLE_NAME, TABLE_ID FROM information_schema.tables_config WHERE TABLE_SCHEMA";
+    let rows = session.query(&format!("{select} = {}", quote(database))).await?;
+    rows.iter().map(|row| Ok((row.get("TABLE_NAME").to_owned(), row.number("TABLE_ID")?))).collect()
 }

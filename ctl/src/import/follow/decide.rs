@@ -71,12 +71,12 @@ mod tests {
     use super::*;
 
     fn observed(name: &str, id: u64, version: u64) -> Observed {
-        Observed { versions: [(name.to_owned(), [(id, version)].into())].into(), ..Observed::default() }
+        Observed { versions: [(name.to_owned(), [(id, version.to_string())].into())].into(), ..Observed::default() }
     }
 
     fn copy_of(name: &str) -> TableCopy {
         let targets = observed("q", 7, 2).versions;
-        let partition = PartitionCopy { source: [(1, 5)].into(), targets, ..PartitionCopy::default() };
+        let partition = PartitionCopy { source: [(1, 5.to_string())].into(), targets, ..PartitionCopy::default() };
         TableCopy { partitions: [(name.to_owned(), partition)].into(), ..TableCopy::default() }
     }
 

@@ -1,5 +1,6 @@
 //! One pass over the database: cleans up after earlier passes, updates each table, and drops those that are gone.
 
+use super::catalog::table_ids;
 use super::link::Link;
 use super::publish::INCOMING;
 use super::state::TableState;
@@ -52,7 +53,7 @@ impl Follower<'_> {
         let mut followed = BTreeSet::new();
         for listed in &listed {
             let status = status.tables.entry(listed.name.clone()).or_default();
-            if listed.is_view_or_sequence() || listed.target_name == INCOMING {
+            if listed.is_view_or_sequence() {
                 status.status = Condition::Ignored;
                 continue;
             }
@@ -101,7 +102,8 @@ impl Follower<'_> {
         Ok(tables)
     }
 
-    /// Drops the work tables that no state refers to. Returns the tables of the target database.
+    /// Drops the work tables that no state refers to, and disowns copies that someone replaced. Returns the tables of
+    /// the target database.
     async fn prepare(&mut self) -> Result<BTreeSet<String>> {
         let mut orphans = self.claim_staging().await?;
         for state in self.states.values_mut() {
@@ -113,6 +115,12 @@ impl Follower<'_> {
         let existing = open_database(&self.link.target, &[]).await?;
         if existing.contains(INCOMING) {
             self.link.execute(format!("DROP TABLE {} FORCE", self.link.target.qualified(INCOMING))).await?;
+        }
+        let ids = table_ids(&mut self.link.at_target, &self.link.target.database).await?;
+        for state in self.states.values_mut().filter(|state| existing.contains(&state.target_name)) {
+            if ids.get(&state.target_name).is_none_or(|id| !state.table_ids.contains(id)) {
+                (state.published, state.synced_ms) = (None, None);
+            }
         }
         Ok(existing)
     }

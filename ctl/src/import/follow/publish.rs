@@ -1,6 +1,6 @@
 //! Moves staged rows into the target database, with one atomic change per table, and verifies the result.
 
-use super::catalog::{Observed, observe};
+use super::catalog::{Observed, observe, table_ids};
 use super::decide;
 use super::link::{Link, is_outage};
 use super::stage::Stage;
@@ -19,6 +19,12 @@ pub(super) async fn table(link: &mut Link, stage: &Stage<'_>, state: &mut TableS
     link.execute(format!("DROP TABLE IF EXISTS {incoming} FORCE")).await?;
     link.execute(format!("CREATE TABLE {incoming} {}", staged.definition)).await?;
     let copy = overwrite(link, stage, &staged, INCOMING).await?;
+    let ids = table_ids(&mut link.at_target, &link.target.database).await?;
+    state.table_ids.retain(|id| ids.get(&state.target_name) == Some(id));
+    if replaces && state.table_ids.is_empty() {
+        return Err(Error::conflict("the copy was dropped or replaced during the pass; the next pass checks it again"));
+    }
+    state.table_ids.extend(ids.get(INCOMING));
     // Save first, so that the table is known to be the follower's after a crash. Partition ids survive the rename.
     let earlier = state.published.replace(TableCopy { table: state.target_name.clone(), ..copy });
     link.store.save(state)?;

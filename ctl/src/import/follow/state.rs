@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 
 const FORMAT_VERSION: u32 = 1;
 
-/// The visible version by partition id. A StarRocks partition can consist of several physical partitions.
-pub(super) type Version = BTreeMap<u64, u64>;
+/// The visible version and its time, by partition id. A rolled-back server issues a version number again, but at another
+/// time. A StarRocks partition can consist of several physical partitions.
+pub(super) type Version = BTreeMap<u64, String>;
 /// Versions by partition name. The only partition of an unpartitioned table has the empty name.
 pub(super) type Versions = BTreeMap<String, Version>;
 
@@ -51,6 +52,8 @@ pub(super) struct TableState {
     /// `None` until the follower owns the table's name in the target database.
     pub(super) published: Option<TableCopy>,
     pub(super) staged: Option<TableCopy>,
+    /// The ids of the published table and of the one that it replaces. Any other table of its name is not the follower's.
+    pub(super) table_ids: Vec<u64>,
 }
 
 #[derive(Serialize, Deserialize)]

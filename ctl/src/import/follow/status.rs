@@ -61,7 +61,9 @@ impl TableStatus {
         let mut lines = vec![match self.status {
             Condition::Refused => format!("{name}: REFUSED: {reason}"),
             Condition::Failed => format!("{name}: FAILED: {reason}"),
-            Condition::Dropped => format!("{name}: gone from the source; its copy is in the recycle bin"),
+            Condition::Dropped => {
+                format!("{name}: dropped at the source, or no longer granted; its copy is in the recycle bin")
+            }
             _ if copied + dropped == 0 => return None,
             _ => format!("{name}: {copied} partitions copied, {dropped} dropped, {rows_read} rows read"),
         }];

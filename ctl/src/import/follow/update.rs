@@ -29,6 +29,11 @@ pub(super) struct Update<'a> {
 impl Update<'_> {
     /// An error of kind `NotSupported` means that the table is refused.
     pub(super) async fn run(&mut self) -> Result<()> {
+        if self.state.target_name == publish::INCOMING {
+            return Err(Error::not_supported(
+                "the follower reserves this name; rename the table, or leave it out with --tables",
+            ));
+        }
         if self.exists && self.state.published.is_none() {
             return Err(Error::not_supported(
                 "the target has a table of this name that this follower did not create; drop it, or use --to-database",

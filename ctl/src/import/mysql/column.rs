@@ -1,7 +1,8 @@
 //! Maps a MariaDB or MySQL column to a Coffer column. No I/O.
 
+use crate::import::canonical::Kind;
 use crate::import::lexer::tokens;
-use crate::import::table::{Dialect, Kind, Literal};
+use crate::import::table::{Dialect, Literal};
 use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::{Error, Result};
 

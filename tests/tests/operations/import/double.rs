@@ -153,7 +153,7 @@ impl Session for Connection {
             Answer::Rows(rows) => rows,
             Answer::Error(message) => return Err(error(message)),
         };
-        if sql.starts_with("SELECT") && sql.contains(" FROM ") {
+        if sql.starts_with("SELECT") && sql.contains(" FROM ") && !sql.contains("information_schema") {
             self.script.trace().rows_selected += rows.len();
         }
         let Some(first) = rows.first() else { return Ok(Reply::ok()) };

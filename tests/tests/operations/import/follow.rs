@@ -1,12 +1,13 @@
 //! `import --follow` from a second cluster. Relays in front of both clusters count rows and pause statements.
 
-use super::double::{Answer, Double};
+use super::double::{self, Answer, Double};
 use super::from_coffer::TABLES;
 use super::{Importer, assert_table, run_all};
 use anyhow::{Context, Result, ensure};
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use serde_json::Value;
 use std::process::Stdio;
+use std::sync::Mutex;
 use std::time::Duration;
 
 const ONCE: &str = "--database d --follow --once";
@@ -226,5 +227,39 @@ async fn a_follower_reports_and_outlasts_the_loss_of_either_frontend() -> Outcom
         until(true).await?;
         assert_eq!(content(pair.to.sql(), "d").await?, content(pair.from.sql(), "d").await?);
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_took_the_name_of_a_copy_is_left_alone() -> Outcome {
+    let pair = Pair::start(1).await?;
+    pair.follow(&[]).await?;
+    run_all(&mut pair.to.sql(), &["DROP TABLE d.t", "CREATE TABLE d.t AS SELECT 99 AS k"]).await?;
+    pair.from.sql().run("CREATE TABLE d.cofferctl_incoming (k INT)").await?;
+    let report = pair.importer.run(ONCE, 2).await?;
+    assert_table(&report["t"], "refused", &["did not create"]);
+    assert_table(&report["cofferctl_incoming"], "refused", &["reserves"]);
+    pair.from.sql().run("DROP TABLE d.t").await?;
+    pair.importer.run(ONCE, 2).await?;
+    assert_eq!(pair.to.sql().scalar("SELECT k FROM d.t").await?, "99");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_that_a_rolled_back_source_issues_again_is_copied() -> Outcome {
+    static TIME: Mutex<&str> = Mutex::new("2026-01-01 00:00:00");
+    let mut pair = Pair::start(1).await?;
+    let answer = |sql: &str| match sql.starts_with("SHOW PARTITIONS") {
+        true => double::rows(
+            "PartitionId PartitionName VisibleVersion VisibleVersionTime",
+            &[&["1", "p1", "2", *TIME.lock().unwrap()]],
+        ),
+        false => Answer::Relay,
+    };
+    pair.source = Double::start(&pair.from.frontend().mysql, answer).await?;
+    pair.importer = Importer::new(&pair.source.address, &pair.to)?;
+    pair.follow(&[]).await?;
+    *TIME.lock().unwrap() = "2026-01-01 00:00:09";
+    assert_eq!(pair.follow(&["INSERT INTO d.t VALUES (1, 1)"]).await?["t"]["rows_read"], 11);
     Ok(())
 }
