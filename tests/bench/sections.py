@@ -47,6 +47,7 @@ ALL = [
     Section("cutover", f"{BENCH} cutover --rounds 1", "s3"),
     Section("broker-load", f"{BENCH} broker-load --scale 0.5"),
     Section("import", f"{BENCH} import --rows 500000"),
+    Section("import-large", f"{BENCH} import --rows 10000000 --rounds 1 --no-peer"),
     Section("tablets", f"{BENCH} tablets"),
     Section("many", f"{SCENARIOS} many", "local"),
     Section("overwrite", f"{SCENARIOS} overwrite --overwrite-size 32MiB --peers restic", "local"),

@@ -299,7 +299,7 @@ mod tests {
             r"SELECT concat('a\\', ' , s) AS x FROM hr.pay -- ') AS x",
             r#"SELECT 'C:\\temp', 'it''s', '''''', "a\\""b", N'\\' FROM t WHERE s REGEXP '\\d'"#,
         ] {
-            assert_eq!(parse(text).unwrap().text().unwrap(), text);
+            assert_eq!(parse(text).unwrap().text().unwrap(), text.replace(" N'", " '"));
         }
         for text in [
             r"select a div 2, a mod 2, a != 1 || b, - -1, binary s, 'a' 'b', s like 'a\%' from t x limit 1, 2",

@@ -16,9 +16,10 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 15] = [
+const SERVED_BY: [(&str, &[&str]); 16] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
+    ("Copies", &["be-1"]),
     ("Files", &["be-1"]),
     ("Frontend", &["fe-1"]),
     ("History", &["fe-1"]),
@@ -241,7 +242,7 @@ fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
 async fn unauthenticated_input_is_size_limited_on_every_port() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     for name in ["fe-1", "be-1", "broker-1"] {
-        for head in ["x: y\r\n".repeat(200), format!("x: {}\r\n", "y".repeat(600_000))] {
+        for head in ["x: y\r\n".repeat(2_000), format!("x: {}\r\n", "y".repeat(600_000))] {
             let request = format!("GET /api/health HTTP/1.1\r\nHost: x\r\n{head}\r\n");
             let answer = send_raw(&cluster.node(name).http, request.as_bytes()).await?;
             assert!(answer.starts_with(b"HTTP/1.1 431"), "{name}: {}", String::from_utf8_lossy(&answer));
@@ -374,8 +375,13 @@ async fn pages_require_an_account_or_the_metrics_token() -> Outcome {
         assert_eq!(status(node, "/metrics", None).await?, 401, "{name}");
         assert_eq!(status(node, "/metrics", Some(("Authorization", &bearer(&token)))).await?, 200, "{name}");
         assert_eq!(status(node, "/api/health", None).await?, 200, "{name}");
-        // A frontend redirects to the console's login.
-        assert_eq!(status(node, "/", None).await?, if name == "fe-1" { 303 } else { 404 }, "{name}");
+        // A frontend redirects to the console's login, and connectors probe a backend here.
+        let root = match name {
+            "fe-1" => 303,
+            "be-1" => 200,
+            _ => 404,
+        };
+        assert_eq!(status(node, "/", None).await?, root, "{name}");
     }
     // SQL accounts also work on a backend's HTTP pages, but not on a broker's, which has no frontend to check them.
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;

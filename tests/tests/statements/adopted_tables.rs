@@ -45,7 +45,7 @@ const REFUSED: [(&str, &str); 8] = [
     ("(a INT, b BITMAP BITMAP_UNION)", "BITMAP"),
     ("(a INT, b DECIMAL(50, 2))", "50 digits"),
     ("(a INT, b ARRAY<JSON>)", "json inside"),
-    ("(a INT, b INT AS a + 1)", "AS of column"),
+    ("(a INT, b INT AS a + 1)", "generated column"),
     ("(a INT, b VARIANT<'x':INT>)", "typed paths"),
     ("(a DATETIME) PARTITION BY time_slice(a, INTERVAL 7 day, ceil)", "time_slice"),
     ("(a DATE) PARTITION BY date_trunc('day', a) PROPERTIES ('partition_ttl' = '3 MONTH')", "partition_ttl"),
