@@ -5,8 +5,8 @@
 //! that replica's rowset version ranges. A range that is one rowset here is read file by file; a range that is still
 //! several rowsets is merged, as compaction would have done.
 //!
-//! Only the requested columns are read, plus the key for a merge. Without a merge, the scan's condition is applied
-//! while reading; otherwise afterwards, because a merge needs all rows of a key.
+//! Only the requested columns are read, plus the key for a merge. The scan's condition is applied while reading. A
+//! merge needs all rows of a key, so a condition that involves value columns is applied only after the merge.
 
 use crate::columns::schema_of;
 use crate::condition::Condition;
@@ -132,10 +132,14 @@ impl ReadPlan {
 
     fn merged(&self, pieces: Vec<VersionedFile>) -> Result<Merge<Run>> {
         let bounds = Bounds { rows: None, batch_bytes: MERGE_BYTES / pieces.len().max(1) };
+        let keys = self.table.key_count();
+        let condition = self.condition.as_ref().map(|(condition, _)| condition);
+        let on_keys = condition.filter(|condition| condition.columns().iter().all(|column| *column < keys));
         let runs = pieces.into_iter().map(|(file, last)| {
             let filters = self.deletes.iter().filter(|(version, _)| *version > last);
             let filters = filters.map(|(_, filter)| filter.clone()).collect();
             Run::new(&self.origin, file, &self.table, self.shape.arrow().clone(), bounds)
+                .with_condition(on_keys.cloned())
                 .with_deletes(filters)
                 .with_widened_sums(self.sums.clone())
         });

@@ -107,8 +107,11 @@ struct Groups {
     /// Per value column, each group's sum; used for SUM.
     sums: Vec<Vec<Option<Sum>>>,
     open: Option<Group>,
+    /// The last closed group, whose buffers the next one reuses.
+    spare: Group,
 }
 
+#[derive(Default)]
 struct Group {
     first: RowPosition,
     last: RowPosition,
@@ -200,7 +203,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
     fn step(&mut self) -> Result<Option<RecordBatch>> {
         loop {
             let Some(top) = self.order.first().copied() else {
-                self.groups.close();
+                self.groups.close(self.shape.rules.as_deref().unwrap_or_default());
                 return if self.groups.first.is_empty() { Ok(None) } else { self.flush().map(Some) };
             };
             let end = self.leading_rows_end(top);
@@ -233,8 +236,9 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
                     group.add(rules, &self.pool, self.shape.keys, (slot, row))?;
                 }
                 _ => {
-                    self.groups.close();
-                    self.groups.open = Some(Group::new(rules, &self.pool, self.shape.keys, (slot, row))?);
+                    self.groups.close(rules);
+                    let group = self.groups.open.insert(std::mem::take(&mut self.groups.spare));
+                    group.start(rules, &self.pool, self.shape.keys, (slot, row))?;
                 }
             }
         }
@@ -342,22 +346,33 @@ fn compare_keys(pool: &[Loaded], a: RowPosition, b: RowPosition) -> Ordering {
 }
 
 impl Groups {
-    fn close(&mut self) {
+    fn close(&mut self, rules: &[Aggregate]) {
         let Some(group) = self.open.take() else { return };
         self.first.push(group.first);
         self.last.push(group.last);
-        self.chosen.iter_mut().zip(group.chosen).for_each(|(chosen, place)| chosen.push(place));
-        self.sums.iter_mut().zip(group.sums).for_each(|(sums, sum)| sums.push(sum));
+        for (at, rule) in rules.iter().enumerate() {
+            match rule {
+                Aggregate::Sum => self.sums[at].push(group.sums[at]),
+                Aggregate::Min | Aggregate::Max | Aggregate::ReplaceIfNotNull => self.chosen[at].push(group.chosen[at]),
+                Aggregate::Replace | Aggregate::Sequence => {}
+            }
+        }
+        self.spare = group;
     }
 }
 
 impl Group {
-    fn new(rules: &[Aggregate], pool: &[Loaded], keys: usize, place: RowPosition) -> Result<Group> {
-        let mut sums = vec![None; rules.len()];
-        for (at, sum) in sums.iter_mut().enumerate().filter(|(at, _)| rules[*at] == Aggregate::Sum) {
+    /// Makes `place` the group's only row.
+    fn start(&mut self, rules: &[Aggregate], pool: &[Loaded], keys: usize, place: RowPosition) -> Result<()> {
+        self.first = place;
+        self.last = place;
+        self.chosen.clear();
+        self.chosen.resize(rules.len(), place);
+        self.sums.resize(rules.len(), None);
+        for (at, sum) in self.sums.iter_mut().enumerate().filter(|(at, _)| rules[*at] == Aggregate::Sum) {
             *sum = Sum::add(None, &pool[place.0].columns[keys + at], place.1)?;
         }
-        Ok(Group { first: place, last: place, chosen: vec![place; rules.len()], sums })
+        Ok(())
     }
 
     fn add(&mut self, rules: &[Aggregate], pool: &[Loaded], keys: usize, place: RowPosition) -> Result<()> {

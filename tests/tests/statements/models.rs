@@ -337,3 +337,37 @@ async fn a_thousand_small_loads_leave_fewer_than_a_hundred_versions() -> Outcome
     assert_eq!(found, [["100", "900", "999"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_see_merged_rows() -> Outcome {
+    let cluster = Cluster::builder().brokers(0).start().await?;
+    let mut sql = cluster.sql();
+    sql.run("CREATE DATABASE d").await?;
+    for (model, rule, values) in [("UNIQUE", "", "20 30"), ("AGGREGATE", "SUM", "22 30"), ("DUPLICATE", "", "2 20 30")]
+    {
+        let table = format!("d.t_{model}");
+        let layout = "DISTRIBUTED BY HASH(b) BUCKETS 1 PROPERTIES ('replication_num' = '1')";
+        for statement in [
+            format!("CREATE TABLE {table} (b INT, k INT, v INT {rule}) {model} KEY(b, k) {layout}"),
+            format!("INSERT INTO {table} VALUES (0, NULL, 7), (0, 1, 1), (0, 2, 2), (0, 3, 3), (0, 4, 4)"),
+            format!("DELETE FROM {table} WHERE k >= 3"),
+            format!("ALTER TABLE {table} MODIFY COLUMN k BIGINT KEY"),
+            format!("INSERT INTO {table} VALUES (0, NULL, 70), (0, 2, 20), (0, 3, 30)"),
+            format!("INSERT INTO {table} VALUES (0, 5000000000, 50)"),
+        ] {
+            sql.run(&statement).await?;
+        }
+        let select = |condition: &str| format!("SELECT v FROM {table} WHERE {condition} ORDER BY v");
+        assert_eq!(sql.table(&select("k >= 2 AND k < 5")).await?.concat().join(" "), values, "{model}");
+        for condition in ["k < 2 OR k IS NULL", "k > 4", "k IN (2, 4)", "k != 2", "v = 2", "k = 1 OR v = 20", "k = v"] {
+            // Backends do not evaluate functions, so the second query filters the merged rows.
+            let computed = condition.replace('k', "abs(k)").replace('v', "abs(v)");
+            assert_eq!(
+                sql.table(&select(condition)).await?,
+                sql.table(&select(&computed)).await?,
+                "{model}: {condition}"
+            );
+        }
+    }
+    Ok(())
+}
