@@ -2,9 +2,10 @@
 
 use super::state::Versions;
 use crate::import::definition::Definition;
-use crate::import::server;
+use crate::import::server::{self, Server};
+use crate::import::table::Product;
 use crate::sql::Session;
-use coffer_mysql::quote;
+use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
@@ -14,6 +15,9 @@ pub(super) struct Observed {
     pub(super) definition: Definition,
     /// Digest of the definition without its partition list.
     pub(super) schema: String,
+    /// Identifies a source table's last column change. Dropping a column and adding it again changes its values, but
+    /// neither the definition nor any version. `None` if unknown: Doris and StarRocks expire their finished jobs.
+    pub(super) column_change: Option<String>,
     pub(super) versions: Versions,
     /// The server's estimate, or 0.
     pub(super) rows: u64,
@@ -41,6 +45,19 @@ pub(super) async fn observe(session: &mut Session, table: &str) -> Result<Observ
         return Err(Error::not_supported("the table has no partition versions, so its changes cannot be detected"));
     }
     Ok(observed)
+}
+
+/// Like [`observe`], with the last column change.
+pub(super) async fn observe_source(session: &mut Session, source: &Server, table: &str) -> Result<Observed> {
+    let observed = observe(session, &source.qualified(table)).await?;
+    let database = quote_identifier(&source.database);
+    let jobs =
+        session.query(&format!("SHOW ALTER TABLE COLUMN FROM {database} WHERE TableName = {}", quote(table))).await?;
+    let finished = jobs.iter().filter(|job| job.get("TableName") == table && job.get("State") == "FINISHED");
+    // Not the job's times, which a Doris frontend can reset when it replays its log.
+    let last = finished.map(|job| (job.number("JobId").unwrap_or(0), job.get("SchemaVersion"))).max();
+    let never_changed = (source.product == Product::Coffer).then(String::new);
+    Ok(Observed { column_change: last.map(|(id, version)| format!("{id} {version}")).or(never_changed), ..observed })
 }
 
 /// The ids of a Coffer database's tables, by name.

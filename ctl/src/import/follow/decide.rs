@@ -19,7 +19,14 @@ pub(super) fn can_update(copy: &TableCopy, source: &Observed, target: &Observed)
     let mut recorded = copy.partitions.values().flat_map(|partition| &partition.targets);
     let is_same_table = target.versions.is_empty()
         || recorded.any(|(name, version)| target.versions.get(name).is_some_and(|now| now.keys().eq(version.keys())));
-    is_same_table && copy.source_schema == source.schema && copy.target_schema == target.schema
+    is_same_table
+        && copy.source_schema == source.schema
+        && copy.target_schema == target.schema
+        && !has_new_column_change(copy.column_change.as_deref(), source)
+}
+
+fn has_new_column_change(known: Option<&str>, source: &Observed) -> bool {
+    source.column_change.as_deref().is_some_and(|last| known != Some(last))
 }
 
 /// Whether the schema changed, or a partition kept its name but not its bounds.
@@ -27,7 +34,9 @@ pub(super) fn is_redefined(before: &Observed, now: &Observed) -> bool {
     let clauses: BTreeMap<_, _> =
         before.definition.partitions.iter().flatten().map(|old| (&old.name, &old.clause)).collect();
     let mut partitions = now.definition.partitions.iter().flatten();
-    before.schema != now.schema || partitions.any(|new| clauses.get(&new.name).is_some_and(|old| **old != new.clause))
+    before.schema != now.schema
+        || has_new_column_change(before.column_change.as_deref(), now)
+        || partitions.any(|new| clauses.get(&new.name).is_some_and(|old| **old != new.clause))
 }
 
 /// The source partitions that are new, or that changed on either side.
@@ -89,6 +98,21 @@ mod tests {
         }
         assert_eq!(outdated(&copy, &source, &observed("q", 7, 3)).len(), 1);
         assert!(!can_update(&copy, &source, &observed("q", 8, 2)));
+    }
+
+    #[test]
+    fn a_new_column_change_redefines_the_table_but_an_expired_one_does_not() {
+        let source = |job: Option<&str>| Observed { column_change: job.map(String::from), ..observed("p", 1, 5) };
+        for (known, now, is_new) in [
+            (None, Some("8"), true),
+            (Some("8"), Some("9"), true),
+            (Some("8"), Some("8"), false),
+            (Some("8"), None, false),
+        ] {
+            let copy = TableCopy { column_change: known.map(String::from), ..copy_of("p") };
+            assert_eq!(can_update(&copy, &source(now), &observed("q", 7, 2)), !is_new);
+            assert_eq!(is_redefined(&source(known), &source(now)), is_new);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Copies source partitions into a table of the staging database, and verifies each one.
 
-use super::catalog::{Observed, observe};
+use super::catalog::{Observed, observe, observe_source};
 use super::decide;
 use super::link::Link;
 use super::state::{PartitionCopy, TableCopy};
@@ -52,6 +52,7 @@ impl<'a> Stage<'a> {
             let name = link.staging.qualified(&content.table);
             link.execute(format!("CREATE TABLE {name} {}", definition.without_partitions())).await?;
             content.source_schema.clone_from(&source.schema);
+            content.column_change.clone_from(&source.column_change);
             content.target_schema = observe(&mut link.at_target, &name).await?.schema;
         }
         let table = Arc::new(Table { target_name: content.table.clone(), ..table });
@@ -107,7 +108,7 @@ impl<'a> Stage<'a> {
 
     /// The source table's current state. Fails if the staging table no longer has the same schema or partition bounds.
     pub(super) async fn source_now(&self, link: &mut Link) -> Result<Observed> {
-        let now = observe(&mut link.at_source, &link.source.qualified(&self.table.name)).await.context(|| "source")?;
+        let now = observe_source(&mut link.at_source, &link.source, &self.table.name).await.context(|| "source")?;
         if decide::is_redefined(self.source, &now) {
             return Err(Error::conflict("the source's definition changed during the pass; the next pass copies it"));
         }

@@ -39,6 +39,9 @@ pub(super) struct TableCopy {
     /// Digests of the two definitions, without their partition lists.
     pub(super) source_schema: String,
     pub(super) target_schema: String,
+    /// The source's last column change before the rows were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) column_change: Option<String>,
     /// By the source's partition name.
     pub(super) partitions: BTreeMap<String, PartitionCopy>,
 }

@@ -1,6 +1,6 @@
 //! Brings one table up to date.
 
-use super::catalog::{Observed, observe};
+use super::catalog::{Observed, observe, observe_source};
 use super::link::{Link, is_outage};
 use super::stage::Stage;
 use super::state::TableState;
@@ -44,8 +44,9 @@ impl Update<'_> {
             self.link.store.save(self.state)?;
         }
         let begun_ms = now_ms();
-        let name = self.link.source.qualified(&self.listed.name);
-        let source = observe(&mut self.link.at_source, &name).await.context(|| "source")?;
+        let source = observe_source(&mut self.link.at_source, &self.link.source, &self.listed.name)
+            .await
+            .context(|| "source")?;
         if !(self.exists && self.update_partitions(&source).await?) {
             let stage = self.stage(&source, &source.versions.keys().cloned().collect()).await?;
             self.check_complete()?;

@@ -263,3 +263,14 @@ async fn a_version_that_a_rolled_back_source_issues_again_is_copied() -> Outcome
     assert_eq!(pair.follow(&["INSERT INTO d.t VALUES (1, 1)"]).await?["t"]["rows_read"], 11);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_column_that_was_dropped_and_added_again_loses_its_values() -> Outcome {
+    let pair = Pair::start(2).await?;
+    pair.follow(&[]).await?;
+    for _ in 0..2 {
+        pair.follow(&["ALTER TABLE d.t DROP COLUMN v", "ALTER TABLE d.t ADD COLUMN v INT"]).await?;
+        assert_eq!(pair.follow(&["INSERT INTO d.t VALUES (1, 1)"]).await?["t"]["partitions_copied"], 1);
+    }
+    Ok(())
+}

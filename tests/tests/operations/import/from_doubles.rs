@@ -16,6 +16,8 @@ fn common(sql: &str, comment: &str, count: &str) -> Answer {
         _ if sql.starts_with("SET ") || sql.starts_with("SHOW TABLE STATUS") => rows("", &[]),
         _ if sql.starts_with("SELECT count(*)") => rows("n", &[&[count]]),
         "SHOW VARIABLES LIKE 'query_timeout'" => rows("Variable_name Value", &[&["query_timeout", "300"]]),
+        // `alter/SchemaChangeHandler.java` lists no job for a table that was never altered.
+        "SHOW ALTER TABLE COLUMN FROM `d` WHERE TableName = 't'" => rows("JobId TableName SchemaVersion State", &[]),
         "SHOW DATABASES" => rows("Database", &[&["d"]]),
         "SHOW FULL TABLES FROM `d`" => rows("Tables_in_d Table_type", &[&["t", "BASE TABLE"]]),
         _ => Answer::Error("the double does not know this statement"),
