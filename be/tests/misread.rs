@@ -49,7 +49,7 @@ fn load_into(model: Model, kind: ColumnType, headers: &[Header], file: &[u8]) ->
     let headers = [headers, &[("column_separator", ",")]].concat();
     let options =
         Options::parse(|name| headers.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_bytes()))?;
-    let columns = vec![Column::new("k", TEXT), Column::new("v", kind)];
+    let columns = vec![Column { key: model.replaces_rows(), ..Column::new("k", TEXT) }, Column::new("v", kind)];
     let schema = Arc::new(Schema { columns, model, past: Past::default() });
     let mut rows = Vec::new();
     let mut emit = |batch: RecordBatch| -> Result<()> {
@@ -466,6 +466,37 @@ fn hidden_columns_announces_the_delete_sign() {
     assert_eq!(unique(&[JSON], r#"{"other":1,"__op":1}"#), "rejected:1");
     loads(&[hidden], "1,a", "1/a");
     loads(&[hidden, JSON], json, "rejected:1");
+}
+
+#[test]
+fn columns_can_assign_the_delete_sign() {
+    let unique = |columns, file: &str| load_into(Model::Unique, TEXT, &[("columns", columns)], file.as_bytes());
+    for (columns, file, rows) in [
+        ("k, __op='delete'", "1", "delete:1/-"),
+        ("k, __op, __op='upsert'", "1,1", "1/-"),
+        ("k, flag, __DORIS_DELETE_SIGN__=flag", "1,0\n2,1\n3,x", "1/- delete:2/- rejected:1"),
+        ("k, live, __op=1 - live", "1,1\n2,0\n3,7", "1/- delete:2/- rejected:1"),
+    ] {
+        assert_eq!(unique(columns, file).unwrap().0, rows, "{columns}");
+    }
+
+    assert!(load(TEXT, &[("columns", "k, __op='delete'")], b"1").is_err());
+}
+
+#[test]
+fn a_delete_takes_neither_its_key_nor_a_tested_value_from_a_default() {
+    for (headers, file, column) in [
+        (&[("columns", "v, __op='delete'")][..], "a", "k"),
+        (&[("columns", "v, __op")], "a,1", "k"),
+        (&[JSON], r#"{"v":"a","__op":1}"#, "k"),
+        (&[("columns", "k, __op"), ("where", "v is null")], "1,1", "v"),
+        (&[JSON, ("where", "v is null")], r#"{"k":"1","__op":1}"#, "v"),
+    ] {
+        let (rows, reasons) = load_into(Model::Unique, TEXT, headers, file.as_bytes()).unwrap();
+        assert!(rows == "rejected:1" && reasons.contains(&format!("lacks column '{column}'")), "{rows}: {reasons}");
+    }
+    let explicit = b"{\"k\":null,\"__op\":1}\n{\"v\":\"a\"}";
+    assert_eq!(load_into(Model::Unique, TEXT, &[JSON], explicit).unwrap().0, "delete:-/- -/a");
 }
 
 #[test]

@@ -101,6 +101,14 @@ impl Ids {
         let schema = tombstone::schema_for(&batch, &self.table);
         let (_, mut columns, _) = batch.into_parts();
         let values = columns[self.column].as_primitive::<Int64Type>();
+        if self.merges
+            && let Some(deletes) = columns.get(self.table.fields().len())
+            && deletes.as_boolean().values().set_indices().any(|row| values.is_null(row))
+        {
+            return Err(Error::invalid(
+                "a delete has NULL in its AUTO_INCREMENT key; send the id of the row to delete",
+            ));
+        }
         if let Some(largest) = arrow::compute::max(values).filter(|largest| *largest > self.max_supplied) {
             (self.max_supplied, self.unreported) = (largest, true);
         }

@@ -95,3 +95,21 @@ async fn deleted_rows_never_come_back() -> Outcome {
     assert_eq!(contents(db.sql()).await?, db.snapshots["last"]);
     check_exports(&db, python, &expected).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incomplete_delete_fails_the_load() -> Outcome {
+    let site = Site::small().await?;
+    let db = site.database("d").await?;
+    db.run(
+        "CREATE TABLE u (k BIGINT NOT NULL AUTO_INCREMENT, v INT NOT NULL, s INT) UNIQUE KEY (k) \
+         DISTRIBUTED BY HASH (k) BUCKETS 1 PROPERTIES ('function_column.sequence_col' = 's')",
+    )
+    .await?;
+    db.run("INSERT INTO u VALUES (1, 20, 5)").await?;
+    assert_eq!(load(&db, "u").send("\\N|20|9|1").await?["Status"], "Fail");
+    assert_eq!(load(&db, "u").header("columns", "k, v, __op").send("1|20|1").await?["Status"], "Fail");
+    assert_eq!(load(&db, "u").header("where", "v < 15").send("1|\\N|9|1").await?["Status"], "Fail");
+    assert_rows(&db, "u", &["1:20"]).await?;
+    load(&db, "u").must_succeed("1|\\N|9|1").await?;
+    assert_rows(&db, "u", &[]).await
+}

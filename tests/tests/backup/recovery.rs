@@ -86,6 +86,26 @@ async fn set_aside_rows_keep_their_columns_and_generated_ids() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deletes_in_later_loads_are_set_aside_and_can_be_applied_again() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.run("DROP TABLE t FORCE").await?;
+    db.run("CREATE TABLE t (k INT, v INT) UNIQUE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 1").await?;
+    let load = || StreamLoad::new(site.cluster.frontend(), "d", "t").header("columns", "k, __op");
+    load().must_succeed("1|0\n2|0\n3|0").await?;
+    load().must_succeed("1|1").await?;
+    export(&site, "old").await?;
+    load().must_succeed("2|1\n4|0").await?;
+    import(&site, "old").await?;
+    insert(&db, 5).await?;
+    assert_eq!(keys(&db).await?, [2, 3, 5]);
+    load_extra(&site, "t").await?;
+    assert_eq!(keys(&db).await?, [3, 4, 5]);
+    db.incremental("after").await?;
+    db.check_restore("after").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn exports_can_be_imported_in_any_order_and_repeatedly() -> Outcome {
     let site = Site::small().await?;
     let db = site.database("d").await?;

@@ -275,5 +275,11 @@ async fn long_names_fail_the_job_and_warnings_and_deletes_arrive() -> Outcome {
     let log = client()?.get(job.get("URL")).basic_auth("root", Some("")).send().await?.text().await?;
     ensure!(log.contains("2.csv\nWarning: a line of only separators"), "{log}");
     assert_eq!(fixture.sql.table("SELECT k FROM t WHERE k > 0").await?, [["2"]]);
+    fixture.sql.run("CREATE TABLE u (k INT, v INT NOT NULL) UNIQUE KEY (k) DISTRIBUTED BY HASH (k) BUCKETS 1").await?;
+    fixture.sql.run("INSERT INTO u VALUES (1, 1), (2, 2)").await?;
+    fixture.write("keys.csv", "1\n")?;
+    let deletes = format!("{} INTO TABLE u {CSV} (k) SET (__op = 'delete')", fixture.infile("keys.csv"));
+    fixture.must_load("keys", &deletes, "BROKER").await?;
+    assert_eq!(fixture.sql.table("SELECT k FROM u").await?, [["2"]]);
     Ok(())
 }

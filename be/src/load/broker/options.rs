@@ -1,6 +1,7 @@
 //! Turns a DATA INFILE clause and the name of a file into stream load options. No I/O.
 
 use crate::load::stream::options::{Assigned, Format, Options, assigned};
+use crate::load::stream::text::is_assignable;
 use coffer_proto::messages::SESSION_TIMEZONE;
 use coffer_proto::v1;
 use coffer_stdx::error::Context;
@@ -61,7 +62,7 @@ fn build(
     refuse_duplicates("the column list and COLUMNS FROM PATH", sources.iter())?;
     refuse_duplicates("SET", group.mappings.iter().map(|mapping| &mapping.column))?;
     for v1::ColumnMapping { column, expression } in &group.mappings {
-        if schema.index_of(column).is_none() {
+        if !is_assignable(schema, &options, column) {
             return Err(Error::invalid(format!("SET assigns '{column}', which is not a column of the table")));
         }
         let value = match assigned(expression, &sources).context(|| format!("SET {column}"))? {

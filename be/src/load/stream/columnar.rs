@@ -104,8 +104,7 @@ impl FileColumns {
         let names: Vec<String> =
             names.into_iter().map(|name| if usable(&name) { name } else { String::new() }).collect();
         let rules = Rules::new(schema, options, &names)?;
-        let markers: Vec<Source> = rules.markers.iter().copied().map(Source::Field).collect();
-        let wanted = fields_of(rules.sources.iter().chain(&markers));
+        let wanted = fields_of(rules.sources.iter().chain(&rules.markers));
         for at in &wanted {
             if let Some(kind) = unsupported(&stored[*at]) {
                 return Err(Error::not_supported(format!(
@@ -169,8 +168,8 @@ impl FileColumns {
 
         self.warn_of_rounding(schema, &parsed, &read, rejects);
         let mut fields: Vec<Option<LargeBinaryArray>> = vec![None; read.len()];
-        let sources = fields_of(parsed.iter().map(|column| &self.rules.sources[*column]));
-        for at in sources.into_iter().chain(self.rules.markers.iter().copied()) {
+        let sources = parsed.iter().map(|column| &self.rules.sources[*column]);
+        for at in fields_of(sources.chain(&self.rules.markers)) {
             let printed = read[at].as_ref().map(|array| arrays::to_fields(array, self.non_utc_zone));
             fields[at] = printed.transpose().map_err(|error| unreadable(at, error))?;
         }

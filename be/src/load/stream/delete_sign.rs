@@ -38,6 +38,31 @@ pub(super) fn parse(text: &[u8]) -> Option<bool> {
     }
 }
 
+/// What a delete needs of a column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// A placeholder will do.
+    Nothing,
+    /// A valid value, which may be the column's default.
+    Value,
+    /// A valid value from the record or an assignment, because a default would select another row.
+    Supplied,
+}
+
+pub(super) fn need(schema: &Schema, options: &Options, at: usize) -> Need {
+    let column = &schema.columns[at];
+    let is_sequence = schema.sequence() == Some(at);
+    let mut conditions = options.chosen.iter().flat_map(|predicate| &predicate.conditions);
+    let is_tested = conditions.any(|condition| condition.column.eq_ignore_ascii_case(&column.name));
+    if column.key || is_tested || is_sequence && column.default.is_none() {
+        Need::Supplied
+    } else if is_sequence {
+        Need::Value
+    } else {
+        Need::Nothing
+    }
+}
+
 /// Fills a value column of a tombstone, which no query reads. Returns whether it succeeded.
 pub(super) fn push_placeholder(builder: &mut BatchBuilder, column: usize) -> bool {
     PLACEHOLDERS.iter().any(|text| builder.push(column, text.map(str::as_bytes)).is_ok())

@@ -1,7 +1,7 @@
 //! Converts the records of a text file to batches of complete rows. Invalid records are rejected and counted.
 
 use super::csv::{Reader, Record};
-use super::delete_sign::{self, Signs};
+use super::delete_sign::{self, Need, Signs};
 use super::expression::{Clock, Expression, Problem};
 use super::first_lines::{check_first_row, check_header, check_not_json, is_names, is_quoted, is_reordered};
 use super::hints;
@@ -40,30 +40,19 @@ pub fn sources(schema: &Schema, file_columns: &[String], options: &Options) -> R
     if assigned.is_empty() && !file_columns.iter().any(|name| known(&name)) {
         return Err(Error::invalid(format!("columns '{}' names no column of the table", file_columns.join(", "))));
     }
-    if let Some((unknown, _)) = assigned.iter().find(|(name, _)| !known(&name)) {
+    if let Some((unknown, _)) = assigned.iter().find(|(name, _)| !is_assignable(schema, options, name)) {
         return Err(Error::invalid(format!("columns sets '{unknown}', which is no column of the table")));
     }
-    let place = |wanted: &str| {
-        let exact = file_columns.iter().position(|name| name == wanted);
-        exact.or_else(|| file_columns.iter().position(|name| name.eq_ignore_ascii_case(wanted)))
-    };
-    let other = |column: &coffer_table::Column| {
-        let found = assigned.iter().find(|(name, _)| name.eq_ignore_ascii_case(&column.name));
-        found.map(|(_, from)| from)
-    };
-    let source = |column: &coffer_table::Column| match (other(column), place(&column.name)) {
-        (Some(Assigned::Constant(value)), _) => Ok(Source::Default(value.clone())),
-        (Some(Assigned::Computed(text)), _) => {
-            Expression::with_constants(text, file_columns, &options.constants, clock).map(Source::Computed)
-        }
-        (Some(Assigned::Copy(from)), _) => place(from).map(Source::Field).ok_or_else(|| {
-            Error::invalid(format!("column '{}' takes '{from}', which is not in the file", column.name))
-        }),
-        (None, Some(position)) => Ok(Source::Field(position)),
-        (None, None) if column.default.is_some() || column.nullable => {
+    let only_deletes = signs(schema, file_columns, options)?
+        .iter()
+        .any(|sign| matches!(sign, Source::Default(Some(text)) if delete_sign::parse(text.as_bytes()) == Some(true)));
+    let source = |column: &coffer_table::Column| match source_of(&column.name, file_columns, options)? {
+        Some(source) => Ok(source),
+
+        None if only_deletes || column.default.is_some() || column.nullable => {
             Ok(Source::Default(column.default_at(clock.now())))
         }
-        (None, None) => Err(Error::invalid(format!(
+        None => Err(Error::invalid(format!(
             "column '{}' is not in the file and has neither a default nor NULL",
             column.name
         ))),
@@ -71,15 +60,45 @@ pub fn sources(schema: &Schema, file_columns: &[String], options: &Options) -> R
     schema.columns.iter().map(source).collect()
 }
 
+/// Whether `name` is a table column or a delete sign.
+pub(crate) fn is_assignable(schema: &Schema, options: &Options, name: &str) -> bool {
+    schema.index_of(name).is_some() || delete_sign::names(schema, options).any(|sign| sign.eq_ignore_ascii_case(name))
+}
+
+fn signs(schema: &Schema, file_columns: &[String], options: &Options) -> Result<Vec<Source>> {
+    delete_sign::names(schema, options).filter_map(|name| source_of(name, file_columns, options).transpose()).collect()
+}
+
+/// The assignment to `name`, or else the field of that name.
+fn source_of(name: &str, file_columns: &[String], options: &Options) -> Result<Option<Source>> {
+    let field = |wanted: &str| {
+        let exact = file_columns.iter().position(|name| name == wanted);
+        exact.or_else(|| file_columns.iter().position(|name| name.eq_ignore_ascii_case(wanted))).map(Source::Field)
+    };
+    let Some((_, assigned)) = options.assigned.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
+        return Ok(field(name));
+    };
+    Ok(Some(match assigned {
+        Assigned::Constant(value) => Source::Default(value.clone()),
+        Assigned::Computed(text) => {
+            Source::Computed(Expression::with_constants(text, file_columns, &options.constants, options.clock()?)?)
+        }
+        Assigned::Copy(from) => field(from)
+            .ok_or_else(|| Error::invalid(format!("column '{name}' takes '{from}', which is not in the file")))?,
+    }))
+}
+
 /// The rules that convert a record to a row.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) sources: Vec<Source>,
-    /// The fields that may mark the record as a delete.
-    pub(super) markers: Vec<usize>,
+    /// The values that may mark the record as a delete.
+    pub(super) markers: Vec<Source>,
     can_delete: bool,
-    /// Per table column, whether a delete needs its value: the key and the sequence column.
-    identifies: Vec<bool>,
+    /// What a delete needs of each table column.
+    needs: Vec<Need>,
+    /// A column that a delete must supply, and that is neither in the file nor assigned.
+    unsupplied: Option<usize>,
     /// The expected number of fields per record.
     width: usize,
     /// Whether an invalid value of a nullable column becomes NULL.
@@ -94,22 +113,28 @@ impl Rules {
             let takes_blanks = column.kind.is_text() || matches!(column.kind, ColumnType::Binary { .. });
             column.nullable && !takes_blanks && options.strict != Some(true)
         };
-        let position = |marker| names.iter().position(|name| name.eq_ignore_ascii_case(marker));
-        let sequence = schema.sequence();
+        let needs: Vec<Need> = (0..schema.columns.len()).map(|at| delete_sign::need(schema, options, at)).collect();
+        let unsupplied = schema.columns.iter().zip(&needs).position(|(column, need)| {
+            *need == Need::Supplied && matches!(source_of(&column.name, names, options), Ok(None))
+        });
         Ok(Rules {
             sources: sources(schema, names, options)?,
-            markers: delete_sign::names(schema, options).filter_map(position).collect(),
+            markers: signs(schema, names, options)?,
             can_delete: schema.model.replaces_rows(),
-            identifies: schema
-                .columns
-                .iter()
-                .enumerate()
-                .map(|(at, column)| column.key || sequence == Some(at))
-                .collect(),
+            needs,
+            unsupplied,
             width: names.len(),
             lenient: options.strict == Some(false),
             blank_is_null: schema.columns.iter().map(blank).collect(),
         })
+    }
+
+    /// A column that a delete must supply, and whose field is absent from a record.
+    pub(super) fn unsupplied_in(&self, is_absent: impl Fn(usize) -> bool) -> Option<usize> {
+        self.sources
+            .iter()
+            .zip(&self.needs)
+            .position(|(source, need)| *need == Need::Supplied && matches!(source, Source::Field(at) if is_absent(*at)))
     }
 }
 
@@ -248,7 +273,9 @@ fn hint(refusal: &Refusal, record: &Record<'_>, shape: &Shape, names: &[String])
 
 pub(super) enum Refusal {
     Delete,
+    IncompleteDelete { column: usize },
     InvalidSign,
+    SignComputation(Problem),
     StrayQuote,
     UndeclaredQuotes,
     Width { found: usize, wanted: usize },
@@ -281,6 +308,11 @@ impl Refusal {
             Refusal::Delete => {
                 "the row is marked as a delete, which needs a UNIQUE KEY or PRIMARY KEY table".to_owned()
             }
+            Refusal::IncompleteDelete { column } => format!(
+                "the delete lacks column '{}'; send the whole key, the sequence column and the columns that where tests",
+                schema.columns[*column].name
+            ),
+            Refusal::SignComputation(Problem(why)) => format!("the delete sign: {why}"),
             Refusal::InvalidSign => "__op and __DORIS_DELETE_SIGN__ must be 0 (upsert) or 1 (delete)".to_owned(),
             Refusal::StrayQuote => "an enclosed field contains a quote that is neither doubled nor escaped".to_owned(),
             Refusal::UndeclaredQuotes => {
@@ -329,11 +361,22 @@ pub(super) fn push_row<'f>(
     field_of: impl Fn(usize) -> Option<&'f [u8]>,
 ) -> Result<bool, Refusal> {
     let mut is_delete = false;
-    for sign in rules.markers.iter().filter_map(|at| field_of(*at)) {
-        is_delete |= delete_sign::parse(sign).ok_or(Refusal::InvalidSign)?;
+    for marker in &rules.markers {
+        let sign = match marker {
+            Source::Field(at) => delete_sign::parse(field_of(*at).unwrap_or_default()),
+            Source::Default(text) => delete_sign::parse(text.as_deref().unwrap_or_default().as_bytes()),
+            Source::Computed(expression) => {
+                let value = expression.value(&|at| field_of(at).map(Cow::Borrowed));
+                delete_sign::parse(value.map_err(Refusal::SignComputation)?.unwrap_or_default().as_bytes())
+            }
+        };
+        is_delete |= sign.ok_or(Refusal::InvalidSign)?;
     }
     if is_delete && !rules.can_delete {
         return Err(Refusal::Delete);
+    }
+    if is_delete && let Some(column) = rules.unsupplied {
+        return Err(Refusal::IncompleteDelete { column });
     }
     for (slot, column) in columns.enumerate() {
         let blank = |text: &&[u8]| rules.blank_is_null[column] && text.trim_ascii().is_empty();
@@ -358,7 +401,7 @@ pub(super) fn push_row<'f>(
         let Some(refusal) = refusal else { continue };
         let is_replaced = match is_delete {
             // Even in lenient mode, an invalid key must not delete the row whose key is NULL.
-            true => !rules.identifies[column] && delete_sign::push_placeholder(builder, slot),
+            true => rules.needs[column] == Need::Nothing && delete_sign::push_placeholder(builder, slot),
             // In lenient mode the value becomes NULL, unless the column is NOT NULL.
             false => rules.lenient && !refusal.is_of_null() && builder.push(slot, None).is_ok(),
         };

@@ -9,7 +9,7 @@ use crate::load::stream::hints;
 use crate::load::stream::json_syntax::path::Path;
 use crate::load::stream::options::{DELETE_SIGN, Format, Json, Options};
 use crate::load::stream::sniff::{self, Sample};
-use crate::load::stream::text::{Rules, Source, default_of, push_row};
+use crate::load::stream::text::{Refusal, Rules, Source, default_of, push_row};
 use arrow::array::RecordBatch;
 use coffer_stdx::{Error, Result};
 use coffer_table::{BatchBuilder, Schema};
@@ -119,7 +119,7 @@ impl JsonParser {
                 names: &self.names,
                 defaults: &self.defaults,
                 as_json: &self.as_json,
-                signs: &self.rules.markers,
+                rules: &self.rules,
                 nested: self.nested,
             };
             let reason = |why: &str, hint| hints::append(with_line(&format!("document {number}: {why}"), bytes), hint);
@@ -134,8 +134,12 @@ impl JsonParser {
                         continue;
                     }
                 };
-                let (schema, field) = (&self.schema, |at: usize| row[at].as_deref());
-                match push_row(&mut self.builder, &self.rules, 0..schema.columns.len(), field) {
+                let (schema, field) = (&self.schema, |at: usize| row.fields[at].as_deref());
+                let complete = |is_delete| match row.unsupplied {
+                    Some(column) if is_delete => Err(Refusal::IncompleteDelete { column }),
+                    _ => Ok(is_delete),
+                };
+                match push_row(&mut self.builder, &self.rules, 0..schema.columns.len(), field).and_then(complete) {
                     Ok(is_delete) => self.signs.end_row(&mut self.builder, is_delete),
                     Err(refusal) => {
                         self.builder.abandon_row();
@@ -157,13 +161,16 @@ struct Shape<'a> {
     names: &'a [String],
     defaults: &'a [Option<String>],
     as_json: &'a [usize],
-    /// The fields that are delete signs.
-    signs: &'a [usize],
+    rules: &'a Rules,
     nested: bool,
 }
 
-/// The fields of a row, as text; `None` is NULL.
-type Row<'t> = Vec<Option<Cow<'t, [u8]>>>;
+struct Row<'t> {
+    /// As text; `None` is NULL.
+    fields: Vec<Option<Cow<'t, [u8]>>>,
+    /// A column that the object lacks, and would need if it is a delete.
+    unsupplied: Option<usize>,
+}
 
 impl Shape<'_> {
     /// The rows of a document. The outer error applies to the whole document, the inner ones to single rows.
@@ -198,14 +205,18 @@ impl Shape<'_> {
             };
             self.names.iter().map(|name| value(name).map(|(_, value)| value.clone())).collect()
         };
-        if found.iter().enumerate().all(|(at, value)| value.is_none() || self.signs.contains(&at)) {
+        let is_sign =
+            |at: usize| self.rules.markers.iter().any(|sign| matches!(sign, Source::Field(field) if *field == at));
+        if found.iter().enumerate().all(|(at, value)| value.is_none() || is_sign(at)) {
             return Err(Error::invalid(match self.json.paths {
                 Some(_) => "no path in jsonpaths matches this object; check jsonpaths and json_root",
                 None => "no key of this object matches a column; set json_root, jsonpaths or columns",
             }));
         }
-        let as_json: Row<'t> = self.as_json.iter().map(|at| self.json_field(*at, found[*at].clone())).collect();
-        Ok(found.into_iter().enumerate().map(|(at, value)| self.field(at, value)).chain(as_json).collect())
+        let unsupplied = self.rules.unsupplied_in(|at| matches!(found.get(at), Some(None)));
+        let as_json: Vec<_> = self.as_json.iter().map(|at| self.json_field(*at, found[*at].clone())).collect();
+        let fields = found.into_iter().enumerate().map(|(at, value)| self.field(at, value)).chain(as_json).collect();
+        Ok(Row { fields, unsupplied })
     }
 
     /// The text to load into a JSON column. A string is encoded as a JSON string, unless it holds a serialized object
