@@ -282,6 +282,7 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
         .with_config(config)
         .with_runtime_env(runtime)
         .with_analyzer_rules(rewrite::typing::rules())
+        .with_optimizer_rules(rewrite::in_lists::optimizer_rules())
         .with_physical_optimizer_rule(Arc::new(SendKeys))
         .with_physical_optimizer_rule(Arc::new(YieldOften))
         .build();

@@ -9,6 +9,7 @@ mod conventions;
 mod definitions;
 mod differential;
 mod doris_tools;
+mod in_lists;
 mod literals;
 mod mariadb;
 mod models;

@@ -4,6 +4,7 @@ pub(crate) mod aggregates;
 pub(crate) mod dialect;
 pub(crate) mod groups;
 pub(crate) mod having;
+pub(crate) mod in_lists;
 pub(crate) mod lenient;
 pub(crate) mod macros;
 pub(crate) mod names;
