@@ -17,7 +17,7 @@ class Section:
 BENCH = "cofferctl bench"
 SCENARIOS = f"{BENCH} incremental --scenarios"
 BIG = f"{BENCH} backup --tablets 0 --links 0 --rounds 3 --big"
-STORE = f"{BENCH} store --files 8"
+STORE = f"{BENCH} store --files 8 --rounds 1"
 RECOVERY = "tests/bench/recovery"
 
 CORE = [
@@ -48,10 +48,10 @@ ALL = [
     Section("broker-load", f"{BENCH} broker-load --scale 0.5"),
     Section("import", f"{BENCH} import --rows 500000"),
     Section("import-large", f"{BENCH} import --rows 10000000 --rounds 1 --no-peer"),
-    Section("tablets", f"{BENCH} tablets"),
+    Section("tablets", f"{BENCH} tablets --tablets 20000"),
     Section("many", f"{SCENARIOS} many", "local"),
-    Section("overwrite", f"{SCENARIOS} overwrite --overwrite-size 32MiB --peers restic", "local"),
-    Section("small-files", f"{BENCH} backup --big 0 --tablets 2500 --links 25000 --peers rclone", "s3", True),
+    Section("overwrite", f"{SCENARIOS} overwrite --overwrite-size 32MiB --overwrite-runs 50 --peers restic", "local"),
+    Section("small-files", f"{BENCH} backup --big 0 --tablets 1000 --links 10000 --peers rclone", "s3", True),
     Section("store-s3", f"{STORE} --size 32MiB --small 500 --many-streams 50 --peers s5cmd,rclone", "s3", True),
     Section("store-hdfs", f"{STORE} --small 0 --many-streams 0 --peers rclone", "hdfs", True),
 ]

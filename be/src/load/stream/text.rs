@@ -48,7 +48,6 @@ pub fn sources(schema: &Schema, file_columns: &[String], options: &Options) -> R
         .any(|sign| matches!(sign, Source::Default(Some(text)) if delete_sign::parse(text.as_bytes()) == Some(true)));
     let source = |column: &coffer_table::Column| match source_of(&column.name, file_columns, options)? {
         Some(source) => Ok(source),
-
         None if only_deletes || column.default.is_some() || column.nullable => {
             Ok(Source::Default(column.default_at(clock.now())))
         }
