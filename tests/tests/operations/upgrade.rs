@@ -15,6 +15,8 @@ const ROOT: &str = "/tmp/coffer-upgrade";
 const HOST: &str = "127.0.35.1";
 /// Retention of labels and the recycle bin: over a century, so that nothing in the fixture expires.
 const KEEP_S: u64 = 4_000_000_000;
+/// The time of the marked line in the history of e32d6f00.
+const MOMENT: &str = "2026-12-28 10:35:30.319 UTC";
 
 /// A row by column name; `None` is NULL.
 type Cells = BTreeMap<String, Option<String>>;
@@ -192,6 +194,69 @@ async fn scheduled_snapshots_of_1a5e5d1_keep_expiring() -> Outcome {
         run_schedule(&cluster).await?;
         let now = scheduled_snapshots(&mut sql).await?;
         assert_eq!((now.len(), now.intersection(&old).count()), (3, left), "{now:?}, before the upgrade {old:?}");
+    }
+    Ok(())
+}
+
+/// Check the keys and states of `orders` and the ids of `prices`. `clause` follows each table's name.
+async fn check_live(sql: &mut Sql, database: &str, clause: &str, orders: &str, prices: &str) -> Outcome {
+    for (columns, table, expected) in [("concat(a, b, state)", "orders", orders), ("id", "prices", prices)] {
+        let select = format!("SELECT {columns} FROM {database}.{table} {clause} ORDER BY 1");
+        assert_eq!(sql.table(&select).await?.concat().join(" "), expected, "{select}");
+    }
+    Ok(())
+}
+
+/// Run a RESTORE into `database`, then insert records that are older than the fixture's two delete signs.
+async fn restore_with_late_records(sql: &mut Sql, database: &str, statement: &str) -> Outcome {
+    sql.run(&format!("{statement} PROPERTIES ('force_download' = 'true')")).await?;
+    sql.job_finished(&format!("SHOW RESTORE FROM {database}")).await?;
+    sql.run(&format!("INSERT INTO {database}.orders VALUES (1, 2, 5, 'late'), (2, 1, 5, 'late')")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_e32d6f00_keeps_its_history_archive_copy_attachment_and_deletes() -> Outcome {
+    let (_fixture, cluster) = open("e32d6f00").await?;
+    use_shop(&cluster).await?;
+
+    let mut sql = cluster.sql();
+    for database in ["live", "frozen"] {
+        assert_eq!(sql.scalar(&format!("SELECT price FROM {database}.charged WHERE id = 2")).await?, "2.50");
+    }
+    // The release typed the view's decimal column as BIGINT.
+    sql.run("CREATE TABLE shop.charged AS SELECT * FROM live.charged").await?;
+    assert_eq!(sql.scalar("SELECT price FROM shop.charged WHERE id = 2").await?, "2.50");
+    let refusal = sql.error("DROP SNAPSHOT middle ON safe").await?;
+    assert!(refusal.message.contains("frozen"), "{refusal:?}");
+
+    // The stored signs survive a DELETE of other keys, and the stored conditions spare newer rows.
+    sql.run("DELETE FROM live.orders WHERE state = 'test'").await?;
+    sql.run("INSERT INTO live.orders VALUES (1, 2, 5, 'late'), (2, 1, 11, 'new')").await?;
+    sql.run("INSERT INTO live.prices VALUES (7, NULL, 7)").await?;
+    check_live(&mut sql, "live", "", "21new 99paid", "1 2 5 6 7").await?;
+    check_live(&mut sql, "live", &format!("FOR TIME AS OF '{MOMENT}'"), "11test 22test 99open", "1 2 3 5").await?;
+
+    let statement = format!("RESTORE DATABASE live AS past FROM safe AS OF '{MOMENT}'");
+    restore_with_late_records(&mut sql, "past", &statement).await?;
+    check_live(&mut sql, "past", "", "11test 22test 99open", "1 2 3 5").await?;
+    // The archive continues across the upgrade, in the same range.
+    restore_with_late_records(&mut sql, "newest", "RESTORE DATABASE live AS newest FROM safe").await?;
+    check_live(&mut sql, "newest", "", "21new 99paid", "1 2 5 6 7").await?;
+    assert_eq!(sql.query("SHOW ARCHIVE ON safe").await?.len(), 1);
+    // This snapshot has only the first sign.
+    restore_with_late_records(&mut sql, "copied", "RESTORE SNAPSHOT copied.middle FROM offsite").await?;
+    check_live(&mut sql, "copied", "", "11test 21late 22test 88void 99open", "1 2 3 5").await?;
+
+    run_schedule(&cluster).await?;
+    eventually("the schedule copies its new snapshot", READY_LIMIT, || async {
+        let rows = cluster.sql().query("SHOW SNAPSHOT ON offsite").await?;
+        ensure!(rows.len() == 3 && rows.iter().all(|row| row.get("Status") == "OK"), "{rows:?}");
+        Ok(())
+    })
+    .await?;
+    for repository in ["safe", "offsite"] {
+        sql.run(&format!("VERIFY REPOSITORY {repository}")).await?;
+        assert_eq!(sql.job_finished(&format!("SHOW VERIFY ON {repository}")).await?.get("Status"), "[OK]");
     }
     Ok(())
 }
