@@ -80,14 +80,13 @@ async fn measure(args: &BenchArgs, home: &Home, state: &State) -> Result<Figures
 
     progress::chapter("measure");
     let data: Vec<PathBuf> = state.of_role(Role::Backend).map(|node| home.data(&node.name).join("data")).collect();
-    let files = Files::find(&data)?;
+    let files = Files::link_current(&data, &home.repos().join("files"))?;
     let mut figures = Figures { bytes: files.bytes, files: files.paths.len(), ..Figures::default() };
     let broker = state.of_role(Role::Broker).next().map(|node| node.addresses.grpc.clone()).unwrap_or_default();
     coffer_proto::secret::load(&home.secret())?;
     figures.sink = sink::measure(&broker, &files, args.streams).await?;
     tour::ensure_repository(&mut session, &place, "bench_repo").await?;
     for round in 1..=args.rounds {
-        let files = Files::find_settled(&data, figures.bytes).await?;
         figures.copy.push(files.copy(&home.repos().join("copy")).await?);
         round_trip(&mut session, state, &format!("round_{round}"), &mut figures).await?;
     }
@@ -102,6 +101,7 @@ async fn round_trip(session: &mut Session, state: &State, label: &str, figures: 
     let backup = format!("BACKUP SNAPSHOT bench.{label} TO bench_repo ON (lineitem, orders)");
     figures.backup.push(timed(session, &backup, "SHOW BACKUP FROM bench").await?);
     record_peak_memory(state, &format!("backup, {label}"), &mut figures.memory);
+    check_equal_work(session, "SHOW BACKUP FROM bench", figures).await?;
     let show = format!("SHOW SNAPSHOT ON bench_repo WHERE SNAPSHOT = \"{label}\"");
     let timestamp = session.query(&show).await?.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
     for table in tour::tables::Table::ALL {
@@ -115,7 +115,20 @@ async fn round_trip(session: &mut Session, state: &State, label: &str, figures: 
     );
     figures.restore.push(timed(session, &restore, "SHOW RESTORE FROM bench").await?);
     record_peak_memory(state, &format!("restore, {label}"), &mut figures.memory);
-    Ok(())
+    check_equal_work(session, "SHOW RESTORE FROM bench", figures).await
+}
+
+/// Fails unless the last job of `show` moved as many files and bytes as `cp`.
+async fn check_equal_work(session: &mut Session, show: &str, figures: &Figures) -> Result<()> {
+    let row = session.query(show).await?.pop().ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
+    let (files, bytes) = (row.number("FilesTotal")?, row.number("BytesTotal")?);
+    if files == figures.files as u64 && bytes == figures.bytes {
+        return Ok(());
+    }
+    Err(Error::bug(format!(
+        "cannot compare the times: {show} reports {files} files of {bytes} bytes, but cp copied {} files of {} bytes",
+        figures.files, figures.bytes
+    )))
 }
 
 async fn timed(session: &mut Session, statement: &str, show: &str) -> Result<Duration> {

@@ -1,6 +1,7 @@
 //! Measurement helpers shared by the backup benchmarks.
 
 use coffer_ctl::cluster::state::{Home, Node, Role, State};
+use coffer_ctl::screen;
 use coffer_ctl::sql::{Row, Session};
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::error::Context;
@@ -101,6 +102,7 @@ pub(crate) async fn wait_for_stable_memory(state: &State) {
         before = now;
         tokio::time::sleep(MEMORY_SAMPLE_INTERVAL).await;
     }
+    screen::stderr_line("warning: memory use is still falling after the load, so the next job's peak may be too high");
 }
 
 /// Runs `sync`, so that earlier writes do not slow the next measurement.

@@ -1,15 +1,16 @@
 //! Finds a cluster's tablet files and copies them with `cp -r`, as a baseline.
 
+use crate::common::run;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::{Duration, Instant};
-use tokio::process::Command;
 
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Bytes before the JSON body of a tablet's meta file.
+const META_HEADER_BYTES: usize = 20;
 
-/// Every file below the backends' tablet directories.
+/// Every file below some directories.
 #[derive(Debug)]
 pub(crate) struct Files {
     roots: Vec<PathBuf>,
@@ -18,17 +19,29 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// List the files, waiting until dropped tablets are deleted and only about `bytes` remain.
-    pub(crate) async fn find_settled(roots: &[PathBuf], bytes: u64) -> Result<Files> {
-        let deadline = Instant::now() + SETTLE_TIMEOUT;
-        loop {
-            match Files::find(roots) {
-                Ok(files) if files.bytes <= bytes + bytes / 50 => return Ok(files),
-                // Retry until the deadline, also after an error, because files may be deleted during the scan.
-                other if Instant::now() >= deadline => return other,
-                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+    /// Replace `target` with hard links to the current data files of the tablets in `roots`. Other tools copy these
+    /// links, because a data directory also holds files that compaction replaced, and gains tablets with each restore.
+    pub(crate) fn link_current(roots: &[PathBuf], target: &Path) -> Result<Files> {
+        fsx::remove(target)?;
+        for root in roots {
+            for tablet in std::fs::read_dir(root).context(|| format!("list {}", root.display()))? {
+                let tablet = tablet.context(|| format!("list {}", root.display()))?;
+                let links = target.join(tablet.file_name());
+                std::fs::create_dir_all(&links).context(|| format!("create {}", links.display()))?;
+                let path = tablet.path().join("meta");
+                let meta = std::fs::read(&path).context(|| format!("read {}", path.display()))?;
+                let names = file_names(&meta).ok_or_else(|| {
+                    Error::not_supported(format!(
+                        "{} has an unknown format; use the same release for coffer-bench and coffer-be",
+                        path.display()
+                    ))
+                })?;
+                for name in &names {
+                    fsx::link(&tablet.path().join(name), &links.join(name))?;
+                }
             }
         }
+        Files::find(&[target.to_owned()])
     }
 
     pub(crate) fn find(roots: &[PathBuf]) -> Result<Files> {
@@ -68,15 +81,37 @@ impl Files {
     }
 }
 
-async fn run(program: &str, arguments: &[&Path]) -> Result<()> {
-    let status = Command::new(program).args(arguments).stdin(Stdio::null()).status().await;
-    let status = status.context(|| format!("run {program}"))?;
-    if status.success() { Ok(()) } else { Err(Error::unavailable(format!("{program} ended with {status}"))) }
+/// The data files that a tablet's meta file lists.
+fn file_names(meta: &[u8]) -> Option<Vec<String>> {
+    let meta: Value = serde_json::from_slice(meta.get(META_HEADER_BYTES..)?).ok()?;
+    let mut names = Vec::new();
+    for rowset in meta["rowsets"].as_array()? {
+        for file in rowset["files"].as_array()? {
+            names.push(file["name"].as_str()?.to_owned());
+        }
+    }
+    Some(names)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_current_data_files_are_linked() {
+        let dir = tempfile::tempdir().unwrap();
+        let roots = [dir.path().join("data")];
+        let (tablet, links) = (roots[0].join("7"), dir.path().join("links"));
+        std::fs::create_dir_all(&tablet).unwrap();
+        for name in ["loaded", "compacted"] {
+            let meta = serde_json::json!({"rowsets": [{"files": [{"name": name}]}, {"files": []}]});
+            std::fs::write(tablet.join("meta"), format!("{}{meta}", "h".repeat(META_HEADER_BYTES))).unwrap();
+            std::fs::write(tablet.join(name), b"abc").unwrap();
+            assert_eq!(Files::link_current(&roots, &links).unwrap().paths, [links.join("7").join(name)]);
+        }
+        std::fs::write(tablet.join("meta"), b"other").unwrap();
+        assert!(Files::link_current(&roots, &links).is_err());
+    }
 
     #[tokio::test]
     async fn files_are_found_and_copied() {

@@ -2,11 +2,11 @@
 //! compressed).
 
 use crate::common;
+use crate::files::Files;
 use crate::store::peers::Peer;
 use coffer_ctl::cluster::state::Home;
-use coffer_ctl::screen;
-use coffer_stdx::{Error, ErrorKind, Result, fsx};
-use std::path::PathBuf;
+use coffer_stdx::{Error, Result, fsx};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub(crate) const RESTIC: &str = "restic";
@@ -35,41 +35,42 @@ impl<'a> Restic<'a> {
     }
 
     pub(crate) async fn backup(&self) -> Result<Duration> {
-        // Ignore ctime: BACKUP changes it by creating hard links, which would make restic read every file again.
-        self.call(&["backup", "--compression", "off", "--ignore-ctime", "."]).await
+        self.backup_of(&self.source).await
     }
 
-    /// An untimed backup with one retry, because restic fails when compaction removes a file that it has listed.
+    /// An untimed backup that, like BACKUP, leaves out the files that compaction has replaced but not yet deleted.
     pub(crate) async fn backup_during_compaction(&self) -> Result<()> {
-        match self.backup().await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                screen::stderr_line(&format!("{error}; retrying"));
-                self.backup().await.map(|_| ())
-            }
-            other => other.map(|_| ()),
-        }
+        let current = self.scratch.join("current");
+        Files::link_current(std::slice::from_ref(&self.source), &current)?;
+        self.backup_of(&current).await.map(drop)
+    }
+
+    async fn backup_of(&self, dir: &Path) -> Result<Duration> {
+        // Ignore ctime: BACKUP changes it by creating hard links, which would make restic read every file again.
+        self.call(dir, &["backup", "--compression", "off", "--ignore-ctime", "."]).await
     }
 
     /// Times a restore of the newest snapshot, then deletes the restored files.
     pub(crate) async fn restore(&self) -> Result<Duration> {
         let target = self.scratch.join("restored");
         common::settle().await?;
-        let took = self.call(&["restore", "latest", "--target", target.display().to_string().as_str()]).await?;
+        let took =
+            self.call(&self.source, &["restore", "latest", "--target", target.display().to_string().as_str()]).await?;
         fsx::remove(&target)?;
         Ok(took)
     }
 
     /// Read and check every byte of the repository.
     pub(crate) async fn check(&self) -> Result<Duration> {
-        self.call(&["check", "--read-data"]).await
+        self.call(&self.source, &["check", "--read-data"]).await
     }
 
-    async fn call(&self, command: &[&str]) -> Result<Duration> {
+    async fn call(&self, dir: &Path, command: &[&str]) -> Result<Duration> {
         let cache = self.scratch.join("cache").display().to_string();
         let options = ["-r", self.repository.as_str(), "--cache-dir", cache.as_str(), "--quiet"];
         let arguments = options.iter().chain(command).map(|word| (*word).to_owned()).collect();
         let begun = Instant::now();
-        let ended = tokio::time::timeout(self.limit, self.peer.execute(arguments, &self.source)).await;
+        let ended = tokio::time::timeout(self.limit, self.peer.execute(arguments, dir)).await;
         ended.map_err(|_| Error::timeout(format!("restic took over {} s; raise --limit", self.limit.as_secs())))??;
         Ok(begun.elapsed())
     }

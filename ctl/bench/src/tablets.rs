@@ -151,7 +151,13 @@ async fn small_loads(session: &mut Session, loads: u64) -> Result<()> {
     let at_once = scan(session, "small").await?;
     let settled = Instant::now();
     let (mut now, mut same_since) = (rowsets(session).await?, Instant::now());
-    while same_since.elapsed() < IDLE && settled.elapsed() < TIMEOUT {
+    while same_since.elapsed() < IDLE {
+        if settled.elapsed() > TIMEOUT {
+            return Err(Error::timeout(format!(
+                "cannot time the scans: compaction still runs after {} s",
+                TIMEOUT.as_secs()
+            )));
+        }
         tokio::time::sleep(Duration::from_secs(1)).await;
         let found = rowsets(session).await?;
         if found != now {
