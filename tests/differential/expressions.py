@@ -7,7 +7,7 @@ from random import Random
 
 import grammar
 from datatypes import TYPICAL, literal, null
-from grammar import COMPARISONS, Form
+from grammar import COMPARISONS, OPAQUE, Form
 from tree import Kind, Node, joined, kind_of
 
 NUMBERS = (Kind.INTEGER, Kind.DECIMAL, Kind.DOUBLE)
@@ -185,7 +185,7 @@ class Expressions(ABC):
         else:
             test = Node(f"({{}} {self.random.choice([*COMPARISONS, '<=>'])} {{}})", (left, row()), Kind.BOOLEAN)
         # MariaDB may assume that a comparison of tuples is never NULL.
-        return replace(test, mariadb=f"IF(rand() < 2, {test.mariadb or test.pattern}, NULL)")
+        return replace(test, mariadb=OPAQUE.format(test.mariadb or test.pattern))
 
     def _match(self, scope: Scope, depth: int) -> Node:
         operator, patterns = self.random.choice([("LIKE", grammar.LIKE_PATTERNS), ("REGEXP", grammar.REGEXP_PATTERNS)])

@@ -29,6 +29,8 @@ def decimal_cast(source: str, digits: int, scale: int) -> Form:
     return Form(source, cast, f"IF(abs(CAST({{0}} AS DECIMAL(60, {scale}))) < {10 ** (digits - scale)}, {cast}, NULL)")
 
 
+# Hides an expression from MariaDB's optimizer, so that it is evaluated as written for each row.
+OPAQUE = "IF(rand() < 2, {}, NULL)"
 COMPARISONS = ("=", "=", "<>", "<", "<=", ">", ">=")
 LIKE_PATTERNS = ("%", "%%", "", "a", "a%", "%b", "_", "a_", "%a%", r"a\%", r"a\_%", "A%")
 REGEXP_PATTERNS = (".*", "^a", "b$", "^a$", "^$", "a|b", "^(a|ab)$", "^a|b$", "[0-9]", "a.", "^.*$")
@@ -136,7 +138,13 @@ AGGREGATES = {
     Kind.DECIMAL: [Form("n", "sum({})")],
     Kind.DOUBLE: [Form("i", "avg({} % 1000)", "avg(CAST({} % 1000 AS DOUBLE))"), Form("i", "sum({} % 1000 * 0.25e0)")],
 }
+# For an empty input, MariaDB may return the result of a subquery's previous run.
+DISTINCT_SUM = Form("=", "sum(DISTINCT {})", "IF(count(*), sum(DISTINCT {}), NULL)")
 DISTINCT_AGGREGATES = {
-    Kind.INTEGER: [Form("?", "count(DISTINCT {})"), Form("i?", "count(DISTINCT {}, {})"), Form("i", "sum(DISTINCT {})")],
-    Kind.DECIMAL: forms("n", "sum(DISTINCT {}); max(DISTINCT {})"),
+    Kind.INTEGER: [
+        Form("?", "count(DISTINCT {})", "IF(count(*), count(DISTINCT {}), 0)"),
+        Form("i?", "count(DISTINCT {}, {})", "IF(count(*), count(DISTINCT {}, {}), 0)"),
+        DISTINCT_SUM,
+    ],
+    Kind.DECIMAL: [DISTINCT_SUM, Form("n", "max(DISTINCT {})")],
 }

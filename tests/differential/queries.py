@@ -6,14 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
-import grammar
 from expressions import Expressions, Scope
-from grammar import COMPARISONS
+from grammar import COMPARISONS, OPAQUE
 from tables import Table
 from tree import EMPTY, Kind, Node, joined, kind_of, optional, select_list
 
-# Hides a condition from MariaDB's optimizer, so that it is evaluated as written for each row.
-OPAQUE = "IF(rand() < 2, {}, 0)"
 KINDS = [*Kind, *[Kind.INTEGER] * 9, *[Kind.DECIMAL] * 3, Kind.TEXT, Kind.TEXT, Kind.BOOLEAN, Kind.BOOLEAN]
 
 
@@ -104,7 +101,7 @@ class Queries(Expressions):
         outer = [*scope.columns, *scope.outer] if self.chance(0.7) else []
         request = Request([kind], outer, scope.nesting - 1)
         if kind != Kind.BOOLEAN:
-            return Node("({})", (self._single_row(request),), kind)
+            return Node("({})", (self._single_row(request),), kind, OPAQUE.format("({})"))
         if self.chance(0.3):
             return self._exists(replace(request, kinds=[Kind.INTEGER]))
         return self._quantified(request, scope)
@@ -145,9 +142,10 @@ class Queries(Expressions):
             portable = not mentions(query, "LIMIT|OVER|INTERSECT|EXCEPT" + ("|min|max|GROUP|UNION" if dates else ""))
         else:
             query, portable = Node("{}", (query,), mariadb=f"SELECT * FROM ({{}}) q WHERE {OPAQUE.format(1)}"), True
-        # It also miscompares an aggregate of the outer query with ANY or ALL.
-        portable &= "IN" in operator or not any(node in scope.computed for node in left.walk())
-        return Node(f"({{}} {operator} ({{}}))", (left, query), Kind.BOOLEAN, portable=portable)
+        # It also miscompares a left side that has an aggregate or a subquery.
+        portable &= not mentions(left, "SELECT") and not any(node in scope.computed for node in left.walk())
+        pattern = f"({{}} {operator} ({{}}))"
+        return Node(pattern, (left, query), Kind.BOOLEAN, OPAQUE.format(pattern), portable)
 
     def _add_relation(self, probability: float) -> bool:
         added = self.relations_left > 0 and self.chance(probability)
@@ -226,8 +224,10 @@ class Queries(Expressions):
             where = optional(" WHERE {}", condition, mariadb=f" WHERE {OPAQUE}")
         return Node("FROM {}{}", (source.node, where)), scope
 
-    def _items(self, request: Request, scope: Scope) -> Node:
-        return select_list(self.expression(kind, scope, self.random.randint(0, max(1, request.nesting))) for kind in request.kinds)
+    def _items(self, request: Request, scope: Scope, opaque: bool = False) -> Node:
+        """`opaque` is for DISTINCT, after which MariaDB ignores an OFFSET if it sees only constants."""
+        items = [self.expression(kind, scope, self.random.randint(0, max(1, request.nesting))) for kind in request.kinds]
+        return select_list(Node("{}", (item,), mariadb=OPAQUE) if opaque else item for item in items)
 
     def _select(self, request: Request) -> Node:
         if self.chance(0.35):
@@ -239,18 +239,17 @@ class Queries(Expressions):
                 self.window(kind, scope, source.identity) if not at or self.chance(0.3) else self.column(kind, scope)
                 for at, kind in enumerate(request.kinds)
             )
-            return Node("SELECT {} {}", (items, body))
-        return Node("SELECT {}{} {}", (optional("DISTINCT ") if self.chance(0.15) else EMPTY, self._items(request, scope), body))
+            # MariaDB may share one sort among three windows that need different ones.
+            return Node("SELECT {} {}", (items, body), portable=str(items).count(" OVER ") < 3)
+        distinct = self.chance(0.15)
+        items = self._items(request, scope, opaque=distinct)
+        return Node("SELECT {}{} {}", (optional("DISTINCT ") if distinct else EMPTY, items, body))
 
     def _grouped(self, request: Request, keys: int) -> Node:
         body, rows = self._from_where(self.source(request.nesting), request)
         local = replace(rows, outer=())
         groups = list(dict.fromkeys(self.sort_key(local) if self.chance(0.3) else self.random.choice(rows.columns) for _ in range(keys)))
-        # Queries of nothing but min and max have their own optimizations.
-        if self.chance(0.25):
-            aggregates = [replace(self.apply(grammar.MIN_MAX, kind, local, at % 2), simpler=()) for at, kind in enumerate(request.kinds)]
-        else:
-            aggregates = [self.aggregate(kind, rows) for kind in request.kinds]
+        aggregates = [self.aggregate(kind, rows) for kind in request.kinds]
         scope = Scope([key for key in groups if key in rows.columns], request.outer, aggregates, request.nesting)
 
         def item(aggregate: Node) -> Node:

@@ -5,7 +5,7 @@ from random import Random
 from checks import Change, Check, Partition, Read, Store
 from datatypes import literal
 from expressions import Scope
-from grammar import COMPARISONS
+from grammar import COMPARISONS, FUNCTIONS
 from queries import Queries, Request
 from tables import Column, large_table, small_tables
 from tree import Kind, Node, joined, kind_of, select_list
@@ -18,8 +18,8 @@ class Statements:
 
     def check(self, number: int) -> Check:
         random = Random(f"{self.seed} {number}")
-        makers = [self._read, self._partition, self._change, self._delete_by_key, self._store]
-        return random.choices(makers, [68, 25, 3.5, 0.5, 3])[0](random)
+        makers = [self._read, self._partition, self._scan_filter, self._scan_aggregates, self._change, self._delete_by_key, self._store]
+        return random.choices(makers, [62, 18, 10, 3, 3.5, 0.5, 3])[0](random)
 
     def _read(self, random: Random) -> Check:
         queries = Queries(random, self.tables)
@@ -33,6 +33,27 @@ class Statements:
         items = [source.columns[0], random.choice(source.columns)]
         condition = queries.condition(Scope(source.columns, nesting=2), random.randint(1, 2))
         return Partition(self.tables, [select_list(items), source.node, condition], [kind_of(item) for item in items])
+
+    def _scan_filter(self, random: Random) -> Check:
+        """Compares a column, or one function of columns, with a constant: the shape that pruning and backends handle."""
+        queries = Queries(random, self.tables)
+        source = queries.scan(random.choice(self.tables[:2]), "r0")
+        left = random.choice(source.columns)
+        kind = kind_of(left)
+        if queries.chance(0.6):
+            casts = [form for form in FUNCTIONS[kind] if form.pattern.startswith("CAST")]
+            left = queries.apply(casts if casts and queries.chance(0.5) else FUNCTIONS[kind], kind, Scope(source.columns), 0)
+        condition = Node(f"({{}} {random.choice(COMPARISONS)} {{}})", (left, queries.constant(kind)), Kind.BOOLEAN)
+        return Partition(self.tables, [source.columns[0], source.node, condition], [Kind.INTEGER])
+
+    def _scan_aggregates(self, random: Random) -> Check:
+        """Aggregates a whole table, which statistics or dynamic filters may cut short."""
+        queries = Queries(random, self.tables)
+        source = queries.scan(random.choice(self.tables), "r0")
+        scope = Scope(source.columns)
+        kinds = [queries.kind(scope) for _ in range(random.randint(1, 3))]
+        items = select_list(queries.aggregate(kind, scope, distinct=False) for kind in kinds)
+        return Read(self.tables, [Node("SELECT {} FROM {}", (items, source.node))], kinds, ordered=False)
 
     def _change(self, random: Random) -> Check:
         queries = Queries(random, self.tables, writes=True)
