@@ -10,8 +10,8 @@ use crate::meta::{DataFile, Deletion};
 use arrow::array::{AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 use coffer_stdx::{Error, Result};
-use coffer_table::condition::TOMBSTONE_COLUMN;
-use coffer_table::{Column, ColumnType, Predicate, Schema};
+use coffer_table::condition::{TOMBSTONE_COLUMN, with_tombstones};
+use coffer_table::{Predicate, Schema};
 use std::sync::Arc;
 
 /// Part of the name of a file that has the tombstone column.
@@ -34,9 +34,7 @@ pub fn is_in_file(file: &DataFile) -> bool {
 
 /// `table` with the tombstone column. A read with this schema returns tombstones instead of dropping them.
 pub fn extend(table: &Schema) -> Schema {
-    let (mut extended, column) = (table.clone(), Column::new(TOMBSTONE_COLUMN, ColumnType::Boolean));
-    extended.add_column(Column { nullable: false, ..column }, table.columns.len(), Some("0".to_owned()));
-    extended
+    with_tombstones(table)
 }
 
 pub(crate) fn has_column(schema: &ArrowSchema) -> bool {

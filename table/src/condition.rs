@@ -1,18 +1,19 @@
 //! Conditions of DELETE and of loads: comparisons of columns with values, joined by AND.
 
 use crate::calendar::{DAY_US, parse_datetime};
-use crate::schema::Schema;
+use crate::schema::{Column, Schema};
 use crate::text::rounding;
 use crate::types::ColumnType;
 use crate::value::read_value;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, Scalar};
 use arrow::compute::kernels::cmp;
 use arrow::compute::{and, filter_record_batch, is_not_null, is_null, not, or, prep_null_mask_filter};
-use arrow::datatypes::{Date32Type, TimestampMicrosecondType};
+use arrow::datatypes::{DataType, Date32Type, Float32Type, Float64Type, TimestampMicrosecondType};
 use arrow::error::ArrowError;
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 /// Maximum number of fractional second digits.
 const MICROS: u8 = 6;
@@ -64,6 +65,13 @@ pub struct Predicate {
 
 /// The name of the hidden BOOLEAN column that is true in tombstones. No table column has a control character in its name.
 pub const TOMBSTONE_COLUMN: &str = "\u{1}deleted";
+
+/// `table` with the tombstone column. A read with this schema returns tombstones instead of dropping them.
+pub fn with_tombstones(table: &Schema) -> Schema {
+    let (mut extended, column) = (table.clone(), Column::new(TOMBSTONE_COLUMN, ColumnType::Boolean));
+    extended.add_column(Column { nullable: false, ..column }, table.columns.len(), Some("0".to_owned()));
+    extended
+}
 
 /// Stores the conditions of [`Predicate::tombstones`] as a string. Releases without tombstones fail to parse it, and
 /// quote it in their error.
@@ -170,7 +178,7 @@ impl Condition {
             return Err(Error::invalid(format!("a condition on column '{name}' has {} values", self.values.len())));
         }
         let value = |text: &String| {
-            let kept = read_value(column, text)?;
+            let kept = unsigned_zeros(&read_value(column, text)?);
             let rounded = rounding_direction(column.kind, text, &kept);
             Ok((kept, rounded))
         };
@@ -239,12 +247,21 @@ impl Filter {
     fn matches(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
         let mut all = BooleanArray::from(vec![true; batch.num_rows()]);
         for (column, comparison, values) in &self.conditions {
-            let holds = compare(batch.column(*column), *comparison, values)?;
+            let holds = compare(&unsigned_zeros(batch.column(*column)), *comparison, values)?;
             // A NULL result does not match.
             let holds = if holds.null_count() > 0 { prep_null_mask_filter(&holds) } else { holds };
             all = and(&all, &holds)?;
         }
         Ok(all)
+    }
+}
+
+/// Replaces -0.0 by 0.0. They are equal in SQL, but not in Arrow's comparisons.
+fn unsigned_zeros(values: &ArrayRef) -> ArrayRef {
+    match values.data_type() {
+        DataType::Float32 => Arc::new(values.as_primitive::<Float32Type>().unary::<_, Float32Type>(|v| v + 0.0)),
+        DataType::Float64 => Arc::new(values.as_primitive::<Float64Type>().unary::<_, Float64Type>(|v| v + 0.0)),
+        _ => Arc::clone(values),
     }
 }
 
@@ -281,7 +298,6 @@ mod tests {
     use super::*;
     use crate::BatchBuilder;
     use crate::model::Model;
-    use crate::schema::Column;
     use arrow::datatypes::Int32Type;
 
     fn schema() -> Schema {
