@@ -125,7 +125,19 @@ fn replaced(args: &[Value], _: &Clock) -> Answer {
     Ok(Value::Text(text.replace(&from, &to)))
 }
 
+fn is_negative(value: &Value) -> Result<bool, Problem> {
+    Ok(number(value)?.compare(Number::whole(0)).is_lt())
+}
+
+/// The absolute value as a count.
+fn magnitude(value: &Value) -> Result<usize, Problem> {
+    length(&Value::Number(number(value)?.absolute()))
+}
+
 fn padded(args: &[Value], before: bool) -> Answer {
+    if is_negative(&args[1])? {
+        return Ok(Value::Null);
+    }
     let (text, wanted, with) = (text(&args[0]), length(&args[1])?, text(&args[2]));
     let missing = wanted.saturating_sub(text.chars().count());
     if missing == 0 {
@@ -145,14 +157,23 @@ fn right(args: &[Value], _: &Clock) -> Answer {
 }
 
 fn rounded(args: &[Value], _: &Clock) -> Answer {
+    if args.get(1).map_or(Ok(false), is_negative)? {
+        let exponent = magnitude(&args[1])?.min(37) as u32;
+        let scaled = number(&args[0])?.apply(Operation::Multiply, Number::Exact { units: 1, scale: exponent });
+        let unit = Number::Exact { units: 10_i128.pow(exponent), scale: 0 };
+        return Ok(scaled
+            .and_then(|scaled| scaled.rounded(0).apply(Operation::Multiply, unit))
+            .map_or(Value::Null, Value::Number));
+    }
     let digits = args.get(1).map_or(Ok(0), length)?;
     Ok(Value::Number(number(&args[0])?.rounded(u32::try_from(digits).unwrap_or(u32::MAX).min(30))))
 }
 
 fn split_part(args: &[Value], _: &Clock) -> Answer {
     let (text, between) = (text(&args[0]), text(&args[1]));
-    let at = length(&args[2])?.checked_sub(1).filter(|_| !between.is_empty());
-    Ok(text_or_null(at.and_then(|at| text.split(&between).nth(at).map(str::to_owned))))
+    let Some(at) = magnitude(&args[2])?.checked_sub(1).filter(|_| !between.is_empty()) else { return Ok(Value::Null) };
+    let part = if is_negative(&args[2])? { text.rsplit(&between).nth(at) } else { text.split(&between).nth(at) };
+    Ok(text_or_null(part.map(str::to_owned)))
 }
 
 /// `substr(text, from [, length])`; a negative start counts from the end.

@@ -8,13 +8,14 @@
 //! An expression has at most [`MAX_PARTS`] nodes, which also bounds its depth. No string may exceed the line length
 //! limit.
 
+mod cast;
 mod functions;
 mod number;
 mod parser;
 
 use arrow::array::timezone::Tz;
 use coffer_stdx::{Result, time};
-use coffer_table::zone;
+use coffer_table::{ColumnType, zone};
 use functions::{Function, calculated, number as to_number};
 use number::{Number, Operation};
 use std::borrow::Cow;
@@ -78,6 +79,7 @@ enum Part {
     Call(&'static Function, Vec<Part>),
     Calculate(Operation, [Box<Part>; 2]),
     Compare(Comparison, [Box<Part>; 2]),
+    Cast(Box<Part>, ColumnType),
     IsNull(Box<Part>),
     Not(Box<Part>),
     And([Box<Part>; 2]),
@@ -126,7 +128,7 @@ impl Expression {
                 | Part::NullIf(two) => {
                     left.extend(two.iter().map(|part| &**part));
                 }
-                Part::IsNull(one) | Part::Not(one) => left.push(one),
+                Part::Cast(one, _) | Part::IsNull(one) | Part::Not(one) => left.push(one),
                 Part::Choose(cases, last) => {
                     left.push(last);
                     left.extend(cases.iter().flat_map(|(condition, then)| [condition, then]));
@@ -178,6 +180,7 @@ impl Expression {
                     value
                 }
             }
+            Part::Cast(part, kind) => cast::cast(&self.evaluate(part, field)?, *kind, &self.clock)?,
             Part::IsNull(part) => of_truth(Some(matches!(self.evaluate(part, field)?, Value::Null))),
             Part::Not(part) => of_truth(self.truth(part, field)?.map(|holds| !holds)),
             Part::And([left, right]) => of_truth(match self.truth(left, field)? {

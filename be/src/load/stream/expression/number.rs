@@ -32,7 +32,7 @@ impl Number {
     }
 
     /// Returns `None` for infinity and NaN.
-    fn float(value: f64) -> Option<Number> {
+    pub(super) fn float(value: f64) -> Option<Number> {
         value.is_finite().then_some(Number::Float(value))
     }
 
@@ -76,7 +76,9 @@ impl Number {
 
     pub(super) fn absolute(self) -> Number {
         match self {
-            Number::Exact { units, scale } => Number::Exact { units: units.abs(), scale },
+            Number::Exact { units, scale } => {
+                units.checked_abs().map_or(Number::Float(-self.to_float()), |units| Number::Exact { units, scale })
+            }
             Number::Float(value) => Number::Float(value.abs()),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::functions::FUNCTIONS;
 use super::number::{Number, Operation};
-use super::{Comparison, MAX_PARTS, Part, Value, of_truth};
+use super::{Comparison, MAX_PARTS, Part, Value, cast, of_truth};
 use crate::load::stream::words::Words;
 use coffer_stdx::{Error, Result};
 use std::cmp::Ordering;
@@ -150,6 +150,9 @@ impl Parser<'_> {
         }
         let (name, quoted) = self.words.symbol()?;
         if !quoted && self.words.eat_sign("(") {
+            if name.eq_ignore_ascii_case("cast") {
+                return self.cast();
+            }
             let arguments = self.arguments()?;
             return call(&name, arguments);
         }
@@ -164,6 +167,32 @@ impl Parser<'_> {
                 Err(Error::invalid(format!("columns: '{name}' is no column of the file; those are {names}")))
             }
         }
+    }
+
+    /// Parse `value AS type)`.
+    fn cast(&mut self) -> Result<Part> {
+        let value = self.disjunction()?;
+        self.need_keyword("AS")?;
+        let name = self.words.symbol()?.0.to_ascii_lowercase();
+        if name == "signed" && !self.words.eat_keyword("INTEGER") {
+            self.words.eat_keyword("INT");
+        }
+        let mut numbers = Vec::new();
+        if self.words.eat_sign("(") {
+            while numbers.is_empty() || self.words.eat_sign(",") {
+                self.count()?;
+                let number = self.words.maybe_number().and_then(|digits| digits.parse().ok());
+                numbers.push(number.ok_or_else(|| self.words.unexpected("a length or precision"))?);
+            }
+            self.need_sign(")")?;
+        }
+        let kind = cast::target(&name, &numbers).ok_or_else(|| {
+            Error::not_supported(format!(
+                "columns: CAST to this '{name}' type is not supported; use BOOLEAN, a signed integer type, FLOAT, DOUBLE, \
+                 DECIMAL of up to 38 digits, DATE, DATETIME(0) to DATETIME(6), a text type or JSON"
+            ))
+        })?;
+        self.need_sign(")").map(|()| Part::Cast(Box::new(value), kind))
     }
 
     fn cases(&mut self) -> Result<Part> {
