@@ -25,6 +25,8 @@ class Scope:
     computed: Sequence[Node] = ()
     # Levels of subqueries that may still be nested.
     nesting: int = 0
+    # Whether Coffer lets subqueries in this position use `columns`.
+    correlates: bool = True
     # Earlier expressions. Repeating them provokes rewrites.
     seen: list[Node] = field(default_factory=list, init=False)
 

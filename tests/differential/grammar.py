@@ -66,6 +66,8 @@ FUNCTIONS = {
     Kind.BOOLEAN: [
         *forms("?", "({} IS NULL); ({} IS NOT NULL)") * 2,
         *forms("???", "({} BETWEEN {} AND {}); ({} NOT BETWEEN {} AND {})"),
+        *forms("d", "(year({}) = 2024); (year({}) <= 9999); (year({}) NOT IN (2023, 1969))"),
+        *forms("t", "(year({}) > 1969); (year({}) <=> 2024); (2024 <> year({}))"),
         Form("ss", "({} LIKE {})"),
         Form("i", "CAST({} AS BOOLEAN)", "({} <> 0)"),
         *forms("si", "({} = {}); ({} < {})", portable=False),

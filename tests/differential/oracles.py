@@ -12,7 +12,21 @@ from tree import Kind, Node
 Row = tuple[str, ...]
 WRONG_ROWS, ERROR, REFUSED, OUT_OF_RANGE = "wrong rows", "error", "refused", "out of range"
 COMPARED, MARIADB_ERROR = "compared", "MariaDB error"
-RANGE_MESSAGE = re.compile(r"out of range|(?<!stack )overflow|too large to store|can't cast value|cannot cast string", re.IGNORECASE)
+# Values that do not fit a type. Most of these errors have the general number 1105.
+RANGE_MESSAGE = re.compile(
+    r"out of range|(?<!stack )overflow|too (large|small) to store|can't cast value|cannot cast string"
+    r"|'-?\d{3,}' is not a value of type \w*int",
+    re.IGNORECASE,
+)
+# Valid statements that Coffer refuses before it reads a row, with another error number than 1235. See docs/sql/select.md.
+UNSUPPORTED = re.compile(
+    r"""Too\ many\ columns!                                          # (a, b) IN (SELECT ...)
+    | duplicate\ unqualified\ field\ name\ "(?!__)                    # max(a) beside max(CAST(a AS INT))
+    | qualified\ field\ name\ r\d+\.c\d\ and\ unqualified              # SELECT r.b AS a ... ORDER BY r.a
+    | range\ queries\ on\ datatype:\ Binary                           # OVER (ORDER BY binary_column)
+    """,
+    re.VERBOSE,
+)
 RULES_OFF = "SET enable_optional_rules = false"
 EXACT = Context(prec=100)
 ROWS_SHOWN = 6
@@ -127,7 +141,7 @@ class Session:
             return canonical_rows(connection.run(statement), kinds)
         except SqlError as error:
             category = ERROR
-            if error.code == 1235:
+            if error.code == 1235 or UNSUPPORTED.search(error.message) or (error.code == 1064 and re.search(r"IN \(\(+SELECT", statement)):
                 category = REFUSED
             elif error.code in (1264, 1690) or (RANGE_MESSAGE.search(error.message) and "panic" not in error.message):
                 category = OUT_OF_RANGE

@@ -31,6 +31,12 @@ class Request:
     kinds: Sequence[Kind]
     outer: Sequence[Node] = ()
     nesting: int = 2
+    # Whether Coffer needs the outer columns to be in equalities in WHERE.
+    equalities: bool = False
+
+
+def derived(node: Node, alias: str, kinds: Sequence[Kind]) -> Source:
+    return Source(node, [Node(f"{alias}.c{at}", kind=kind) for at, kind in enumerate(kinds)])
 
 
 def mentions(query: Node, words: str) -> bool:
@@ -46,6 +52,8 @@ class Queries(Expressions):
         self.aliases = (f"r{number}" for number in itertools.count())
         # Joins, derived tables and set operations that may still be added. This bounds the rows and the planning time.
         self.relations_left = random.choice([0, 1, 1, 2, 3])
+        # A few statements may have the subqueries that Coffer refuses, which must not give wrong rows either.
+        self.unrestricted = self.chance(0.06)
         self.common: dict[str, Sequence[Kind]] = {}
 
     def kinds(self) -> list[Kind]:
@@ -63,9 +71,10 @@ class Queries(Expressions):
     def source(self, nesting: int) -> Source:
         left = self._relation(nesting)
         while self._add_relation(0.35):
-            right = self._relation(nesting)
             join = self.random.choice(["JOIN", "JOIN", "LEFT JOIN", "LEFT JOIN", "RIGHT JOIN", "CROSS JOIN"])
-            on = EMPTY if join == "CROSS JOIN" else Node(" ON {}", (self._on(left, right, nesting),))
+            lateral = not self.portable and join != "RIGHT JOIN" and self.chance(0.3)
+            right = self._lateral(left) if lateral else self._relation(nesting)
+            on = EMPTY if join == "CROSS JOIN" else Node(" ON {}", (self._on(left, right, nesting, inner=join == "JOIN"),))
             node = Node(f"{{}} {join} {{}}{{}}", (left.node, right.node, on), simpler=(left.node, right.node))
             identity = [*left.identity, *right.identity] if left.identity and right.identity else []
             left = Source(node, [*left.columns, *right.columns], identity)
@@ -79,26 +88,30 @@ class Queries(Expressions):
 
     def query(self, request: Request) -> Node:
         if self._add_relation(0.12):
-            sides = (self._select(request), self._select(request))
             operator = self.random.choice(["UNION", "UNION ALL", "UNION ALL", "INTERSECT", "EXCEPT"])
+            if not self.unrestricted and (request.equalities or "UNION" not in operator):
+                request = replace(request, outer=())
+            sides = (self._select(request), self._select(request))
             return Node(f"{{}} {operator} {{}}", sides, simpler=sides)
         return self._select(request)
 
     def ordered(self, request: Request, limit: str) -> Node:
         """Sorts by every output column, so that only equal rows tie."""
-        count = len(request.kinds)
+        request, count = replace(request, equalities=True), len(request.kinds)
         order = ", ".join(f"{at + 1}{self.random.choice(['', ' DESC'])}" for at in self.random.sample(range(count), count))
         if self.chance(0.6):
             return Node(f"{{}} ORDER BY {order}{limit}", (self.query(request),))
         body, scope = self._from_where(self.source(request.nesting), request)
-        key = optional(self.random.choice(["{}, ", "{} DESC, "]), self.sort_key(replace(scope, outer=())))
+        key = optional(self.random.choice(["{}, ", "{} DESC, "]), self.sort_key(replace(scope, outer=(), correlates=False)))
         return Node(f"SELECT {{}} {{}} ORDER BY {{}}{order}{limit}", (self._items(request, scope), body, key))
 
     def limit(self, counts: Sequence[int] = (0, 1, 1, 2, 2, 3, 5)) -> str:
         return f" LIMIT {self.random.choice(counts)}{self.random.choice(['', '', ' OFFSET 1', ' OFFSET 2'])}"
 
     def subquery(self, kind: Kind, scope: Scope) -> Node:
-        outer = [*scope.columns, *scope.outer] if self.chance(0.7) else []
+        if not self.unrestricted:
+            scope = replace(scope, outer=())
+        outer = [*scope.columns, *scope.outer] if (scope.correlates or self.unrestricted) and self.chance(0.7) else []
         request = Request([kind], outer, scope.nesting - 1)
         if kind != Kind.BOOLEAN:
             return Node("({})", (self._single_row(request),), kind, OPAQUE.format("({})"))
@@ -123,7 +136,7 @@ class Queries(Expressions):
     def _exists(self, request: Request) -> Node:
         if self.chance(0.8):
             return Node(self.random.choice(["(EXISTS ({}))", "(NOT EXISTS ({}))"]), (self.query(request),), Kind.BOOLEAN)
-        query = self.query(request)
+        query = self.query(replace(request, equalities=True))
         # In EXISTS, MariaDB drops DISTINCT and GROUP BY, even if an OFFSET counts their rows.
         portable = not mentions(query, "SELECT DISTINCT|GROUP|UNION|INTERSECT|EXCEPT")
         return Node(f"(EXISTS ({{}}{self.limit([1, 2])}))", (query,), Kind.BOOLEAN, portable=portable)
@@ -131,7 +144,7 @@ class Queries(Expressions):
     def _quantified(self, request: Request, scope: Scope) -> Node:
         pick = self.random.choice
         operator = pick(["IN", "NOT IN"]) if self.chance(0.65) else f"{pick(COMPARISONS)} {pick(['ANY', 'ALL'])}"
-        kinds = [self.kind(scope) for _ in range(2 if "IN" in operator and self.chance(0.2) else 1)]
+        kinds = [self.kind(scope) for _ in range(2 if self.unrestricted and "IN" in operator and self.chance(0.2) else 1)]
         request = replace(request, kinds=kinds)
         left = Node("({})" if len(kinds) > 1 else "{}", (joined(self.expression(kind, scope, 0) for kind in kinds),))
         query = self.ordered(request, self.limit()) if self.chance(0.12) else self.query(request)
@@ -162,7 +175,11 @@ class Queries(Expressions):
             node = Node(f"({{}}) {alias}", (query,))
         else:
             return self.scan(self.random.choices(self.tables, [4, 4, 3, 1])[0], alias)
-        return Source(node, [Node(f"{alias}.c{at}", kind=kind) for at, kind in enumerate(kinds)])
+        return derived(node, alias, kinds)
+
+    def _lateral(self, left: Source) -> Source:
+        alias, request = next(self.aliases), Request([Kind.INTEGER, *self.kinds()], left.columns, nesting=0, equalities=True)
+        return derived(Node(f"LATERAL ({{}}) {alias}", (self.query(request),), portable=False), alias, request.kinds)
 
     def _derived_query(self, nesting: int) -> tuple[Node, Sequence[Kind]]:
         if self.chance(0.35):
@@ -205,22 +222,34 @@ class Queries(Expressions):
         pairs = [(one, other) for one in columns for other in others if one.kind == other.kind]
         if not pairs or self.chance(0.1):
             return self.condition(scope, 1)
-        operator = "=" if self.chance(0.55) else self.random.choice([*COMPARISONS, "<=>"])
+        operator = "=" if self.chance(0.55) else self.random.choice([*COMPARISONS, "<=>", "<=>"])
         link = Node(f"({{}} {operator} {{}})", self.random.choice(pairs), Kind.BOOLEAN)
         if self.chance(0.55):
             return link
         both = (link, self._link(columns, others, scope) if self.chance(0.3) else self.condition(scope, 0))
         return Node(f"({{}} {self.random.choice(['AND', 'AND', 'OR'])} {{}})", both, Kind.BOOLEAN, simpler=both)
 
-    def _on(self, left: Source, right: Source, nesting: int) -> Node:
+    def _equalities(self, scope: Scope, outer: Sequence[Node]) -> Node:
+        kind = self.kind(Scope(outer))
+        sides = tuple(self.expression(kind, Scope(columns), int(self.chance(0.2))) for columns in (scope.columns, outer))
+        link = Node("({} = {})" if self.chance(0.8) else "({} <=> {})", sides, Kind.BOOLEAN)
+        if self.chance(0.55):
+            return link
+        rest = self._equalities(scope, outer) if self.chance(0.3) else self.condition(scope if self.chance(0.7) else Scope(outer), 0)
+        return Node("({} AND {})", (link, rest), Kind.BOOLEAN, simpler=(link, rest))
+
+    def _on(self, left: Source, right: Source, nesting: int, inner: bool = False) -> Node:
         scope = Scope([*left.columns, *right.columns], nesting=nesting)
+        if not (inner or self.unrestricted):
+            scope = self.random.choice([Scope(scope.columns), replace(scope, columns=left.columns), replace(scope, columns=right.columns)])
         return Node("{}", (self._link(left.columns, right.columns, scope),), mariadb=OPAQUE)
 
     def _from_where(self, source: Source, request: Request) -> tuple[Node, Scope]:
-        scope = Scope(source.columns, request.outer, nesting=request.nesting)
+        restricted = bool(request.outer) and request.equalities and not self.unrestricted
+        scope = Scope(source.columns, () if restricted else request.outer, nesting=request.nesting)
         where = EMPTY
         if self.chance(0.9 if request.outer else 0.55):
-            condition = self._link(source.columns, request.outer, scope)
+            condition = self._equalities(scope, request.outer) if restricted else self._link(source.columns, request.outer, scope)
             where = optional(" WHERE {}", condition, mariadb=f" WHERE {OPAQUE}")
         return Node("FROM {}{}", (source.node, where)), scope
 
@@ -233,8 +262,9 @@ class Queries(Expressions):
         if self.chance(0.35):
             return self._grouped(request, keys=self.random.choice([0, 0, 1, 1, 2]))
         source = self.source(request.nesting)
-        body, scope = self._from_where(source, request)
-        if self.chance(0.18):
+        windows = self.chance(0.18)
+        body, scope = self._from_where(source, replace(request, equalities=request.equalities or windows))
+        if windows:
             items = select_list(
                 self.window(kind, scope, source.identity) if not at or self.chance(0.3) else self.column(kind, scope)
                 for at, kind in enumerate(request.kinds)
@@ -246,11 +276,12 @@ class Queries(Expressions):
         return Node("SELECT {}{} {}", (optional("DISTINCT ") if distinct else EMPTY, items, body))
 
     def _grouped(self, request: Request, keys: int) -> Node:
-        body, rows = self._from_where(self.source(request.nesting), request)
+        body, rows = self._from_where(self.source(request.nesting), replace(request, equalities=True))
         local = replace(rows, outer=())
         groups = list(dict.fromkeys(self.sort_key(local) if self.chance(0.3) else self.random.choice(rows.columns) for _ in range(keys)))
         aggregates = [self.aggregate(kind, rows) for kind in request.kinds]
-        scope = Scope([key for key in groups if key in rows.columns], request.outer, aggregates, request.nesting)
+        outer = rows.outer if request.equalities else request.outer
+        scope = Scope([key for key in groups if key in rows.columns], outer, aggregates, request.nesting)
 
         def item(aggregate: Node) -> Node:
             if self.chance(0.4) and (matching := [key for key in groups if key.kind == aggregate.kind]):
@@ -263,5 +294,6 @@ class Queries(Expressions):
         having = EMPTY
         if self.chance(0.4 if groups else 0.15):
             scope = replace(scope, computed=[*aggregates, self.aggregate(Kind.INTEGER, rows)])
-            having = optional(" HAVING {}", self.condition(scope, 1), mariadb=f" HAVING {OPAQUE}")
+            condition = self.constant(Kind.BOOLEAN) if self.chance(0.1) else self.condition(scope, 1)
+            having = optional(" HAVING {}", condition, mariadb=f" HAVING {OPAQUE}")
         return Node("SELECT {} {}{}{}", (items, body, group_by, having))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
 
-import pymysql  # type: ignore[import-untyped]
+import pymysql
 
 RawRow = tuple[bytes | None, ...]
 TIMEOUT_S = 120

@@ -116,9 +116,9 @@ impl TabletMeta {
     /// a single new rowset replaces all earlier rowsets, as after a compaction up to the new version.
     pub fn replacing(&self, predicate: Predicate, files: Vec<DataFile>) -> TabletMeta {
         if predicate == Predicate::ALL {
-            let (version, rows) = (self.version + 1, files.iter().map(|file| file.rows).sum());
-            let only = Rowset { from: FIRST_VERSION + 1, to: version, rows, emptied: files.is_empty(), files };
-            return TabletMeta { version, rowsets: vec![only], ..self.clone() };
+            let (next, rows) = (self.next(files.clone()), files.iter().map(|file| file.rows).sum());
+            let only = Rowset { from: FIRST_VERSION + 1, to: next.version, rows, emptied: files.is_empty(), files };
+            return TabletMeta { rowsets: vec![only], ..next };
         }
         let mut next = self.next(files);
         next.deletes.push(Deletion { version: next.version, predicate });

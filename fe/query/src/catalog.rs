@@ -52,7 +52,7 @@ struct Database {
 
 impl Catalog {
     pub(crate) fn new(
-        pinned: Pinned,
+        mut pinned: Pinned,
         source: &Arc<dyn Source>,
         known: &Arc<StatisticsCache>,
         views: &ViewSlots,
@@ -63,6 +63,10 @@ impl Catalog {
             Arc::new(Database { name: name.clone(), tables, views, source, statistics: known })
         };
         let databases = pinned.databases.iter().map(|(name, tables)| (name.clone(), database(name, tables))).collect();
+        // Do not list the synthetic tables that stand for PARTITION and FOR TIME AS OF clauses.
+        for tables in pinned.databases.values_mut() {
+            tables.retain(|name, pinned| *name == pinned.table.name);
+        }
         Catalog { databases, system: Arc::new(System::new(Arc::new(pinned))) }
     }
 }

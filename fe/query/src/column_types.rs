@@ -25,8 +25,9 @@ pub(crate) fn column_type(kind: &DataType, fraction: u8) -> ColumnType {
         DataType::UInt64 | DataType::Decimal128(38, 0) => ColumnType::LargeInt,
         DataType::Float16 | DataType::Float32 => ColumnType::Float,
         DataType::Float64 => ColumnType::Double,
+        DataType::Decimal128(_, ..0) => ColumnType::LargeInt,
         DataType::Decimal128(precision, scale) => {
-            ColumnType::Decimal { precision: *precision, scale: u8::try_from(*scale).unwrap_or(0) }
+            ColumnType::Decimal { precision: *precision, scale: scale.cast_unsigned() }
         }
         DataType::Date32 | DataType::Date64 => ColumnType::Date,
         DataType::Timestamp(..) => ColumnType::DateTime { scale: fraction },

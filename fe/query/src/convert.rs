@@ -160,7 +160,22 @@ pub(super) fn datetime_of_text(text: &str) -> Option<i64> {
         let separators = if leading <= 4 { 2 } else { 0 };
         let full = format!("{century}{}", text.replacen(|sign: char| sign.is_ascii_punctuation(), "-", separators));
         let with_offset = || string_to_datetime(&chrono::Utc, &full).ok().map(|time| time.timestamp_micros());
-        parse(&full).or_else(|| parse(&format!("{full}:00"))).or_else(with_offset)
+        parse(&full)
+            .or_else(|| parse(&format!("{full}:00")))
+            .or_else(with_offset)
+            .or_else(|| parse(&standard_clock(&full)?))
+    })
+}
+
+/// Respells a datetime whose time is `hhmm[ss]` or `hh.mm.ss`, or follows several spaces.
+fn standard_clock(text: &str) -> Option<String> {
+    let (date, clock) = text.split_once(['T', ' '])?;
+    let clock = clock.trim_start();
+    Some(match clock.bytes().take_while(u8::is_ascii_digit).count() {
+        4 => format!("{date} {}:{}", &clock[..2], &clock[2..]),
+        6 => format!("{date} {}:{}:{}", &clock[..2], &clock[2..4], &clock[4..]),
+        _ if clock.contains(':') => format!("{date} {clock}"),
+        _ => format!("{date} {}", clock.replacen('.', ":", 2)),
     })
 }
 

@@ -53,6 +53,12 @@ impl Engine {
         self.run(Request { strict: true, ..Request::new(caller, sql, now_ms) }).await
     }
 
+    /// Like [`Engine::query_at`], for the SELECT that finds the rows of an UPDATE or DELETE. Its WHERE condition is
+    /// evaluated again, as written, on each row that it selects. The stream fails if the two results differ.
+    pub async fn query_to_change(&self, caller: &Caller, sql: &str, now_ms: u64) -> Result<QueryStream> {
+        self.run(Request { strict: true, recheck: true, ..Request::new(caller, sql, now_ms) }).await
+    }
+
     async fn run(&self, request: Request) -> Result<QueryStream> {
         let snapshot = self.snapshot(&request.caller);
         match &self.runner {

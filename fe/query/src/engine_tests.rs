@@ -1,5 +1,7 @@
 //! Query tests against in-memory tables.
 
+mod optimizer;
+
 use super::*;
 use crate::fixtures::Memory;
 use coffer_fe_cluster::config::Config;
@@ -301,7 +303,7 @@ async fn expressions_mean_what_they_mean_in_mysql() {
         ),
         (
             "SELECT timestampdiff(MONTH, '2024-01-31', '2024-03-31'), days_add('2024-02-28', 2), truncate(1.999, 1)",
-            "2|2024-03-01 00:00:00|1.900",
+            "2|2024-03-01 00:00:00|1.9",
         ),
         ("SELECT sum(id > 1), concat('a\\\\b', greatest('x\\\\y', 'x')) FROM t", "2|a\\bx\\y"),
         ("SELECT 99999999999999999999999999999999999999", "99999999999999999999999999999999999999"),
@@ -604,14 +606,6 @@ async fn groups_and_subqueries_are_those_of_mysql() {
         ),
     ] {
         assert_eq!(all(&engine, sql).await, expected, "{sql}");
-    }
-    for sql in [
-        "SELECT id, id IN (SELECT u.id FROM t u WHERE u.Name = t.Name) FROM t",
-        "SELECT id, (SELECT max(u.id) FROM t u WHERE u.id < t.id) FROM t",
-    ] {
-        let error = ask(&engine, sql).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::NotSupported, "{sql}: {error}");
-        assert!(error.message().contains("a subquery that uses columns of the statement around it"), "{sql}: {error}");
     }
 }
 

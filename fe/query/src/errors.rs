@@ -7,25 +7,13 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::SchemaError;
 use datafusion::error::DataFusionError;
 
-/// The alias that `rewrite::subqueries` gives to a subquery whose rows it counts.
-const ROWS: &str = "in_rows";
 /// DataFusion's message for a subquery in VALUES, where it cannot run one.
 const SUBQUERY_OF_VALUES: &str = "ScalarSubqueryExpr evaluated before";
 /// DataFusion's message for an unknown expression. The parsed syntax tree follows it.
 const UNKNOWN_EXPRESSION: &str = "Unsupported ast node in sqltorel";
 
-/// DataFusion's message for a subquery that it could not turn into a join.
-const NESTED_SUBQUERY: &str = "logical expression ScalarSubquery";
-
 /// Error texts with which functions and Arrow report that the strings of one array exceed 2 GiB.
 const STRING_OVERFLOWS: [&str; 3] = ["string size overflow", "offset overflow", "Offset overflow"];
-
-fn subquery_not_supported() -> Error {
-    Error::not_supported(
-        "a subquery that uses columns of the statement around it is not supported here: it may compare them with = in its \
-         WHERE, outside of sums and ORDER BY; write a JOIN",
-    )
-}
 
 /// Wraps a Coffer error so that it passes through DataFusion.
 pub(crate) fn to_engine(error: Error) -> DataFusionError {
@@ -52,11 +40,6 @@ pub(crate) fn from_engine(error: &DataFusionError) -> Error {
         DataFusionError::ArrowError(cause, _) => from_arrow(cause),
         DataFusionError::SQL(cause, _) => syntax(clean(&cause.to_string())),
         DataFusionError::SchemaError(cause, _) => match cause.as_ref() {
-            SchemaError::FieldNotFound { field, .. }
-                if field.relation.as_ref().is_some_and(|of| of.table() == ROWS) =>
-            {
-                subquery_not_supported()
-            }
             SchemaError::FieldNotFound { field, .. } => {
                 Error::not_found(format!("Unknown column '{}' in 'field list'", field.flat_name()))
                     .numbered(number::UNKNOWN_COLUMN)
@@ -70,7 +53,6 @@ pub(crate) fn from_engine(error: &DataFusionError) -> Error {
             let name: String = node.chars().take_while(char::is_ascii_alphanumeric).collect();
             Error::not_supported(format!("the expression {name} is not supported"))
         }
-        DataFusionError::NotImplemented(text) if text.contains(NESTED_SUBQUERY) => subquery_not_supported(),
         DataFusionError::NotImplemented(text) => Error::not_supported(format!("{} (not supported)", clean(text))),
         DataFusionError::ResourcesExhausted(text) => Error::limit(format!(
             "the query needs too much memory for the limit query_memory_mb; process fewer rows or raise it: {}",
@@ -130,6 +112,8 @@ fn clean(text: &str) -> String {
     let text = text.split("\n\nbacktrace:").next().unwrap_or(text);
     // Drop the list of errors for each candidate function signature.
     let text = text.split(", errors: ").next().unwrap_or(text);
+    // Drop the list of the planner's grouping expressions.
+    let text = text.split(", currently only ").next().unwrap_or(text);
     text.trim_end_matches('.').to_owned()
 }
 

@@ -42,6 +42,7 @@ pub(super) struct Memory {
     layouts: Mutex<Vec<String>>,
     conditions: Mutex<Vec<Option<ScanCondition>>>,
     facts_enabled: AtomicBool,
+    ignores_conditions: AtomicBool,
 }
 
 impl Memory {
@@ -71,6 +72,11 @@ impl Memory {
     /// Enables statistics replies for tablets of the form `(id INT, ...)`.
     pub(super) fn enable_facts(&self) {
         self.facts_enabled.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes scans return all rows, as a faulty backend would.
+    pub(super) fn ignore_conditions(&self) {
+        self.ignores_conditions.store(true, Ordering::Relaxed);
     }
 
     /// The pushed-down conditions, in request order.
@@ -126,6 +132,7 @@ impl Source for Memory {
         self.conditions.lock().unwrap().push(ticket.condition.clone());
         let batches = self.tablets.get(&tablet).cloned().unwrap_or_default();
         let batches = batches.iter().map(|batch| match &ticket.condition {
+            Some(_) if self.ignores_conditions.load(Ordering::Relaxed) => as_filtered(batch.clone()),
             Some(condition) => chosen(batch, condition),
             None => batch.clone(),
         });
@@ -149,7 +156,10 @@ fn chosen(batch: &RecordBatch, condition: &ScanCondition) -> RecordBatch {
     let schema = DFSchema::try_from(batch.schema()).unwrap();
     let condition = physical(&expr(condition, batch.schema_ref()), &schema).unwrap();
     let met = condition.evaluate(batch).unwrap().into_array(batch.num_rows()).unwrap();
-    let batch = filter_record_batch(batch, met.as_boolean()).unwrap();
+    as_filtered(filter_record_batch(batch, met.as_boolean()).unwrap())
+}
+
+fn as_filtered(batch: RecordBatch) -> RecordBatch {
     let told = HashMap::from([(CONDITION.to_owned(), String::new())]);
     let schema = batch.schema_ref().as_ref().clone().with_metadata(told);
     batch.with_schema(Arc::new(schema)).unwrap()

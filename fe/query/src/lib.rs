@@ -27,6 +27,7 @@ mod granted;
 mod lineage;
 mod lookup;
 mod memory;
+mod optimizer;
 mod plan_size;
 mod rewrite;
 mod scan;
@@ -44,8 +45,10 @@ mod zone;
 
 pub use compat::*;
 pub use engine::Engine;
+pub use functions::user_variables::UserValue;
 pub use rewrite::macros::filled;
 pub use rewrite::struct_fields::name_struct_fields;
+pub use scan::stored::TabletReader;
 pub use stream::QueryStream;
 pub use system_tables::table_names as system_tables;
 pub use views::Described;
@@ -68,13 +71,13 @@ use datafusion::variable::VarType;
 use errors::from_engine;
 use functions::checksum::Checksum;
 use functions::compare::Comparisons;
+use functions::division::Division;
 use functions::nested::FieldAccess;
-use functions::session::{Division, Variables};
+use functions::session::Variables;
 use futures::{StreamExt, TryStreamExt};
 use lookup::{Lookup, Metadata, Target};
 use rewrite::lenient::{LenientCasts, Strict};
 use scan::pin::Pinned;
-use scan::runtime_filter_rule::SendKeys;
 use scan::source::Source;
 use scan::statistics::StatisticsCache;
 use serde::{Deserialize, Serialize};
@@ -84,7 +87,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use thread_pool::{QueryRuntime, YieldOften};
+use thread_pool::QueryRuntime;
 
 /// Rows per batch between operators.
 const BATCH_ROWS: usize = 8_192;
@@ -118,11 +121,13 @@ struct Request {
     now_ms: u64,
     /// Whether a cast of an invalid value fails instead of giving NULL.
     strict: bool,
+    /// Whether the WHERE condition is evaluated again on the selected rows.
+    recheck: bool,
 }
 
 impl Request {
     fn new(caller: &Caller, sql: &str, now_ms: u64) -> Request {
-        Request { caller: caller.clone(), sql: sql.to_owned(), now_ms, strict: false }
+        Request { caller: caller.clone(), sql: sql.to_owned(), now_ms, strict: false, recheck: false }
     }
 }
 
@@ -182,8 +187,8 @@ impl Executor {
         on_deep_stack(self.runtime.handle().clone(), async move {
             let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
-            let (_, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
-            Ok(QueryStream::new(Arc::clone(plan.schema().inner()), headings, futures::stream::empty().boxed()))
+            let (context, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
+            Ok(QueryStream::new(views::final_schema(&context, &plan)?, headings, futures::stream::empty().boxed()))
         })
         .await
     }
@@ -215,6 +220,9 @@ impl Executor {
             parsed.name_expressions();
             plan = plan_statement(&context, parsed).await;
         }
+        if request.recheck {
+            plan = plan.and_then(optimizer::recheck::request);
+        }
         let plan = plan.map_err(|error| from_engine(&error))?;
         Ok((context, plan))
     }
@@ -232,15 +240,13 @@ impl Executor {
         if let Some(config) = builder.config().as_mut().filter(|_| request.strict) {
             config.set_extension(Arc::new(Strict));
         }
-        let context = SessionContext::new_with_state(builder.build());
+        let context = SessionContext::new_with_state(optimizer::install(builder, &caller.variables).build());
         context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, &self.source, &self.statistics, &views)));
         let now_us = i64::try_from(request.now_ms).unwrap_or(0) * 1_000;
         for function in functions::session::of_session(caller, now_us) {
             context.register_udf(function);
         }
-        for (kind, of_user) in [(VarType::System, false), (VarType::UserDefined, true)] {
-            context.register_variable(kind, Arc::new(Variables { values: Arc::clone(&caller.variables), of_user }));
-        }
+        context.register_variable(VarType::System, Arc::new(Variables { values: Arc::clone(&caller.variables) }));
         context
     }
 }
@@ -278,14 +284,8 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
     parser.default_null_ordering = "nulls_min".to_owned();
     let mut builder = SessionStateBuilder::new_with_default_features();
     builder.expr_planners().get_or_insert_default().insert(0, Arc::new(FieldAccess));
-    let mut state = builder
-        .with_config(config)
-        .with_runtime_env(runtime)
-        .with_analyzer_rules(rewrite::typing::rules())
-        .with_optimizer_rules(rewrite::in_lists::optimizer_rules())
-        .with_physical_optimizer_rule(Arc::new(SendKeys))
-        .with_physical_optimizer_rule(Arc::new(YieldOften))
-        .build();
+    let mut state = builder.with_config(config).with_runtime_env(runtime).build();
+    state.register_udf(Arc::new(optimizer::subquery_label()))?;
     state.register_udaf(Arc::new(AggregateUDF::from(Checksum::new())))?;
     state.register_expr_planner(Arc::new(Comparisons))?;
     state.register_expr_planner(Arc::new(Division))?;

@@ -60,6 +60,7 @@ impl Snapshot {
     pub(super) fn resolve(&self, lookup: Lookup) -> Result<Pinned> {
         let (state, current) = (&self.state, lookup.current.as_deref());
         let names: Vec<_> = lookup.names.into_iter().map(|(database, name)| ObjectName { database, name }).collect();
+        let named = || Pinned::named(state, &names, &lookup.parts, current, &self.who, &self.clock);
         match lookup.target {
             Target::Views => {
                 let views = names.iter().filter_map(|name| {
@@ -68,8 +69,8 @@ impl Snapshot {
                 });
                 Ok(Pinned { views: views.collect(), ..Pinned::default() })
             }
-            Target::Tables => Pinned::named(state, &names, &lookup.parts, current, &self.who, &self.clock),
-            Target::Catalog => Pinned::everything(state, &names, current, &self.who),
+            Target::Tables => named(),
+            Target::Catalog => named()?.with_catalog(state, &self.who),
             Target::TablesOfView => {
                 let mut pinned = Pinned::default();
                 pinned.add(state, &names, &lookup.parts, current, &self.clock).map(|()| pinned)

@@ -4,8 +4,11 @@ use crate::rewrite::dialect::{Dual, Functions, Part, Partitions, RejectUnsupport
 use crate::rewrite::having::Having;
 use crate::rewrite::names::Names;
 use crate::rewrite::operands::Operands;
+use crate::rewrite::rows::Rows;
+use crate::rewrite::sorted_casts::SortedCasts;
 use crate::rewrite::subqueries::Subqueries;
 use crate::rewrite::wildcards::Wildcards;
+use crate::rewrite::written_groups::WrittenGroups;
 use crate::scan::pin::Pinned;
 use crate::system::INFORMATION_SCHEMA;
 use crate::system_tables::column_names;
@@ -64,10 +67,13 @@ impl Parsed {
         if let Some(inner) = query_of(&mut self.statement) {
             let _ = inner.visit(&mut Wildcards);
             let _ = inner.visit(&mut Having);
-            let _ = inner.visit(&mut Subqueries);
+            let _ = inner.visit(&mut Subqueries::default());
+            let _ = inner.visit(&mut Rows);
             let _ = inner.visit(&mut Exponents);
             let _ = inner.visit(&mut Functions);
+            let _ = inner.visit(&mut SortedCasts);
             let _ = inner.visit(&mut Operands);
+            let _ = inner.visit(&mut WrittenGroups);
         }
         self.statement
     }

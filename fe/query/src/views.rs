@@ -5,6 +5,7 @@
 
 use crate::catalog::ViewSlots;
 use crate::column_types::{column_type, plain_column};
+use crate::convert::MAX_FRACTION;
 use crate::encode::declared_fraction;
 use crate::errors::from_engine;
 use crate::lookup::{Lookup, Metadata, Target};
@@ -15,7 +16,7 @@ use coffer_fe_meta::catalog::view::View;
 use coffer_fe_meta::error::{Error, Result, no_database};
 use coffer_fe_sql::ast::ObjectName;
 use coffer_table::Column;
-use datafusion::arrow::datatypes::Field;
+use datafusion::arrow::datatypes::{Field, SchemaRef};
 use datafusion::datasource::ViewTable;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
@@ -173,8 +174,9 @@ impl Executor {
             let query = executor.without_stars(&request, metadata.as_ref(), &query).await?;
             let mut kept = statement::parse(&query)?;
             kept.take_headings();
-            let (_, plan) = executor.plan(&request, metadata.as_ref(), kept).await?;
-            let fields = plan.schema().fields();
+            let (context, plan) = executor.plan(&request, metadata.as_ref(), kept).await?;
+            let schema = final_schema(&context, &plan)?;
+            let fields = schema.fields();
             let columns = fields.iter().enumerate().map(|(at, field)| {
                 let heading = headings.as_ref().and_then(|headings| headings.get(at));
                 column(heading.unwrap_or(field.name()), field)
@@ -202,6 +204,13 @@ impl Executor {
         }
         Ok(text)
     }
+}
+
+/// The columns that `plan` returns when it runs. Before analysis, a UNION or CASE has the type of its first branch.
+pub(super) fn final_schema(context: &SessionContext, plan: &LogicalPlan) -> Result<SchemaRef> {
+    let state = context.state();
+    let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {});
+    Ok(Arc::clone(analyzed.map_err(|error| from_engine(&error))?.schema().inner()))
 }
 
 /// The query text with unqualified table names qualified by the current database.
@@ -259,7 +268,7 @@ impl VisitorMut for Qualify {
 }
 
 fn column(name: &str, field: &Field) -> Column {
-    let kind = column_type(field.data_type(), declared_fraction(field).unwrap_or(0));
+    let kind = column_type(field.data_type(), declared_fraction(field).unwrap_or(MAX_FRACTION));
     plain_column(name, kind, field.is_nullable())
 }
 

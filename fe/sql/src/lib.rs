@@ -23,6 +23,7 @@ mod cursor;
 mod database;
 mod delete;
 mod depth;
+mod escapes;
 pub mod grammar;
 mod insert;
 mod known;
@@ -48,6 +49,7 @@ mod view;
 pub mod view_text;
 
 pub use compat::*;
+pub use session::TransactionStep;
 
 use ast::{Statement, TableStatement};
 use coffer_fe_meta::error::{Error, Result, number, syntax};
@@ -59,7 +61,22 @@ const MAX_STATEMENT_BYTES: usize = 1024 * 1024;
 
 /// Parses exactly one statement, with an optional trailing `;`.
 pub fn parse(sql: &str) -> Result<Statement> {
+    with_one_statement(sql, parse_one)
+}
+
+/// Like [`parse`], but the value of a user variable keeps its quotes, so that `SET @a = '007'` differs from `= 007`.
+pub fn parse_to_run(sql: &str) -> Result<Statement> {
+    with_one_statement(sql, |text| match parse_one(text)? {
+        Statement::Session(ast::SessionStatement::Set(list)) if list.iter().any(|(name, _)| name.starts_with('@')) => {
+            Ok(Statement::Session(ast::SessionStatement::Set(session::assignments_as_written(text)?)))
+        }
+        other => Ok(other),
+    })
+}
+
+fn with_one_statement(sql: &str, parse: fn(&str) -> Result<Statement>) -> Result<Statement> {
     let sql = coffer_mysql::hints::expand(sql);
+    let sql = escapes::normalize(&sql);
     let statement = match coffer_mysql::split::statements(&sql)[..] {
         [] => return Err(Error::invalid("Query was empty").numbered(number::EMPTY_QUERY)),
         [statement] => statement,
@@ -68,6 +85,10 @@ pub fn parse(sql: &str) -> Result<Statement> {
             return Err(syntax(format!("You have an error in your SQL syntax near '{near}': expected one statement")));
         }
     };
+    parse(statement)
+}
+
+fn parse_one(statement: &str) -> Result<Statement> {
     let mut cursor = Cursor::new(statement)?;
     let statement = dispatch(&mut cursor)?;
     cursor.end()?;
@@ -87,6 +108,12 @@ pub fn column_list(text: &str) -> Result<Vec<String>> {
     cursor.end().map(|()| names)
 }
 
+/// The value of `expression`, if it is a single quoted string.
+pub fn string_literal(expression: &str) -> Option<String> {
+    let mut cursor = Cursor::new(expression).ok()?;
+    cursor.string("a string").ok().filter(|_| cursor.at_end())
+}
+
 /// Whether a statement is a query without side effects, judging by its first word.
 pub fn reads_only(sql: &str) -> bool {
     starts_with(sql, &["SELECT", "WITH", "VALUES"])
@@ -95,10 +122,8 @@ pub fn reads_only(sql: &str) -> bool {
 /// Whether to cancel a statement when its client disconnects. True for those that may run long and cancel cleanly.
 pub fn stops_with_client(sql: &str) -> bool {
     let sql = coffer_mysql::hints::expand(sql);
-    let is_create_as = starts_with(&sql, &["CREATE"]) && sql.to_ascii_uppercase().contains("SELECT");
-    reads_only(&sql)
-        || is_create_as
-        || starts_with(&sql, &["EXPLAIN", "DESC", "DESCRIBE", "INSERT", "UPDATE", "DELETE"])
+    let runs_query = starts_with(&sql, &["CREATE", "SET"]) && sql.to_ascii_uppercase().contains("SELECT");
+    reads_only(&sql) || runs_query || starts_with(&sql, &["EXPLAIN", "DESC", "DESCRIBE", "INSERT", "UPDATE", "DELETE"])
 }
 
 /// Refuses a query too long or too deep to parse safely. Used for the rows of a long INSERT, which [`parse`] skips.

@@ -17,6 +17,29 @@ impl SessionStatement {
     }
 }
 
+/// What a [`SessionStatement::Transaction`] asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TransactionStep {
+    /// COMMIT, or the start of a transaction, which commits the previous one.
+    Commit,
+    Rollback,
+    RollbackToSavepoint,
+}
+
+impl TransactionStep {
+    /// Classifies the text of such a statement. `None` for SYNC, SAVEPOINT and RELEASE SAVEPOINT.
+    pub fn of(sql: &str) -> Option<TransactionStep> {
+        let sql = coffer_mysql::hints::expand(sql);
+        let mut cursor = Cursor::new(&sql).ok()?;
+        if !cursor.eat("ROLLBACK") {
+            return cursor.is_one_of(&["BEGIN", "START", "COMMIT"]).then_some(TransactionStep::Commit);
+        }
+        cursor.eat("WORK");
+        Some(if cursor.is("TO") { TransactionStep::RollbackToSavepoint } else { TransactionStep::Rollback })
+    }
+}
+
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat("USE") {
         return use_database(cursor);
@@ -112,7 +135,7 @@ fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.is_nth(scoped, "TRANSACTION") {
         return set_transaction(cursor);
     }
-    let assignments = cursor.list(assignment)?;
+    let assignments = cursor.list(|cursor| assignment(cursor, setting))?;
     if assignments.len() > 1 && assignments.iter().any(|(name, _)| name.starts_with(GLOBAL)) {
         return Err(Error::not_supported(
             "SET GLOBAL cannot be combined with other assignments: use separate statements",
@@ -134,7 +157,14 @@ fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Session(SessionStatement::Set(vec![("transaction".to_owned(), text)])))
 }
 
-fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
+/// The assignments of a valid SET statement, with the value of each user variable as written.
+pub(super) fn assignments_as_written(sql: &str) -> Result<Vec<(String, String)>> {
+    let mut cursor = Cursor::new(sql)?;
+    cursor.skip();
+    cursor.list(|cursor| assignment(cursor, expression))
+}
+
+fn assignment(cursor: &mut Cursor<'_>, user_value: fn(&mut Cursor<'_>) -> Result<String>) -> Result<(String, String)> {
     if cursor.eat("NAMES") {
         let charset = cursor.value("a character set")?;
         if cursor.eat("COLLATE") {
@@ -160,7 +190,8 @@ fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
     if !cursor.eat_token(&Token::Eq) {
         cursor.need_token(&Token::Assignment)?;
     }
-    Ok((name, expression(cursor)?))
+    let is_user_variable = name.starts_with('@') && !global;
+    Ok((name, if is_user_variable { user_value(cursor)? } else { setting(cursor)? }))
 }
 
 /// `[SESSION | LOCAL] name`, `@@[session.]name`, `@user_variable`.
@@ -178,8 +209,8 @@ fn variable(cursor: &mut Cursor<'_>) -> Result<String> {
     Ok(plain.map_or_else(|| name.clone(), str::to_owned))
 }
 
-/// Parses an assigned value: a literal, or the text of an expression up to the next comma outside parentheses.
-fn expression(cursor: &mut Cursor<'_>) -> Result<String> {
+/// Parses an assigned value: a literal without its quotes, or the text of an expression.
+fn setting(cursor: &mut Cursor<'_>) -> Result<String> {
     let simple = matches!(cursor.nth(1), Token::EOF | Token::Comma);
     if simple && cursor.is("ON") {
         cursor.skip();
@@ -192,13 +223,18 @@ fn expression(cursor: &mut Cursor<'_>) -> Result<String> {
     if simple || matches!((cursor.peek(), cursor.nth(2)), (Token::Minus, Token::EOF | Token::Comma)) {
         return cursor.value("a value");
     }
+    expression(cursor)
+}
+
+/// The text of an expression, up to the next comma outside brackets.
+fn expression(cursor: &mut Cursor<'_>) -> Result<String> {
     let text = cursor.rest();
     let (mut depth, mut length) = (0_usize, 0);
     loop {
         match cursor.peek() {
-            Token::LParen => depth += 1,
-            Token::RParen => depth = depth.saturating_sub(1),
-            Token::Comma if depth == 0 => break,
+            Token::Comma | Token::RParen if depth == 0 => break,
+            Token::LParen | Token::LBracket | Token::LBrace => depth += 1,
+            Token::RParen | Token::RBracket | Token::RBrace => depth = depth.saturating_sub(1),
             _ => {}
         }
         if cursor.at_end() {

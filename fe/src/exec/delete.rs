@@ -1,29 +1,38 @@
 //! A DELETE that compares columns with literals. It commits a delete predicate (`load::delete`), unless it tests a
 //! value column of a UNIQUE or PRIMARY KEY table: then it runs as a query that rewrites rows.
 
+mod literals;
+
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::ddl::chosen_partitions;
-use crate::exec::insert::{condition_sql, rewrite};
+use crate::exec::insert::{rewrite, warnings};
 use crate::exec::session::Session;
 use crate::load::Begin;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::{Delete, Rewrite, Selection};
-use coffer_table::{Comparison, Schema};
 
 pub(super) async fn delete(context: &Context, session: &Session, delete: Delete) -> Result<Answer> {
-    let on_values = context.meta.view(|state| {
+    let (on_values, warning) = context.meta.view(|state| {
         let schema = &state.table(&delete.table, session.database.as_deref())?.1.schema;
-        check_numbers(&delete, schema)?;
         let is_value = |name: &str| schema.index_of(name).is_some_and(|at| !schema.columns[at].key);
         let reads_values = delete.predicate.conditions.iter().any(|condition| is_value(&condition.column));
-        Ok::<_, Error>((reads_values && schema.model.replaces_rows()).then(|| condition_sql(&delete.predicate, schema)))
+        let is_query = reads_values && schema.model.replaces_rows();
+        let warning = literals::check(&delete, schema, is_query)?;
+        Ok::<_, Error>((is_query.then(|| literals::condition_sql(&delete, schema)), warning))
     })?;
-    if let Some(condition) = on_values {
-        let rows =
-            Selection { table: delete.table, alias: None, partitions: delete.partitions, joined: None, condition };
-        return rewrite(context, session, Rewrite::Delete(rows)).await;
-    }
+    let answer = match on_values {
+        Some(condition) => {
+            let Delete { table, partitions, .. } = delete;
+            let rows = Selection { table, alias: None, partitions, joined: None, condition };
+            rewrite(context, session, Rewrite::Delete(rows)).await?
+        }
+        None => store_predicate(context, session, delete).await?,
+    };
+    Ok(warnings::attach(answer, warning))
+}
+
+async fn store_predicate(context: &Context, session: &Session, delete: Delete) -> Result<Answer> {
     let (database, table, partitions, seen) = context.meta.view(|state| {
         let (database, table) = state.table(&delete.table, session.database.as_deref())?;
         delete.predicate.compile(&table.schema)?;
@@ -38,22 +47,4 @@ pub(super) async fn delete(context: &Context, session: &Session, delete: Delete)
     let label = context.meta.view(|state| state.transactions.get(&id).map(|one| one.label.clone())).unwrap_or(label);
     let status = if visible { "VISIBLE" } else { "COMMITTED" };
     Ok(Answer::affected(0, format!("{{'label':'{label}', 'status':'{status}', 'txnId':'{id}'}}")))
-}
-
-/// Refuses comparing a text column with an unquoted number, except with `=` or IN. A delete predicate compares as text
-/// and a query as numbers, so any other comparison could delete rows that the query would not match.
-fn check_numbers(delete: &Delete, schema: &Schema) -> Result<()> {
-    for (condition, _) in delete.predicate.conditions.iter().zip(&delete.unquoted).filter(|(_, unquoted)| **unquoted) {
-        let kind = schema.index_of(&condition.column).map(|at| schema.columns[at].kind.arrow());
-        if kind.is_some_and(|kind| kind.is_string() || kind.is_binary())
-            && !matches!(condition.comparison, Comparison::Equal | Comparison::In)
-        {
-            return Err(Error::invalid(format!(
-                "DELETE cannot compare the text column '{}' with a number, because text and numbers are ordered differently: \
-                 quote the value, or CAST the column",
-                condition.column
-            )));
-        }
-    }
-    Ok(())
 }

@@ -1,13 +1,13 @@
 //! Routes each statement to its executor, with one exhaustive match per subject.
 
-use super::answer::{Answer, Done, RowSet};
+use super::answer::{Answer, RowSet};
 use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
     account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, notification,
-    privilege, query, recycle_bin, repository, resilience, restore, schedule, settings, show, undo, variables, verify,
-    view,
+    privilege, query, recycle_bin, repository, resilience, restore, schedule, set, settings, show, undo, variables,
+    verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
@@ -61,7 +61,7 @@ async fn run(context: &Context, session: &mut Session, statement: Statement) -> 
             Some((name, value)) => {
                 settings::set_global(context, name, variables::global_value(session, name, value)?).await
             }
-            None => run_session(context, session, statement),
+            None => run_session(context, session, statement).await,
         },
         Statement::Table(statement) => run_table(context, session, statement).await,
         Statement::Undo(statement) => undo::execute(context, session, statement).await,
@@ -188,13 +188,10 @@ async fn run_repository(context: &Context, session: &Session, statement: Reposit
     }
 }
 
-fn run_session(context: &Context, session: &mut Session, statement: SessionStatement) -> Result<Answer> {
+async fn run_session(context: &Context, session: &mut Session, statement: SessionStatement) -> Result<Answer> {
     match statement {
         SessionStatement::Use(name) => use_database(context, session, name),
-        SessionStatement::Set(assignments) => {
-            variables::set(session, &assignments)?;
-            Ok(Answer::Done(Done { warnings: variables::warnings(session, &assignments), ..Done::default() }))
-        }
+        SessionStatement::Set(assignments) => Box::pin(set::set(context, session, &assignments)).await,
         SessionStatement::Transaction => Ok(Answer::ok()),
         SessionStatement::LockTables(locks) => lock_tables(context, session, &locks),
         SessionStatement::UnlockTables => Ok(Answer::warned("UNLOCK TABLES does nothing: no statement locks tables")),

@@ -30,10 +30,12 @@ mod recycle_bin;
 pub mod repository;
 pub(crate) mod resilience;
 pub mod restore;
+pub(crate) mod rollback;
 #[cfg(test)]
 mod sample;
 pub mod schedule;
 pub mod session;
+pub(crate) mod set;
 pub mod settings;
 pub mod show;
 pub(crate) mod show_dialect;

@@ -5,7 +5,7 @@ use crate::exec::context::Context;
 use crate::exec::session::Session;
 use crate::exec::{privilege, variables};
 use coffer_fe_meta::error::{Error, Result};
-use coffer_fe_query::Caller;
+use coffer_fe_query::{Caller, QueryStream};
 use coffer_fe_raft::Leader;
 use coffer_fe_sql::ast::Statement;
 use coffer_mysql::Column;
@@ -25,7 +25,7 @@ static LONG_PARSES: Semaphore = Semaphore::const_new(4);
 /// Parses a statement without blocking the threads that run Raft and other connections.
 pub(crate) async fn parse(text: &str) -> Result<Statement> {
     let text = text.to_owned();
-    parsing(text.len(), move || coffer_fe_sql::parse(&text)).await
+    parsing(text.len(), move || coffer_fe_sql::parse_to_run(&text)).await
 }
 
 /// Runs `work`, which parses `bytes` bytes of SQL, on a blocking thread.
@@ -42,6 +42,10 @@ pub(super) async fn parsing<T: Send + 'static>(
 }
 
 pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<Answer> {
+    start(context, session, sql).await.map(Answer::Stream)
+}
+
+pub(super) async fn start(context: &Context, session: &Session, sql: &str) -> Result<QueryStream> {
     let mut caller = caller(session);
     if sql.to_ascii_lowercase().contains(PROCESSLIST) {
         let any = privilege::may_kill(context, session)?;
@@ -53,7 +57,7 @@ pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<An
     if let Some(backends) = recovered.filter(|_| context.meta.leader() == Leader::Here) {
         context.backends.acquainted(&backends, RECONCILE_TIMEOUT).await;
     }
-    context.engine.query(&caller, sql).await.map(Answer::Stream)
+    context.engine.query(&caller, sql).await
 }
 
 pub async fn columns(context: &Context, session: &Session, sql: &str) -> Result<Vec<Column>> {

@@ -8,7 +8,7 @@ use crate::exec::session::Session;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_fe_meta::limits;
-use coffer_fe_query::zone;
+use coffer_fe_query::{UserValue, zone};
 use coffer_fe_sql::names::{SHOW_DIALECT, UNICODE_NAMES};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,6 +84,7 @@ const KNOWN: &[(&str, Kind, &str)] = &[
     ("enable_insert_strict", Switch, "1"),
     ("enable_nereids_dml", Switch, "1"),
     ("enable_nereids_planner", Switch, "1"),
+    ("enable_optional_rules", Switch, "1"),
     ("enable_profile", Switch, "0"),
     ("enable_sql_cache", Switch, "0"),
     (CONSISTENT_READS, Switch, "1"),
@@ -187,7 +188,7 @@ fn find(name: &str) -> Option<&'static (&'static str, Kind, &'static str)> {
     KNOWN.binary_search_by(|(known, _, _)| (*known).cmp(name)).ok().map(|at| &KNOWN[at])
 }
 
-/// Runs SET. Applies the assignments in order and stops at the first invalid one.
+/// Applies assignments in order and stops at the first invalid one. Expressions are not evaluated.
 pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()> {
     for (name, value) in assignments {
         let name = name.to_ascii_lowercase();
@@ -271,23 +272,30 @@ fn set_transaction(session: &mut Session, text: &str) {
 }
 
 fn set_one(session: &mut Session, name: String, value: &str) -> Result<()> {
-    if value.len() > MAX_VALUE_BYTES {
-        return Err(Error::limit(format!("the value of variable '{name}' is longer than {MAX_VALUE_BYTES} bytes")));
+    if name.starts_with('@') {
+        let string = coffer_fe_sql::string_literal(value).map(UserValue::string);
+        let value = string.unwrap_or_else(|| UserValue::setting(resolve(session, value)));
+        return set_user_variable(session, &name, value);
     }
     let value = resolve(session, value);
-    if !name.starts_with('@') {
-        let (_, kind, _) = find(&name).ok_or_else(|| {
-            Error::not_found(format!("Unknown system variable '{name}'")).numbered(number::UNKNOWN_VARIABLE)
-        })?;
-        if value.eq_ignore_ascii_case("default") {
-            session.variables.remove(&name);
-            return Ok(());
-        }
-        let value = checked(&name, *kind, &value)?;
-        check_supported(&name, &value)?;
-        return store(session, name, value);
+    let (_, kind, _) = find(&name).ok_or_else(|| {
+        Error::not_found(format!("Unknown system variable '{name}'")).numbered(number::UNKNOWN_VARIABLE)
+    })?;
+    if value.eq_ignore_ascii_case("default") {
+        session.variables.remove(&name);
+        return Ok(());
     }
-    store(session, name, value)
+    check_limits(session, &name, value.len())?;
+    let value = checked(&name, *kind, &value)?;
+    check_supported(&name, &value)?;
+    session.variables.insert(name, value);
+    Ok(())
+}
+
+pub(super) fn set_user_variable(session: &mut Session, name: &str, value: UserValue) -> Result<()> {
+    check_limits(session, name, value.bytes())?;
+    value.store(name, &mut session.variables);
+    Ok(())
 }
 
 /// Rejects values that would change the meaning of statements but cannot be honoured.
@@ -308,11 +316,14 @@ fn check_supported(name: &str, value: &str) -> Result<()> {
     }
 }
 
-fn store(session: &mut Session, name: String, value: String) -> Result<()> {
-    if session.variables.len() >= limits::MAX_SESSION_VARIABLES && !session.variables.contains_key(&name) {
+fn check_limits(session: &Session, name: &str, bytes: usize) -> Result<()> {
+    if bytes > MAX_VALUE_BYTES {
+        return Err(Error::limit(format!("the value of variable '{name}' is longer than {MAX_VALUE_BYTES} bytes")));
+    }
+    let count = session.variables.keys().filter(|key| !UserValue::is_type_key(key)).count();
+    if count >= limits::MAX_SESSION_VARIABLES && !session.variables.contains_key(name) {
         return Err(Error::limit(format!("a session has at most {} variables", limits::MAX_SESSION_VARIABLES)));
     }
-    session.variables.insert(name, value);
     Ok(())
 }
 
@@ -547,7 +558,7 @@ mod tests {
             ("SET NAMES binary", None),
             ("SET NAMES DEFAULT", None),
         ] {
-            let Ok(Statement::Session(SessionStatement::Set(assignments))) = coffer_fe_sql::parse(sql) else {
+            let Ok(Statement::Session(SessionStatement::Set(assignments))) = coffer_fe_sql::parse_to_run(sql) else {
                 panic!("{sql}")
             };
             let mut session = Session::new(1, "root", "h");

@@ -25,7 +25,7 @@ pub(super) enum Place {
 pub(super) fn of(statement: &Statement) -> Place {
     match statement {
         // A query without tables needs no catalog. Drivers send such queries on connect, to read variables.
-        Statement::Query(sql) if !sql.to_ascii_uppercase().contains("FROM") => Place::Here,
+        Statement::Query(sql) if !may_read_tables(sql) => Place::Here,
         Statement::Query(_) => Place::Reader,
         Statement::Insert(_) | Statement::Delete(_) | Statement::Rewrite(_) => Place::Leader,
         Statement::Account(statement) => of_account(statement),
@@ -43,6 +43,10 @@ pub(super) fn of(statement: &Statement) -> Place {
         Statement::Table(statement) => of_table(statement),
         Statement::View(statement) => of_view(statement),
     }
+}
+
+fn may_read_tables(sql: &str) -> bool {
+    sql.to_ascii_uppercase().contains("FROM")
 }
 
 fn of_account(statement: &AccountStatement) -> Place {
@@ -140,6 +144,9 @@ fn of_session(statement: &SessionStatement) -> Place {
     match statement {
         SessionStatement::Use(_) | SessionStatement::LockTables(_) => Place::Reader,
         SessionStatement::Set(_) if statement.global_assignment().is_some() => Place::Leader,
+        SessionStatement::Set(assignments) if assignments.iter().any(|(_, value)| may_read_tables(value)) => {
+            Place::Reader
+        }
         SessionStatement::Set(_)
         | SessionStatement::Transaction
         | SessionStatement::UnlockTables

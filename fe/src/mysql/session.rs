@@ -4,6 +4,7 @@ use super::errors::to_server_error;
 use super::reply;
 use crate::audit::Record;
 use crate::exec::privilege::need_to_see;
+use crate::exec::rollback::{Effect, WriteTracker};
 use crate::exec::{self, Answer, Context, Session, filter};
 use crate::forward;
 use crate::metrics::Metrics;
@@ -33,6 +34,7 @@ pub(super) struct ClientSession {
     number: u64,
     /// The running statement and its start time, kept so that `Drop` can audit it if the client disconnects.
     unanswered: Option<(String, Instant)>,
+    writes: WriteTracker,
 }
 
 /// The deadline for a query's last row: the earlier of the session's `query_timeout` and `max_execution_time`.
@@ -73,7 +75,16 @@ impl ClientSession {
     pub(super) fn new(context: Context, metrics: Metrics, session: Session, interrupt: Arc<Notify>) -> ClientSession {
         let conversation = {
             let (limit, number, unanswered) = (Limit::NONE, 0, None);
-            ClientSession { context, metrics, session, interrupt, limit, number, unanswered }
+            ClientSession {
+                context,
+                metrics,
+                session,
+                interrupt,
+                limit,
+                number,
+                unanswered,
+                writes: WriteTracker::default(),
+            }
         };
         conversation.idle();
         conversation
@@ -109,13 +120,19 @@ impl ClientSession {
             self.session.warnings.clear();
             self.session.error = None;
         }
-        self.limit = if matches!(statement, Statement::Query(_)) { Limit::begin(&self.session) } else { Limit::NONE };
-        let limit = self.limit;
-        tokio::select! {
+        let is_query = match &statement {
+            Statement::Session(SessionStatement::Set(assignments)) => assignments.iter().any(exec::set::needs_query),
+            other => matches!(other, Statement::Query(_)),
+        };
+        self.limit = if is_query { Limit::begin(&self.session) } else { Limit::NONE };
+        let (limit, effect) = (self.limit, Effect::of(&statement, text));
+        let mut answer = tokio::select! {
             answer = forward::run(&self.context, &mut self.session, text, statement) => answer,
             () = interrupted => Err(interrupted_error()),
             () = limit.expired() => Err(limit.error()),
-        }
+        };
+        self.writes.record(effect, &mut answer);
+        answer
     }
 
     /// The result columns of a statement with `params` parameters, as far as they are known before it runs.
@@ -303,6 +320,7 @@ impl coffer_mysql::Session for ClientSession {
     async fn reset(&mut self) -> std::result::Result<(), ServerError> {
         self.session.variables.clear();
         self.session.unclear = None;
+        self.writes = WriteTracker::default();
         self.session.warnings.clear();
         self.session.error = None;
         Ok(())

@@ -98,6 +98,15 @@ pub(crate) fn union(union: Union) -> Result<LogicalPlan> {
 
 /// Converts both terms of a recursive query to the types that its self-references were planned with.
 pub(crate) fn recursion(query: RecursiveQuery) -> Result<LogicalPlan> {
+    for (planned, actual) in query.schema.fields().iter().zip(query.static_term.schema().fields()) {
+        if places(actual.data_type()) > places(planned.data_type()) {
+            return plan_err!(
+                "column '{}' of recursive query '{}' mixes types, and would lose digits: CAST it in the first SELECT",
+                planned.name(),
+                query.name
+            );
+        }
+    }
     let convert = |term: Arc<LogicalPlan>| {
         let schema = Arc::clone(term.schema());
         let converted = project(Arc::unwrap_or_clone(term), |at, column| {
@@ -108,6 +117,15 @@ pub(crate) fn recursion(query: RecursiveQuery) -> Result<LogicalPlan> {
     };
     RecursiveQuery::try_new(query.name, convert(query.static_term)?, convert(query.recursive_term)?, query.is_distinct)
         .map(LogicalPlan::RecursiveQuery)
+}
+
+/// Ranks a type by how much of a fraction it keeps.
+fn places(kind: &DataType) -> i8 {
+    match kind {
+        DataType::Decimal128(_, scale) => *scale,
+        _ if kind.is_integer() || matches!(kind, DataType::Boolean | DataType::Date32) => 0,
+        _ => i8::MAX,
+    }
 }
 
 /// Casts a column to `target`. A DATETIME result is declared with `digits` fractional digits, or undeclared if `None`.

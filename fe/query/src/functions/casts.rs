@@ -4,6 +4,7 @@
 
 use super::clocks::times_of_day;
 use super::integers;
+use super::rounding::INTEGER_PART;
 use super::scalar::Parameter;
 use super::times::shaped;
 use crate::column_types::{self, nested_type};
@@ -16,8 +17,8 @@ use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Field, Fi
 use datafusion::common::format::DEFAULT_CAST_OPTIONS;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility, cast, lit, try_cast,
+    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility, cast, lit, try_cast,
 };
 use std::sync::Arc;
 
@@ -90,7 +91,8 @@ impl Target {
 /// The conversions that rewritten statements call by name.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let datetimes = (0..=MAX_FRACTION).map(|digits| Target::DateTime(Some(digits)));
-    let others = [Target::Text(None), Target::TextOrBytes, Target::Number(0), Target::Bits, Target::Condition];
+    let others =
+        [Target::Text(None), Target::TextOrBytes, Target::Number(0), Target::Bits, Target::Condition, Target::Time];
     datetimes.chain(others).map(Target::function)
 }
 
@@ -151,9 +153,6 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Ex
         return lit(nearest);
     }
     let source = kind(&expr, schema);
-    let decimal = |precision, scale: i8| {
-        Some(Target::Parsed { kind: ColumnType::Decimal { precision, scale: scale.cast_unsigned() }, strict })
-    };
     let step = match target {
         _ if source.is_null() => None,
         _ if source == *target => return expr,
@@ -164,11 +163,16 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Ex
         _ if source.is_string() && target.is_nested() => {
             nested_type(target).map(|kind| Target::Parsed { kind, strict })
         }
-        // Arrow parses neither exponents nor, for integers, fractions, so TRY_CAST would give NULL for a valid number.
-        DataType::Decimal128(precision, scale @ 0..) if source.is_string() && !strict => decimal(*precision, *scale),
-        _ if target.is_integer() && source.is_string() && !strict => decimal(DECIMAL128_MAX_PRECISION, EXACT_SCALE),
+        // Arrow parses neither exponents nor, for integers, fractions.
+        DataType::Decimal128(precision, scale @ 0..) if source.is_string() => Some(Target::Parsed {
+            kind: ColumnType::Decimal { precision: *precision, scale: scale.cast_unsigned() },
+            strict,
+        }),
+        _ if target.is_integer() && source.is_string() => {
+            return finish(INTEGER_PART.function().call(vec![expr]), target.clone());
+        }
         DataType::Boolean if !source.is_string() => Some(Target::Condition),
-        DataType::Time64(_) if source.is_numeric() => Some(Target::Time),
+        DataType::Time64(_) if source.is_numeric() || source.is_string() => Some(Target::Time),
         // A plain cast would copy the fractional-digits metadata to the DATE.
         DataType::Date32 if matches!(expr, Expr::ScalarFunction(_)) => Some(Target::Date),
         DataType::Date32 if !source.is_temporal() => Some(Target::Date),
@@ -189,51 +193,14 @@ pub(crate) fn array_as_text<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<&'a
     call.args.first().filter(|value| kind(value, schema).is_list())
 }
 
-/// Adapts conversions to the two places where DataFusion's optimizer recognizes only its own casts.
-pub(crate) fn for_optimizer(mut expr: Expr, schema: &DFSchema) -> Expr {
-    match &mut expr {
-        // Show the conversion in its expression's name, or a converted join key would clash with its source column.
-        Expr::ScalarFunction(call) => {
-            if let Some(conversion) = call.func.inner().downcast_ref::<Conversion>() {
-                call.func = Arc::new(ScalarUDF::from(Conversion { named: true, ..conversion.clone() }));
-            }
-        }
-        // DataFusion decorrelates an aggregating subquery only on `column = outer` or `CAST(column) = outer`.
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right })
-            if left.contains_outer() != right.contains_outer() =>
-        {
-            let inner = if left.contains_outer() { right } else { left };
-            let target = kind(inner, schema);
-            let casts_alike = |source: DataType| {
-                source.is_string()
-                    || (source.is_numeric() && target.is_numeric())
-                    || matches!(**inner, Expr::TryCast(_))
-            };
-            if let Some(column) = converted_column(inner).filter(|column| casts_alike(kind(column, schema))) {
-                **inner = cast(column.clone(), target);
-            }
-        }
-        _ => {}
+/// Shows a conversion in its expression's name, or a converted join key would clash with its source column.
+pub(crate) fn named(mut expr: Expr) -> Expr {
+    if let Expr::ScalarFunction(call) = &mut expr
+        && let Some(conversion) = call.func.inner().downcast_ref::<Conversion>()
+    {
+        call.func = Arc::new(ScalarUDF::from(Conversion { named: true, ..conversion.clone() }));
     }
     expr
-}
-
-/// If `expr` only converts a column to a number or a datetime, returns that column.
-fn converted_column(expr: &Expr) -> Option<&Expr> {
-    let expr = match expr {
-        Expr::TryCast(outer) if matches!(*outer.expr, Expr::Column(_)) => return Some(&outer.expr),
-        Expr::TryCast(outer) => return converted_column(&outer.expr),
-        Expr::Cast(outer) if *outer.field.data_type() == DataType::Float64 => &*outer.expr,
-        other => other,
-    };
-    let Expr::ScalarFunction(call) = expr else { return None };
-    match (call.func.inner().downcast_ref::<Conversion>()?.target, &call.args[..]) {
-        (
-            Target::Number(_) | Target::Exact(_) | Target::Parsed { .. } | Target::DateTime(None),
-            [column @ Expr::Column(_)],
-        ) => Some(column),
-        _ => None,
-    }
 }
 
 /// The scalar function that converts its argument to `target`.

@@ -169,11 +169,11 @@ pub(crate) fn moments(array: &ArrayRef) -> Result<Vec<Option<Moment>>> {
     })
 }
 
-/// Parses each text, such as `140709`, as a time of day.
+/// Parses each text, such as `140709`, as a TIME. As in MySQL, it may be negative or longer than a day.
 pub(crate) fn times_of_day(texts: &StringArray) -> Time64MicrosecondArray {
     let time = |text: Option<&str>| match moment(text?)? {
         Moment::Date(micros) => Some(micros.rem_euclid(DAY_US)),
-        Moment::Time(micros) => (0..DAY_US).contains(&micros).then_some(micros),
+        Moment::Time(micros) => Some(micros),
     };
     texts.iter().map(time).collect()
 }

@@ -9,10 +9,8 @@ use datafusion::arrow::array::{AsArray, Int64Array};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use datafusion::common::{Result, plan_err};
-use datafusion::functions::datetime::date_part;
-use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
 const FIELDS: [&str; 7] = ["year", "month", "day", "hour", "minute", "second", "microsecond"];
@@ -117,15 +115,6 @@ impl ScalarUDFImpl for Part {
             (Unit::Week | Unit::YearWeek, [kind, _]) => Ok(vec![time(kind), DataType::Int64]),
             _ => plan_err!("{}() does not take {} arguments", self.name, types.len()),
         }
-    }
-
-    // Replace `year` with DataFusion's `date_part`, whose comparisons become column ranges that can prune partitions.
-    fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        if self.name != "year" {
-            return Ok(ExprSimplifyResult::Original(args));
-        }
-        args.insert(0, lit("year"));
-        Ok(ExprSimplifyResult::Simplified(date_part().call(args)))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -3,7 +3,7 @@
 use super::times::shaped;
 use crate::errors::to_engine;
 use coffer_stdx::Error;
-use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array};
+use datafusion::arrow::array::{ArrayRef, ArrowNativeTypeOp, AsArray, Int64Array};
 use datafusion::arrow::compute::try_binary;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, FieldRef, Int64Type, i256};
 use datafusion::arrow::error::ArrowError;
@@ -24,7 +24,7 @@ pub(crate) fn replaces(op: Operator) -> bool {
     matches!(op, Plus | Minus | Multiply | BitwiseAnd | BitwiseOr | BitwiseXor | BitwiseShiftLeft | BitwiseShiftRight)
 }
 
-/// `left op right` on BIGINT, for an operator that this module [`replaces`].
+/// `left op right` on BIGINT, for `DIV` or an operator that this module [`replaces`].
 pub(crate) fn checked(left: Expr, op: Operator, right: Expr) -> Expr {
     let (mut operators, mut operands) = match (chain(&left).map(|chain| chain.operators.clone()), left) {
         (Some(operators), Expr::ScalarFunction(call)) => (operators, call.args),
@@ -80,6 +80,9 @@ impl ScalarUDFImpl for Chain {
         let mut result = operand(&args.args[0])?;
         for (op, right) in self.operators.iter().zip(&args.args[1..]) {
             result = try_binary(&result, &operand(right)?, |left, right| {
+                if *op == Operator::Divide {
+                    return left.div_checked(right);
+                }
                 apply(left, *op, right).ok_or_else(|| overflow("BIGINT", &format!("{left} {op} {right}"), "LARGEINT"))
             })?;
         }

@@ -25,7 +25,7 @@ pub(crate) static FUNCTIONS: [Definition; 2] = [
     Definition {
         name: "join_elements",
         parameters: &[Any, Text],
-        arity: 2..=2,
+        arity: 2..=3,
         returns: |_| DataType::Utf8,
         kernel: join,
     },
@@ -37,14 +37,34 @@ pub(crate) fn join_elements(array: Expr, separator: Expr) -> Expr {
 }
 
 fn join(args: &[ArrayRef]) -> Result<ArrayRef> {
+    if args[0].data_type().is_null() {
+        return Ok(new_null_array(&DataType::Utf8, args[0].len()));
+    }
+    // The optional third argument stands for NULL elements.
+    let mut fillers = args.get(2).into_iter().flat_map(AsArray::as_string::<i32>);
     let Some(lists) = args[0].as_list_opt::<i32>() else {
         return exec_err!("only the elements of an ARRAY can be joined");
     };
     let joined = lists.iter().zip(args[1].as_string::<i32>()).map(|(elements, separator)| {
+        let filler = fillers.next().flatten();
         let Some((elements, separator)) = elements.zip(separator) else { return Ok(None) };
-        Ok(Some(to_text(&elements, None)?.iter().flatten().collect::<Vec<_>>().join(separator)))
+        Ok(Some(
+            leaf_texts(&elements)?
+                .iter()
+                .filter_map(|text| text.as_deref().or(filler))
+                .collect::<Vec<_>>()
+                .join(separator),
+        ))
     });
     Ok(Arc::new(joined.collect::<Result<StringArray>>()?))
+}
+
+/// The texts of an array's elements, with nested arrays flattened.
+fn leaf_texts(elements: &ArrayRef) -> Result<Vec<Option<String>>> {
+    Ok(match elements.as_list_opt::<i32>() {
+        Some(lists) => lists.iter().flatten().map(|list| leaf_texts(&list)).collect::<Result<Vec<_>>>()?.concat(),
+        None => to_text(elements, None)?.iter().map(|text| text.map(str::to_owned)).collect(),
+    })
 }
 
 fn size(args: &[ArrayRef]) -> Result<ArrayRef> {
@@ -144,7 +164,7 @@ impl ScalarUDFImpl for ElementAt {
 }
 
 /// The index for a position that counts from 1, or from the end if it is negative.
-fn index(position: i64, length: usize) -> Option<usize> {
+pub(super) fn index(position: i64, length: usize) -> Option<usize> {
     let distance = usize::try_from(position.unsigned_abs()).ok().filter(|distance| (1..=length).contains(distance))?;
     Some(if position > 0 { distance - 1 } else { length - distance })
 }

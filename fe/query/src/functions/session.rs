@@ -1,8 +1,9 @@
-//! MySQL features that DataFusion lacks: session functions, session variables and MySQL division (dividing integers
-//! gives a fraction, and division by zero gives NULL).
+//! Functions and system variables whose values come from the session.
 
 use super::date_format::{DateFormat, StrToDate};
-use super::{branches, casts, clocks, date_parts, definitions, json, nested, numbers, strings, times};
+use super::{
+    branches, casts, clocks, date_parts, definitions, json, nested, numbers, rounding, strings, times, user_variables,
+};
 use crate::Caller;
 use crate::convert::{MAX_FRACTION, resolution};
 use crate::errors::to_engine;
@@ -11,13 +12,8 @@ use coffer_fe_meta::account::AccountName;
 use coffer_stdx::Error;
 use coffer_table::calendar::DAY_US;
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, cast, lit, when,
-};
-use datafusion::sql::sqlparser::ast::BinaryOperator;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use datafusion::variable::VarProvider;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +36,7 @@ pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
         // Sessions do not track generated ids, so this is always 0.
         constant(&["last_insert_id"], &ScalarValue::from(0_u64)),
         ScalarUDF::from(DateFormat::new()),
+        user_variables::function(Arc::clone(&caller.variables)),
     ];
     functions.extend(casts::functions().chain(branches::functions()).chain(date_parts::functions()));
     let zone = caller.variables.get("time_zone").map_or("UTC", String::as_str);
@@ -47,7 +44,7 @@ pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
     functions.extend(times::functions(zone));
     functions.extend(clocks::functions());
     functions.extend(strings::functions());
-    functions.extend(numbers::functions());
+    functions.extend(numbers::functions().chain(rounding::functions()));
     functions.extend(json::functions());
     functions.extend(definitions().map(|definition| definition.function()).chain([nested::element_at()]));
     functions.push(ScalarUDF::from(StrToDate::new()));
@@ -116,58 +113,15 @@ impl ScalarUDFImpl for Constant {
     }
 }
 
-/// Division as in MySQL.
-#[derive(Debug)]
-pub(crate) struct Division;
-
-impl ExprPlanner for Division {
-    fn plan_binary_op(&self, expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
-        let op = match &expr.op {
-            BinaryOperator::Divide | BinaryOperator::MyIntegerDivide => Operator::Divide,
-            BinaryOperator::Modulo => Operator::Modulo,
-            _ => return Ok(PlannerResult::Original(expr)),
-        };
-        let whole = |side: &Expr| side.get_type(schema).is_ok_and(|kind| kind.is_integer());
-        let (left, right) = if expr.op == BinaryOperator::Divide && whole(&expr.left) && whole(&expr.right) {
-            (cast(expr.left, DataType::Float64), cast(expr.right, DataType::Float64))
-        } else {
-            (expr.left, expr.right)
-        };
-        let right = if is_nonzero_literal(&right) { right } else { null_for_zero(right)? };
-        let result = Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)));
-        let cut = expr.op == BinaryOperator::MyIntegerDivide;
-        Ok(PlannerResult::Planned(if cut { cast(result, DataType::Int64) } else { result }))
-    }
-}
-
-/// Whether `expr` is a non-zero, non-NULL literal.
-fn is_nonzero_literal(expr: &Expr) -> bool {
-    match expr {
-        Expr::Literal(value, _) => {
-            !value.is_null() && ScalarValue::new_zero(&value.data_type()).is_ok_and(|zero| zero != *value)
-        }
-        Expr::Cast(inner) => is_nonzero_literal(&inner.expr),
-        _ => false,
-    }
-}
-
-fn null_for_zero(expr: Expr) -> Result<Expr> {
-    when(expr.clone().eq(lit(0_i64)), lit(ScalarValue::Null)).otherwise(expr)
-}
-
-/// Resolves `@@name` and `@name`.
+/// Resolves `@@name`.
 #[derive(Debug)]
 pub(crate) struct Variables {
     pub(crate) values: Arc<BTreeMap<String, String>>,
-    /// Whether these are user variables (`@name`), for which an unknown name gives NULL.
-    pub(crate) of_user: bool,
 }
 
 impl Variables {
     fn find(&self, names: &[String]) -> Option<&String> {
-        let name = names.last()?.trim_start_matches('@').to_ascii_lowercase();
-        let key = if self.of_user { format!("@{name}") } else { name };
-        self.values.get(&key)
+        self.values.get(&names.last()?.trim_start_matches('@').to_ascii_lowercase())
     }
 }
 
@@ -177,7 +131,6 @@ impl VarProvider for Variables {
             Some(value) => {
                 Ok(value.parse::<i64>().map_or_else(|_| ScalarValue::from(value.clone()), ScalarValue::from))
             }
-            None if self.of_user => Ok(ScalarValue::Utf8(None)),
             None => {
                 let name = names.last().map_or("", |name| name.trim_start_matches('@'));
                 let error = Error::invalid(format!("Unknown system variable '{name}'"));

@@ -58,6 +58,10 @@ struct Time {
     signature: Signature,
 }
 
+pub(crate) fn is_time_unit(name: &str) -> bool {
+    Unit::of(name).is_ok()
+}
+
 fn is_text(kind: &DataType) -> bool {
     matches!(kind, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View | DataType::Null)
 }
@@ -85,6 +89,7 @@ impl ScalarUDFImpl for Time {
             Operation::Date => DataType::Date32,
             Operation::DateDiff | Operation::TimestampDiff | Operation::UnixTimestamp => DataType::Int64,
             Operation::DateAdd if types.first() == Some(&DataType::Date32) => DataType::Date32,
+            Operation::DateTrunc if types.contains(&DataType::Date32) => DataType::Date32,
             Operation::DateTrunc | Operation::DateAdd | Operation::TimeAdd | Operation::FromUnixTime => DATETIME,
         })
     }
@@ -97,6 +102,9 @@ impl ScalarUDFImpl for Time {
         match (self.what, types) {
             (Operation::Date | Operation::UnixTimestamp, [one]) => Ok(vec![time(one)?]),
             (Operation::DateDiff, [one, two]) => Ok(vec![time(one)?, time(two)?]),
+            (Operation::DateTrunc, [unit, DataType::Date32]) if is_text(unit) => {
+                Ok(vec![DataType::Utf8, DataType::Date32])
+            }
             // Accept the unit as either argument, because SQL dialects differ.
             (Operation::DateTrunc, [one, unit]) if one.is_temporal() && is_text(unit) => {
                 Ok(vec![DATETIME, DataType::Utf8])
@@ -137,7 +145,7 @@ impl ScalarUDFImpl for Time {
             }
             (Operation::DateTrunc, [one, two]) => {
                 let (units, times) = if is_text(one.data_type()) { (one, two) } else { (two, one) };
-                truncated(units, times)?
+                cast(&truncated(units, &cast(times, &DATETIME)?)?, args.return_type())?
             }
             (Operation::TimestampDiff, [units, from, to]) => {
                 let rows = units.as_string::<i32>().iter().zip(micros(from)).zip(micros(to));

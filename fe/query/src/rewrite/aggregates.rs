@@ -1,16 +1,30 @@
 //! Rewrites Doris aggregates that equal a DataFusion aggregate plus ORDER BY, FILTER or DISTINCT. This module adds the
 //! clauses, and [`super::dialect`] renames the functions. No I/O.
 
-use super::shapes::call;
+use super::shapes::{call, cast, taken};
 use crate::functions::casts::Target;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
-    FunctionArguments, OrderByExpr, OrderByOptions,
+    BinaryOperator, DataType, DuplicateTreatment, ExactNumberInfo, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArgumentClause, FunctionArguments, NullTreatment, OrderByExpr, OrderByOptions, Value,
 };
 
 /// Rewrites the arguments and clauses of a call to the function `name` (lower case).
 pub(crate) fn reshape(name: &str, function: &mut Function) {
     let FunctionArguments::List(list) = &mut function.args else { return };
+    match (name, &mut list.args[..]) {
+        ("first_value" | "last_value", [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(flag)))]) => {
+            if let Value::Boolean(ignore_nulls) = flag.value {
+                function.null_treatment =
+                    function.null_treatment.or(ignore_nulls.then_some(NullTreatment::IgnoreNulls));
+                list.args.pop();
+            }
+        }
+        // Interpolate in DOUBLE, because a decimal would be cut to its own scale.
+        ("median" | "percentile", [FunctionArg::Unnamed(FunctionArgExpr::Expr(value)), ..]) => {
+            *value = cast(call(&Target::Number(0).name(), vec![taken(value)]), DataType::Double(ExactNumberInfo::None));
+        }
+        _ => {}
+    }
     let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(last))) = list.args.last() else { return };
     let present = || Expr::IsNotNull(Box::new(Expr::Nested(Box::new(last.clone()))));
     let filter = match (name, list.args.len()) {

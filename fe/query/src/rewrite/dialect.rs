@@ -7,6 +7,7 @@ use super::versions::Versions;
 use super::{aggregates, groups};
 use crate::convert::written_fraction;
 use crate::functions::casts::Target;
+use crate::functions::rounding::INTEGER_PART;
 use coffer_fe_meta::error::syntax;
 use coffer_fe_sql::time_travel;
 use coffer_stdx::Error;
@@ -26,13 +27,15 @@ const RENAMED: &[(&str, &str)] = &[
     ("any_value", "first_value"),
     ("approx_count_distinct", "approx_distinct"),
     ("array", "make_array"),
+    ("array_join", "join_elements"),
+    ("array_remove", "array_remove_all"),
     ("arrays_overlap", "array_has_any"),
     ("cardinality", "array_size"),
     ("ceiling", "ceil"),
-    ("char", "chr"),
     ("collect_list", "array_agg"),
     ("collect_set", "array_agg"),
     ("count_if", "count"),
+    ("covar", "covar_pop"),
     ("curdate", "current_date"),
     ("curtime", "current_time"),
     ("group_array", "array_agg"),
@@ -57,6 +60,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("ndv", "approx_distinct"),
     ("percentile", "percentile_cont"),
     ("percentile_approx", "approx_percentile_cont"),
+    ("pow", "power"),
     ("rand", "random"),
     ("sha", "sha1"),
     ("sign", "signum"),
@@ -166,7 +170,7 @@ impl VisitorMut for Partitions {
             });
             let mut unlike_any_table = format!("{} PARTITION ({})", part.table, part.partitions.join(", "));
             if versions != Versions::default() || part.as_of.is_some() {
-                unlike_any_table = format!("{unlike_any_table} WITH ({})", self.parts.len());
+                unlike_any_table = format!("{unlike_any_table} WITH ({versions:?}, {:?})", part.as_of);
             }
             *table = Ident::with_quote('`', &unlike_any_table);
             self.parts.insert(unlike_any_table, part);
@@ -293,6 +297,10 @@ impl VisitorMut for Functions {
         }
         if engine_name(&name) != name {
             rename(function, engine_name(&name));
+            // These give an empty array for no values, where `array_agg` gives NULL.
+            if matches!(name.as_str(), "collect_list" | "collect_set" | "group_array") {
+                *expr = call("coalesce", vec![taken(expr), call("make_array", Vec::new())]);
+            }
         } else if name == "locate" {
             // LOCATE(what, text) is strpos(text, what).
             if let Some(arguments) = arguments(function).filter(|arguments| arguments.len() == 2) {
@@ -328,6 +336,11 @@ fn cast(kind: CastKind, value: Expr, data_type: DataType) -> Expr {
             let text = call(&Target::TextOrBytes.name(), vec![value]);
             return cast(kind, text, DataType::Bytea);
         }
+        DataType::Time(None, TimezoneInfo::None) => return call(&Target::Time.name(), vec![value]),
+        DataType::Custom(name, _) if name.to_string().eq_ignore_ascii_case("largeint") => {
+            let whole = call(INTEGER_PART.name, vec![value]);
+            return cast(kind, whole, DataType::Decimal(ExactNumberInfo::PrecisionAndScale(38, 0)));
+        }
         DataType::Custom(name, arguments) => match standard_type(&name.to_string(), &arguments) {
             Some(standard) => return cast(kind, value, standard),
             None => DataType::Custom(name, arguments),
@@ -343,7 +356,6 @@ fn standard_type(name: &str, arguments: &[String]) -> Option<DataType> {
     let decimal =
         |precision, scale: u64| DataType::Decimal(ExactNumberInfo::PrecisionAndScale(precision, scale.cast_signed()));
     Some(match (name.to_ascii_lowercase().as_str(), &numbers[..]) {
-        ("largeint", []) => decimal(38, 0),
         ("decimalv3" | "decimal32" | "decimal64" | "decimal128", [precision, scale]) => decimal(*precision, *scale),
         ("datev2", []) => DataType::Date,
         ("datetimev2", [] | [_]) => DataType::Datetime(numbers.first().copied()),
@@ -373,7 +385,7 @@ mod tests {
             ),
             ("SELECT a->>'$.b'", "SELECT json_unquote(json_extract(a, '$.b'))"),
             ("SELECT cast(a AS signed), cast(a AS unsigned)", "SELECT CAST(a AS BIGINT), CAST(a AS BIGINT UNSIGNED)"),
-            ("SELECT cast(a AS largeint)", "SELECT CAST(a AS DECIMAL(38,0))"),
+            ("SELECT cast(a AS largeint)", "SELECT CAST(integer_part(a) AS DECIMAL(38,0))"),
             ("SELECT cast(a AS datetime(3))", "SELECT as_datetime3(a)"),
             ("SELECT convert(a, unsigned integer)", "SELECT CAST(a AS BIGINT UNSIGNED)"),
             (

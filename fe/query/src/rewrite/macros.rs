@@ -9,6 +9,8 @@ use std::ops::ControlFlow;
 
 /// Each macro's name, argument count and expansion, in which `_1` is the first argument.
 const MACROS: &[(&str, usize, &str)] = &[
+    ("array_contains", 2, "(CASE WHEN _1 IS NOT NULL THEN array_position(_1, _2) IS NOT NULL END)"),
+    ("array_position", 2, "(CASE WHEN _1 IS NOT NULL THEN coalesce(CAST(array_position(_1, _2) AS BIGINT), 0) END)"),
     ("bin", 1, "conv(_1, 10, 2)"),
     ("bit_count", 1, "octet_length(replace(conv(_1, 10, 2), '0', ''))"),
     ("bit_length", 1, "(octet_length(_1) * 8)"),
@@ -18,7 +20,7 @@ const MACROS: &[(&str, usize, &str)] = &[
     ("dayofweek", 1, "((datediff(_1, '1970-01-04') % 7 + 7) % 7 + 1)"),
     ("dayofyear", 1, "(datediff(_1, date_trunc('year', _1)) + 1)"),
     ("days_add", 2, "date_add(_1, _2, 'DAY')"),
-    ("days_diff", 2, "datediff(_1, _2)"),
+    ("days_diff", 2, "timestampdiff('DAY', _2, _1)"),
     ("days_sub", 2, "date_add(_1, -(_2), 'DAY')"),
     ("from_base64", 1, "to_binary(_1, 'encode64')"),
     ("from_binary", 1, "from_binary(_1, 'hex')"),
@@ -31,7 +33,7 @@ const MACROS: &[(&str, usize, &str)] = &[
     ("hours_diff", 2, "timestampdiff('HOUR', _2, _1)"),
     ("hours_sub", 2, "time_add(_1, -(_2), 'HOUR')"),
     ("json_contains", 3, "json_contains(json_extract(_1, _3), _2)"),
-    ("json_exists_path", 2, "(CASE WHEN _1 IS NOT NULL THEN json_extract(_1, _2) IS NOT NULL END)"),
+    ("json_exists_path", 2, "(CASE WHEN _1 IS NOT NULL AND _2 IS NOT NULL THEN json_extract(_1, _2) IS NOT NULL END)"),
     ("json_extract_bigint", 2, "TRY_CAST(json_unquote(json_extract(_1, _2)) AS BIGINT)"),
     ("json_extract_bool", 2, "TRY_CAST(json_unquote(json_extract(_1, _2)) AS BOOLEAN)"),
     ("json_extract_double", 2, "TRY_CAST(json_unquote(json_extract(_1, _2)) AS DOUBLE)"),
@@ -49,17 +51,14 @@ const MACROS: &[(&str, usize, &str)] = &[
         2,
         "(CASE WHEN json_extract(_1, _2) <> 'null' THEN json_unquote(json_extract(_1, _2)) END)",
     ),
-    ("last_day", 1, "date(date_add(date_add(date_trunc('month', _1), 1, 'MONTH'), -1, 'DAY'))"),
+    // Months added to January 31 end on their last day.
+    ("last_day", 1, "date(date_add(date_add(date_trunc('year', _1), 30, 'DAY'), month(_1) - 1, 'MONTH'))"),
     ("left", 2, "substr(_1, 1, _2)"),
-    ("ln", 1, "(CASE WHEN _1 > 0 THEN ln(_1) END)"),
-    ("locate", 3, "(CASE WHEN strpos(substr(_2, _3), _1) = 0 THEN 0 ELSE strpos(substr(_2, _3), _1) + _3 - 1 END)"),
-    ("log", 1, "(CASE WHEN _1 > 0 THEN ln(_1) END)"),
-    ("log", 2, "(CASE WHEN _1 > 0 AND _1 <> 1 AND _2 > 0 THEN ln(_2) / ln(_1) END)"),
-    ("log10", 1, "(CASE WHEN _1 > 0 THEN log10(_1) END)"),
-    ("log2", 1, "(CASE WHEN _1 > 0 THEN log2(_1) END)"),
+    ("log", 1, "ln(_1)"),
+    ("log", 2, "(ln(_2) / ln(_1))"),
     ("makedate", 2, "(CASE WHEN _2 > 0 THEN date_add(date(_1 * 10000 + 101), _2 - 1, 'DAY') END)"),
-    ("map_contains_key", 2, "array_has(map_keys(_1), _2)"),
-    ("map_contains_value", 2, "array_has(map_values(_1), _2)"),
+    ("map_contains_key", 2, "(CASE WHEN _1 IS NOT NULL THEN array_position(map_keys(_1), _2) IS NOT NULL END)"),
+    ("map_contains_value", 2, "(CASE WHEN _1 IS NOT NULL THEN array_position(map_values(_1), _2) IS NOT NULL END)"),
     ("minutes_add", 2, "time_add(_1, _2, 'MINUTE')"),
     ("minutes_diff", 2, "timestampdiff('MINUTE', _2, _1)"),
     ("minutes_sub", 2, "time_add(_1, -(_2), 'MINUTE')"),
@@ -74,7 +73,8 @@ const MACROS: &[(&str, usize, &str)] = &[
     (
         "regexp_extract",
         3,
-        "(CASE WHEN _1 IS NOT NULL THEN coalesce(array_element(regexp_match(_1, concat('(', _2, ')')), _3 + 1), '') END)",
+        "(CASE WHEN _1 IS NULL OR _2 IS NULL THEN NULL WHEN _3 < 0 THEN '' \
+         WHEN _3 >= 0 THEN coalesce(array_element(regexp_match(_1, concat('(', _2, ')')), _3 + 1), '') END)",
     ),
     ("regexp_replace", 3, "regexp_replace(_1, _2, regexp_replacement(_3), 'g')"),
     ("right", 2, "(CASE WHEN _2 > 0 THEN right(_1, _2) WHEN _2 <= 0 AND _1 IS NOT NULL THEN '' END)"),
@@ -84,7 +84,6 @@ const MACROS: &[(&str, usize, &str)] = &[
     ("space", 1, "repeat(' ', _1)"),
     ("split", 2, "(CASE WHEN _2 IS NOT NULL THEN string_to_array(_1, nullif(_2, '')) END)"),
     ("split_by_string", 2, "(CASE WHEN _2 IS NOT NULL THEN string_to_array(_1, nullif(_2, '')) END)"),
-    ("sqrt", 1, "(CASE WHEN _1 >= 0 THEN sqrt(_1) END)"),
     (
         "strcmp",
         2,
@@ -133,7 +132,7 @@ pub(crate) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
         ("field" | "elt", [_, rest @ ..]) if !rest.is_empty() => {
             let case = |at: usize| match name {
                 "field" => format!("WHEN _1 = _{} THEN {}", at + 2, at + 1),
-                _ => format!("WHEN _1 = {} THEN concat(_{})", at + 1, at + 2),
+                _ => format!("WHEN as_bits(_1) = {} THEN concat(_{})", at + 1, at + 2),
             };
             let cases: Vec<String> = (0..rest.len()).map(case).collect();
             let other = if name == "field" { "ELSE 0 " } else { "" };

@@ -4,7 +4,7 @@
 
 use super::shapes::{arguments, call, number, taken};
 use crate::functions::casts::Target;
-use crate::functions::definitions;
+use crate::functions::{definitions, user_variables};
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, JoinConstraint, JoinOperator, Query, Select, SetExpr,
     UnaryOperator, Value, VisitorMut,
@@ -80,7 +80,6 @@ impl VisitorMut for Operands {
                 mark(expr, TEXT);
                 mark(pattern, TEXT);
             }
-            Expr::Trim { expr, trim_what, .. } => trim_what.iter_mut().chain([expr]).for_each(|expr| mark(expr, TEXT)),
             Expr::Function(function) => mark_arguments(function),
             _ => {}
         }
@@ -103,26 +102,25 @@ fn operand_of(op: &BinaryOperator) -> Option<Target> {
 
 fn argument_of(function: &str, position: usize) -> Option<Target> {
     match (function, position) {
-        ("ascii" | "char_length" | "character_length", _)
-        | ("btrim" | "ltrim" | "rtrim" | "initcap" | "lower" | "upper" | "reverse", _)
+        ("char_length" | "character_length", _)
+        | ("btrim" | "initcap" | "lower" | "upper" | "reverse", _)
         | ("replace" | "translate", _)
-        | ("contains" | "ends_with" | "find_in_set" | "instr" | "starts_with" | "strpos", _)
+        | ("contains" | "ends_with" | "instr" | "starts_with" | "strpos", _)
         | ("regexp_like" | "regexp_match" | "regexp_replace", 0..=2)
-        | ("split_part" | "string_to_array" | "substring_index", 0 | 1)
+        | ("string_to_array" | "substring_index", 0 | 1)
         | ("levenshtein" | "json_extract" | "json_unquote" | "date_format" | "str_to_date", 1)
         | ("levenshtein" | "json_extract" | "json_unquote" | "str_to_date", 0)
-        | ("lpad" | "rpad", 0 | 2)
         | ("repeat" | "right" | "string_agg" | "substr", 0) => Some(TEXT),
         ("md5" | "sha224" | "sha256" | "sha384" | "sha512", _) => Some(Target::TextOrBytes),
-        ("abs" | "ceil" | "format" | "round" | "signum" | "sqrt" | "trunc" | "avg" | "sum", 0)
-        | ("acos" | "asin" | "atan" | "atan2" | "cos" | "cot" | "sin" | "tan" | "degrees" | "radians", _)
-        | ("cbrt" | "exp" | "ln" | "log10" | "log2" | "pow" | "power", _)
+        ("abs" | "ceil" | "format" | "round" | "signum" | "trunc" | "avg" | "sum", 0)
+        | ("atan2" | "cot", _)
         | ("corr" | "covar_pop" | "covar_samp", _)
         | ("approx_percentile_cont" | "median" | "percentile_cont", 0)
         | ("stddev_pop" | "stddev_samp" | "var_pop" | "var_samp", 0) => Some(NUMBER),
         ("bit_and" | "bit_or" | "bit_xor" | "chr", 0)
-        | ("lpad" | "repeat" | "right" | "rpad", 1)
-        | ("split_part" | "substring_index", 2) => Some(Target::Bits),
+        | ("repeat" | "right", 1)
+        | ("substr", 1 | 2)
+        | ("substring_index", 2) => Some(Target::Bits),
         ("if" | "bool_and" | "bool_or", 0) => Some(Target::Condition),
         _ => definitions().find(|definition| definition.name == function)?.parameter(position).target(),
     }
@@ -177,7 +175,10 @@ fn digits(expr: &Expr) -> Option<&str> {
 fn declares_fraction(expr: &Expr) -> bool {
     match expr {
         Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => declares_fraction(inner),
-        Expr::Function(function) => function.name.to_string().starts_with(&Target::DateTime(None).name()),
+        Expr::Function(function) => {
+            let name = function.name.to_string();
+            name == user_variables::FUNCTION || name.starts_with(&Target::DateTime(None).name())
+        }
         _ => false,
     }
 }

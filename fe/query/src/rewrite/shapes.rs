@@ -4,10 +4,12 @@
 use crate::convert::MAX_FRACTION;
 use crate::functions::casts::Target;
 use crate::functions::date_parts::is_unit;
+use crate::functions::times::is_time_unit;
+use crate::functions::user_variables;
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, CastKind, DataType, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr,
     FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, Interval, NullTreatment, ObjectName,
-    ObjectNamePart, Subscript, UnaryOperator, Value,
+    ObjectNamePart, Subscript, TrimWhereField, UnaryOperator, Value,
 };
 
 /// Units of a day or longer. Adding them to a DATE gives a DATE.
@@ -30,6 +32,14 @@ pub(crate) fn reshape(expr: &mut Expr) {
             all.extend(substring_for.as_deref().cloned());
             Some(call("substr", all))
         }
+        Expr::Trim { expr: text, trim_where, trim_what, trim_characters: None } => {
+            let name = match trim_where {
+                Some(TrimWhereField::Leading) => "ltrim",
+                Some(TrimWhereField::Trailing) => "rtrim",
+                Some(TrimWhereField::Both) | None => "trim",
+            };
+            Some(call(name, [text].into_iter().chain(trim_what).map(|argument| taken(argument)).collect()))
+        }
         Expr::BinaryOp { left, op, right } => match (left.as_ref(), op, right.as_ref()) {
             (time, BinaryOperator::Plus, Expr::Interval(interval))
             | (Expr::Interval(interval), BinaryOperator::Plus, time) => add(time, interval, false),
@@ -46,12 +56,22 @@ pub(crate) fn reshape(expr: &mut Expr) {
             is_unit(unit).then(|| call(unit, vec![taken(time)]))
         }
         Expr::CompoundFieldAccess { root, access_chain } => subscripted(root, access_chain),
+        Expr::Identifier(name) => user_variable(std::slice::from_ref(name)),
+        Expr::CompoundIdentifier(parts) => user_variable(parts),
         Expr::Function(function) => of_function(function),
         _ => None,
     };
     if let Some(new) = new {
         *expr = new;
     }
+}
+
+/// Rewrites `@name` to a function call, which can declare a DATETIME's digits and is folded to a constant.
+fn user_variable(parts: &[Ident]) -> Option<Expr> {
+    let first = parts.first().filter(|first| first.quote_style.is_none())?;
+    first.value.strip_prefix('@').filter(|rest| !rest.starts_with('@'))?;
+    let name = parts.iter().map(|part| part.value.as_str()).collect::<Vec<_>>().join(".");
+    Some(call(user_variables::FUNCTION, vec![Expr::Value(Value::SingleQuotedString(name).into())]))
 }
 
 /// Rewrites `t.a[1].b` to calls of `element_at`. Slices are left to DataFusion.
@@ -108,6 +128,9 @@ fn of_function(function: &mut Function) -> Option<Expr> {
         ("now" | "current_timestamp" | "localtime" | "localtimestamp" | "sysdate", [Expr::Value(digits)]) => {
             let digits = digits.to_string().parse::<u8>().ok()?.min(MAX_FRACTION);
             Some(datetime(call(&format!("now{digits}"), Vec::new()), digits.into()))
+        }
+        ("date_trunc", [time, unit]) if text_of(unit).is_some_and(is_time_unit) => {
+            Some(call("date_trunc", vec![unit.clone(), time.clone()]))
         }
         ("unix_timestamp", []) => Some(call("unix_now", Vec::new())),
         ("from_unixtime", [seconds, format]) => {
@@ -208,7 +231,7 @@ pub(crate) fn number(digits: &str) -> Expr {
     Expr::Value(Value::Number(digits.to_owned(), false).into())
 }
 
-fn cast(expr: Expr, data_type: DataType) -> Expr {
+pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
 }
 

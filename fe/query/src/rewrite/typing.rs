@@ -7,16 +7,18 @@ use crate::convert::{DATETIME, MAX_FRACTION};
 use crate::functions::branches::{self, Choice, with_fraction};
 use crate::functions::casts::{self, Conversion, array_as_text, cast_to, fraction, kind};
 use crate::functions::compare::{align, align_with_subquery, project};
+use crate::functions::division::Quotient;
+use crate::functions::rounding::Rounding;
 use crate::functions::{date_parts, integers, nested};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::functions_nested::expr_fn::array_reverse;
-use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::expr::{ScalarFunction, WindowFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{BinaryExpr, Expr, Filter, LogicalPlan, Operator, Projection, binary_expr, cast, lit};
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, binary_expr, cast, lit};
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::resolve_grouping_function::ResolveGroupingFunction;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
@@ -60,7 +62,7 @@ impl AnalyzerRule for ImplicitCasts {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
         let casts = |node| {
             let node = rewrite(node, |expr, schema| Ok(casts::rewrite(expr, schema)))?;
-            rewrite(node, |expr, schema| Ok(casts::for_optimizer(expr, schema))).map(Transformed::yes)
+            rewrite(node, |expr, _| Ok(casts::named(expr))).map(Transformed::yes)
         };
         Ok(plan.transform_up_with_subqueries(casts)?.data)
     }
@@ -119,6 +121,7 @@ fn typed(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             align_with_subquery(&mut test.expr, &mut test.subquery, schema)?;
             Expr::SetComparison(test)
         }
+        Expr::WindowFunction(call) => window(*call, schema)?,
         Expr::Case(case) => branches::case(case, schema)?,
         Expr::ScalarFunction(call) => function(call, schema)?,
         other => casts::rewrite(other, schema),
@@ -134,7 +137,8 @@ fn binary(mut left: Expr, op: Operator, mut right: Expr, schema: &DFSchema) -> R
         if integers::replaces(op) && kinds.iter().all(DataType::is_signed_integer) {
             return Ok(integers::checked(left, op, right));
         }
-        if kinds.iter().all(DataType::is_numeric) && kinds.iter().any(DataType::is_floating) {
+        let divides_integers = op == Operator::Divide && kinds.iter().all(DataType::is_integer);
+        if divides_integers || (kinds.iter().all(DataType::is_numeric) && kinds.iter().any(DataType::is_floating)) {
             for (side, _) in
                 [&mut left, &mut right].into_iter().zip(kinds).filter(|(_, kind)| *kind != DataType::Float64)
             {
@@ -152,6 +156,16 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
     if let (Some(conversion), [value]) = (call.func.inner().downcast_ref::<Conversion>(), &mut call.args[..]) {
         return Ok(casts::resolve(take(value), conversion.target, schema));
     }
+    if let (Some(quotient), [left, right]) = (call.func.inner().downcast_ref::<Quotient>(), &mut call.args[..]) {
+        if quotient.truncates && kind(left, schema).is_integer() && kind(right, schema).is_integer() {
+            return Ok(integers::checked(take(left), Operator::Divide, take(right)));
+        }
+        let exact = binary(take(left), Operator::Divide, take(right), schema)?;
+        return Ok(if quotient.truncates { cast(exact, DataType::Int64) } else { exact });
+    }
+    if let Some(rounding) = call.func.inner().downcast_ref::<Rounding>() {
+        return Ok(rounding.returning(kind(&Expr::ScalarFunction(call.clone()), schema)).call(call.args));
+    }
     if let Some(array) = call.args.last().and_then(|last| array_as_text(last, schema)) {
         // As in Doris, `reverse` and `concat_ws` of an array work on its elements.
         match (call.func.name(), &call.args[..]) {
@@ -162,12 +176,7 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
     }
     let digits = match (call.func.name(), &mut call.args[..]) {
         ("make_array", elements) => branches::unify(elements.iter_mut().collect(), schema).map(|_| None)?,
-        // Return an integer unchanged, because DataFusion would convert it to DOUBLE, which has only 53 bits.
-        ("ceil" | "floor" | "round", [value]) if kind(value, schema).is_integer() => return Ok(take(value)),
-        ("trunc", [value, ..]) if kind(value, schema) == DataType::Int64 => {
-            *value = cast(take(value), DataType::Decimal128(38, 0));
-            return Ok(cast(Expr::ScalarFunction(call), DataType::Int64));
-        }
+        ("integer_part", [value]) if kind(value, schema).is_integer() => return Ok(take(value)),
         ("unix_timestamp", [time]) => {
             let Some(digits @ 1..) = fraction(time, schema) else { return Ok(Expr::ScalarFunction(call)) };
             let rest = date_parts::microsecond(time.clone()) * lit(ScalarValue::Decimal128(Some(1), 6, 6));
@@ -178,10 +187,42 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
             fraction(time, schema).zip(fraction(count, schema)).map(|(time, count)| time.max(count))
         }
         ("convert_tz" | "date_add" | "from_unixtime" | "time_add", [time, ..]) => fraction(time, schema),
+        ("date_trunc", args) => {
+            let unit = args.iter().find_map(|arg| arg.as_literal()?.try_as_str()?).map(str::to_ascii_lowercase);
+            unit.filter(|unit| !unit.starts_with("milli") && !unit.starts_with("micro")).map(|_| 0)
+        }
+        ("str_to_date", [_, Expr::Literal(form, _)]) if !form.to_string().contains("%f") => Some(0),
         ("now" | "utc_timestamp", []) => Some(0),
         _ => None,
     };
     Ok(with_fraction(Expr::ScalarFunction(call), digits, schema))
+}
+
+/// Checks and converts the arguments that DataFusion's window functions would ignore or round.
+fn window(mut call: WindowFunction, schema: &DFSchema) -> Result<Expr> {
+    match (call.fun.name(), &mut call.params.args[..]) {
+        (name @ ("first_value" | "last_value"), [_, _, ..]) => {
+            return plan_err!("invalid second argument of {name}(): write TRUE to skip NULLs, or FALSE");
+        }
+        (name @ ("lag" | "lead"), [_, offset, ..]) if kind(offset, schema).is_null() => {
+            return plan_err!("the offset of {name}() is NULL: write a number of rows");
+        }
+        ("lag" | "lead", [value, _, default]) => {
+            let own = kind(value, schema);
+            if kind(default, schema).is_string() && own.is_temporal() {
+                let digits = fraction(default, schema);
+                *default = with_fraction(cast_to(take(default), &own, schema), digits, schema);
+            }
+            if !kind(default, schema).is_string() {
+                let digits = branches::unify(vec![&mut *value, default], schema)?;
+                if kind(value, schema) == DATETIME {
+                    *value = casts::resolve(take(value), casts::Target::DateTime(digits), schema);
+                }
+            }
+        }
+        _ => {}
+    }
+    Ok(call.into())
 }
 
 enum Finish {
@@ -198,7 +239,6 @@ fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
     let (calls, input) = match &mut node {
         LogicalPlan::Aggregate(aggregate) => (&mut aggregate.aggr_expr, aggregate.input.schema()),
         LogicalPlan::Window(window) => (&mut window.window_expr, window.input.schema()),
-        LogicalPlan::Filter(filter) => return Ok(having(filter)?.unwrap_or(node)),
         _ => return Ok(node),
     };
     let finishes: Vec<Finish> = calls.iter_mut().map(|call| prepare(call, input)).collect();
@@ -210,23 +250,6 @@ fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
         Some(Finish::Fraction(digits)) => with_fraction(column, Some(*digits), &declared),
         Some(Finish::Nothing) | None => column,
     })
-}
-
-/// Moves a HAVING filter below the projection that [`aggregates`] added, because DataFusion can decorrelate a subquery
-/// only if the filter is directly above the aggregate.
-fn having(filter: &Filter) -> Result<Option<LogicalPlan>> {
-    let LogicalPlan::Projection(Projection { expr, input, schema, .. }) = filter.input.as_ref() else {
-        return Ok(None);
-    };
-    if !matches!(**input, LogicalPlan::Aggregate(_)) || schema.columns() != input.schema().columns() {
-        return Ok(None);
-    }
-    let predicate = filter.predicate.clone().transform_up(|part| match &part {
-        Expr::Column(column) => Ok(Transformed::yes(expr[schema.index_of_column(column)?].clone().unalias())),
-        _ => Ok(Transformed::no(part)),
-    });
-    let filtered = LogicalPlan::Filter(Filter::try_new(predicate?.data, Arc::clone(input))?);
-    Ok(Some(LogicalPlan::Projection(Projection::try_new(expr.clone(), Arc::new(filtered))?)))
 }
 
 /// Whether an argument is an INT or smaller, converted to BIGINT.
@@ -248,7 +271,7 @@ fn prepare(call: &mut Expr, schema: &DFSchema) -> Finish {
         Expr::WindowFunction(call) => (call.fun.name(), &mut call.params.args),
         _ => return Finish::Nothing,
     };
-    let ([value] | [value, _]) = &mut args[..] else { return Finish::Nothing };
+    let [value, ..] = &mut args[..] else { return Finish::Nothing };
     let kind = kind(value, schema);
     let adds = name == "sum" || (name == "avg" && kind.is_decimal());
     if let Some(wide) = integers::accumulator_type(&kind).filter(|_| adds) {
@@ -256,7 +279,7 @@ fn prepare(call: &mut Expr, schema: &DFSchema) -> Finish {
         return Finish::Narrow;
     }
     match fraction(value, schema) {
-        Some(digits @ 1..) if kind == DATETIME => Finish::Fraction(digits),
+        Some(digits) if kind == DATETIME => Finish::Fraction(digits),
         _ => Finish::Nothing,
     }
 }

@@ -5,6 +5,7 @@
 //! streams is bounded regardless of the number of tablets.
 
 use super::pin::TabletRead;
+use super::source::Source;
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
 
@@ -18,6 +19,16 @@ pub(crate) enum ReplicaRank {
     /// Last reported at an older version.
     Behind,
     Dead,
+}
+
+impl ReplicaRank {
+    pub(crate) fn of(source: &dyn Source, tablet: &TabletRead, backend: BackendId) -> ReplicaRank {
+        match source.reported(tablet.tablet, backend) {
+            _ if !source.alive(backend) => ReplicaRank::Dead,
+            Some(seen) if seen.version < tablet.version => ReplicaRank::Behind,
+            _ => ReplicaRank::Good,
+        }
+    }
 }
 
 /// Sorts each tablet's replicas, best first, and groups the tablets into about `streams` lists (see [`MAX_STREAMS`]).

@@ -61,6 +61,28 @@ fn any(of: Vec<ScanCondition>) -> ScanCondition {
     condition(Kind::Any(ScanConditions { of }))
 }
 
+fn compare(column: &str, operator: ScanOperator, with: With) -> ScanCondition {
+    condition(Kind::Compare(ScanComparison { column: column.to_owned(), operator: operator.into(), with: Some(with) }))
+}
+
+/// Backends compare floats in IEEE 754's total order, where -0.0 is below 0.0. In SQL they are equal, so zero becomes
+/// the range between them. NaN is not sent, because converting it from FLOAT and back need not keep its bits.
+fn float_comparison(column: &str, operator: ScanOperator, value: f64) -> Option<ScanCondition> {
+    use ScanOperator::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual, Unspecified};
+    let with = |operator, value| {
+        compare(column, operator, With::Value(ScanValue { kind: Some(scan_value::Kind::Real(value)) }))
+    };
+    match operator {
+        _ if value.is_nan() => None,
+        _ if value != 0.0 => Some(with(operator, value)),
+        Less | GreaterOrEqual => Some(with(operator, -0.0)),
+        Greater | LessOrEqual => Some(with(operator, 0.0)),
+        Equal => all(vec![with(GreaterOrEqual, -0.0), with(LessOrEqual, 0.0)]),
+        NotEqual => Some(any(vec![with(Less, -0.0), with(Greater, 0.0)])),
+        Unspecified => None,
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Translation<'a> {
     schema: &'a Schema,
@@ -109,9 +131,7 @@ impl Translation<'_> {
         }
         if let Some((column, DataType::Boolean)) = self.column_of(expr) {
             let value = ScanValue { kind: Some(scan_value::Kind::Whole(1_i128.to_le_bytes().to_vec().into())) };
-            let with = Some(With::Value(value));
-            let truth = ScanComparison { column, operator: ScanOperator::Equal.into(), with };
-            return Some(condition(Kind::Compare(truth)));
+            return Some(compare(&column, ScanOperator::Equal, With::Value(value)));
         }
         // A partitioned join's dynamic filter is a CASE over its partitions, so keep rows that match any branch.
         let case = expr.downcast_ref::<CaseExpr>().filter(|_| self.loose)?;
@@ -133,11 +153,19 @@ impl Translation<'_> {
             Operator::GtEq => ScanOperator::GreaterOrEqual,
             _ => return None,
         };
+        let (column, kind) = left;
+        if kind.is_floating() {
+            // Sorts, joins and their bounds differ on -0.0 and NaN, so a runtime filter could drop rows that they need.
+            return match value_of(right, &kind)?.kind? {
+                scan_value::Kind::Real(value) if !self.loose => float_comparison(&column, operator, value),
+                _ => None,
+            };
+        }
         let with = match self.column(right) {
-            Some((other, kind)) => With::Other((kind == left.1).then_some(other)?),
-            None => With::Value(value_of(right, &left.1)?),
+            Some((other, other_kind)) => With::Other((other_kind == kind && !kind.is_nested()).then_some(other)?),
+            None => With::Value(value_of(right, &kind)?),
         };
-        Some(condition(Kind::Compare(ScanComparison { column: left.0, operator: operator.into(), with: Some(with) })))
+        Some(compare(&column, operator, with))
     }
 
     fn list(self, list: &InListExpr) -> Option<ScanCondition> {

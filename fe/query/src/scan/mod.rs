@@ -13,4 +13,5 @@ pub(crate) mod runtime_filter;
 pub(crate) mod runtime_filter_rule;
 pub(crate) mod source;
 pub(crate) mod statistics;
+pub(crate) mod stored;
 pub(crate) mod table;

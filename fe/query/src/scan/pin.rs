@@ -6,7 +6,6 @@ use crate::granted::{Granted, granted};
 use crate::rewrite::dialect::Part;
 use crate::rewrite::versions::Versions;
 use coffer_fe_meta::account::{Privilege, Rights, Who};
-use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use coffer_fe_meta::catalog::view::View;
 use coffer_fe_meta::error::{table_denied, unknown_partition, unknown_table};
@@ -148,31 +147,22 @@ impl Pinned {
         Ok(())
     }
 
-    /// Pins every table and view that `who` may see, for queries on `information_schema`. Fails unless `who` may read
-    /// the tables in `names`.
-    pub(crate) fn everything(state: &State, names: &[ObjectName], current: Option<&str>, who: &Who) -> Result<Pinned> {
+    /// Adds every table and view that `who` may see, for queries on `information_schema`.
+    pub(crate) fn with_catalog(mut self, state: &State, who: &Who) -> Result<Pinned> {
         let rights = state.rights(who)?;
-        names.iter().try_for_each(|name| reject_mysql_system_table(state, name))?;
-        names.iter().try_for_each(|name| may_read(&rights, name, current, who))?;
-        let named: BTreeSet<&String> = names.iter().map(|name| &name.name).collect();
         let unfinished: Vec<_> = state.unfinished_tables().collect();
-        let tables_of = |database: &Database| {
+        for database in state.databases.values().filter(|one| !one.is_hidden() && rights.sees_database(&one.name)) {
+            let tables = self.databases.entry(database.name.clone()).or_default();
             let finished = database.tables.values().filter(|table| !unfinished.contains(&table.id));
-            let seen = finished.filter(|table| rights.sees_table(&database.name, &table.name));
-            let readable = |table: &Table| {
-                named.contains(&table.name) && rights.holds_on_table(Privilege::Select, &database.name, &table.name)
-            };
-            seen.map(|table| (table.name.clone(), PinnedTable::new(state, database.id, table, readable(table))))
-                .collect()
-        };
-        let seen = state.databases.values().filter(|one| !one.is_hidden() && rights.sees_database(&one.name));
-        let views = seen.clone().flat_map(|database| {
+            for table in finished.filter(|table| rights.sees_table(&database.name, &table.name)) {
+                tables.entry(table.name.clone()).or_insert_with(|| PinnedTable::new(state, database.id, table, false));
+            }
             let views = database.views.values().filter(|view| rights.sees_table(&database.name, &view.name));
-            views.map(|view| (database.name.clone(), view.clone()))
-        });
-        let views = views.collect();
-        let databases = seen.map(|database| (database.name.clone(), tables_of(database))).collect();
-        Ok(Pinned { databases, views, grants: granted(state, who), ..Pinned::default() })
+            self.views.extend(views.map(|view| (database.name.clone(), view.clone())));
+        }
+        // The session's database is pinned even if the user has lost access to it.
+        self.databases.retain(|name, _| rights.sees_database(name));
+        Ok(Pinned { grants: granted(state, who), ..self })
     }
 }
 
@@ -201,6 +191,12 @@ fn may_read(rights: &Rights<'_>, name: &ObjectName, current: Option<&str>, who: 
     }
 }
 
+/// "host:port" of these backends, except any still unreconciled after a metadata recovery.
+pub(crate) fn addresses(state: &State, of: impl IntoIterator<Item = BackendId>) -> Arc<BTreeMap<BackendId, String>> {
+    let reconciled = of.into_iter().filter(|id| !state.recovery.awaits(*id));
+    Arc::new(reconciled.filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect())
+}
+
 impl PinnedTable {
     fn new(state: &State, db: DbId, table: &Table, readable: bool) -> PinnedTable {
         let mut table = table.clone();
@@ -223,11 +219,9 @@ impl PinnedTable {
             table.partitions = table.partitions.values().map(listed).collect();
         }
         let holders: BTreeSet<BackendId> = table.tablets().flat_map(|(_, tablet)| tablet.replicas.clone()).collect();
-        let reconciled = holders.into_iter().filter(|id| !state.recovery.awaits(*id));
-        let addresses = reconciled.filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect();
         PinnedTable {
             table: Arc::new(table),
-            addresses: Arc::new(addresses),
+            addresses: addresses(state, holders),
             readable,
             only: None,
             after_version: 0,

@@ -22,12 +22,13 @@ use datafusion::common::stats::Precision;
 use datafusion::common::{DFSchema, Result, Statistics, internal_err, project_schema};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::utils::{collect_columns, reassign_expr_columns};
 use datafusion::physical_expr::{PhysicalExpr, conjunction_opt};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 type Conditions = Vec<Arc<dyn PhysicalExpr>>;
@@ -66,8 +67,8 @@ impl CofferTable {
         exact(filter, &self.schema).is_some()
     }
 
-    /// Splits filters into those that backends apply and those that the frontend applies, which DataFusion rewrote
-    /// after they were accepted as exact. Filters that only prune partitions are omitted; DataFusion reapplies them.
+    /// Splits filters into those that backends apply and those that the frontend applies. DataFusion may rewrite a
+    /// filter after it was accepted as exact, so the scan applies every filter that it can compile.
     fn split_filters(&self, filters: &[Expr]) -> Result<(Conditions, Conditions)> {
         let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
         let columns = key_columns(&self.pinned.table);
@@ -75,12 +76,44 @@ impl CofferTable {
         for filter in filters {
             match physical(filter, &schema) {
                 Some(filter) if self.is_exact(&filter) => pushed.push(filter),
-                _ if can_prune(&columns, filter) => {}
                 Some(filter) => left.push(filter),
+                None if can_prune(&columns, filter) => {}
                 None => return internal_err!("scan of table '{}': nobody applies {filter}", self.pinned.table.name),
             }
         }
         Ok((pushed, left))
+    }
+
+    /// Reads the rows that satisfy `pushed` from the tablets that `filters` allow.
+    async fn read(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        pushed: Conditions,
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let table = &self.pinned.table;
+        let buckets = Buckets::new(table, filters);
+        let allowed = Allowed::new(&key_columns(table), filters);
+        let total = table.partitions.len();
+        let tablets = self.pinned.reads(|partition| allowed.may_hold(partition.range.as_ref()), &buckets);
+        let holds = |part: &&Partition| self.pinned.includes(part) && allowed.may_hold(part.range.as_ref());
+        let chosen = table.partitions.values().filter(holds).count();
+        let count = tablets.len();
+        let standing = |tablet: &TabletRead, backend| ReplicaRank::of(self.source.as_ref(), tablet, backend);
+        let streams = assign(tablets, standing, state.config().target_partitions());
+        let statistics = self.statistics(&streams.iter().flatten().collect::<Vec<_>>(), &pushed).await?;
+        let statistics = if limit.is_some() { statistics.to_inexact() } else { statistics };
+        let condition = all(pushed.iter().filter_map(|filter| exact(filter, &self.schema)).collect());
+        let spec = ScanSpec { limit, condition, ..self.spec(projection)? };
+        let shown = format!("partitions={chosen}/{total}, tablets={count}");
+        Ok(Arc::new(ScanExec::new(
+            Arc::clone(&self.source),
+            spec,
+            streams,
+            Facts { statistics: statistics.project(projection), shown, pushed },
+        )))
     }
 
     /// The spec of an unfiltered scan.
@@ -185,51 +218,19 @@ impl TableProvider for CofferTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let (pushed, left) = self.split_filters(filters)?;
-        if let Some(condition) = conjunction_opt(left) {
-            let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
-            let columns = key_columns(&self.pinned.table);
-            let is_exact = |filter: &Expr| physical(filter, &schema).is_some_and(|filter| self.is_exact(&filter));
-            let known = |filter: &&Expr| is_exact(filter) || can_prune(&columns, filter);
-            let others: Vec<Expr> = filters.iter().filter(known).cloned().collect();
-            let all = FilterExec::try_new(condition, self.scan(state, None, &others, None).await?)?;
-            let Some(wanted) = projection else { return Ok(Arc::new(all)) };
-            let column = |at: &usize| {
-                let name = self.schema.field(*at).name();
-                (Arc::new(Column::new(name, *at)) as Arc<dyn PhysicalExpr>, name.clone())
-            };
-            return Ok(Arc::new(ProjectionExec::try_new(
-                wanted.iter().map(column).collect::<Vec<_>>(),
-                Arc::new(all),
-            )?));
-        }
-        let table = &self.pinned.table;
-        let buckets = Buckets::new(table, filters);
-        let allowed = Allowed::new(&key_columns(table), filters);
-        let total = table.partitions.len();
-        let tablets = self.pinned.reads(|partition| allowed.may_hold(partition.range.as_ref()), &buckets);
-        let holds = |part: &&Partition| self.pinned.includes(part) && allowed.may_hold(part.range.as_ref());
-        let chosen = table.partitions.values().filter(holds).count();
-        let count = tablets.len();
-        let source = Arc::clone(&self.source);
-        let standing = |tablet: &TabletRead, backend| {
-            let reported = source.reported(tablet.tablet, backend);
-            match reported {
-                _ if !source.alive(backend) => ReplicaRank::Dead,
-                Some(seen) if seen.version < tablet.version => ReplicaRank::Behind,
-                _ => ReplicaRank::Good,
-            }
+        let Some(condition) = conjunction_opt(left) else {
+            return self.read(state, projection, filters, pushed, limit).await;
         };
-        let streams = assign(tablets, standing, state.config().target_partitions());
-        let statistics = self.statistics(&streams.iter().flatten().collect::<Vec<_>>(), &pushed).await?;
-        let statistics = if limit.is_some() { statistics.to_inexact() } else { statistics };
-        let condition = all(pushed.iter().filter_map(|filter| exact(filter, &self.schema)).collect());
-        let spec = ScanSpec { limit, condition, ..self.spec(projection)? };
-        let shown = format!("partitions={chosen}/{total}, tablets={count}");
-        Ok(Arc::new(ScanExec::new(
-            Arc::clone(&self.source),
-            spec,
-            streams,
-            Facts { statistics: statistics.project(projection), shown, pushed },
-        )))
+        let wanted = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        let tested: BTreeSet<usize> = collect_columns(&condition).iter().map(Column::index).collect();
+        let columns = wanted.iter().chain(tested.iter().filter(|at| !wanted.contains(at))).copied().collect();
+        let rows = self.read(state, Some(&columns), filters, pushed, None).await?;
+        let matching = FilterExec::try_new(reassign_expr_columns(condition, &rows.schema())?, rows)?;
+        let column = |(place, at): (usize, &usize)| {
+            let name = self.schema.field(*at).name();
+            (Arc::new(Column::new(name, place)) as Arc<dyn PhysicalExpr>, name.clone())
+        };
+        let output: Vec<_> = wanted.iter().enumerate().map(column).collect();
+        Ok(Arc::new(ProjectionExec::try_new(output, Arc::new(matching))?))
     }
 }

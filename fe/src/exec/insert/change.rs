@@ -1,38 +1,60 @@
 //! Computes the rows that UPDATE and DELETE write and remove.
 //!
-//! UPDATE loads new rows, which replace the old rows with the same keys. DELETE first finds the keys of its rows. For
-//! few keys, it commits a delete predicate that lists their values per column, and reloads any unselected rows that the
-//! predicate also matches. For many keys, it overwrites the affected partitions with the remaining rows.
+//! The statement's condition runs in one query per attempt. UPDATE loads new rows, which replace the old rows with the
+//! same keys. DELETE commits a predicate that covers the selected keys: a list of values per column for few keys, and
+//! whole partitions for many. It reloads the other rows and tombstones that the predicate matches.
 
-use super::convert::texts_of;
+use super::keys::SelectedKeys;
 use super::queries::Target;
-use super::{Rows, Source};
+use super::{Rows, Source, blocking};
+use crate::exec::context::Context;
 use crate::load::rewrite::Removed;
-use arrow::array::{Array, BooleanArray, RecordBatch};
-use arrow::compute::{concat_batches, filter_record_batch};
-use arrow::error::ArrowError;
-use arrow::row::{RowConverter, SortField};
-use coffer_fe_meta::catalog::table::Table;
+use arrow::array::RecordBatch;
+use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::command::write::WRITE_CONFLICT;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_query::TabletReader;
 use coffer_fe_sql::ast::{Assignment, Rewrite, Selection};
-use coffer_proto::ids::PartitionId;
-use coffer_table::size::value_bytes;
-use coffer_table::{ColumnType, Comparison, Condition, Predicate, Router, Schema};
-use futures::{StreamExt, TryStreamExt};
-use std::collections::{BTreeSet, HashMap, HashSet};
-
-/// Maximum keys that a DELETE lists in its predicate. Every read evaluates the predicate until compaction applies it.
-const MAX_LISTED_ROWS: u64 = 1_024;
-/// Maximum total bytes of the keys that a DELETE lists in its predicate.
-const MAX_LISTED_BYTES: usize = 64 << 10;
+use coffer_proto::ids::TabletId;
+use coffer_table::Schema;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
 /// The changes that one attempt of a statement makes.
-pub(super) struct Change {
+pub(super) struct Change<'a> {
     pub(super) rows: Rows,
+    /// Must be polled together with `rows`, which are complete only if it succeeds.
+    pub(super) effect: BoxFuture<'a, Result<Effect>>,
+}
+
+pub(super) struct Effect {
     pub(super) removed: Removed,
-    /// The affected-row count for the client, if it differs from the number of `rows`.
+    /// The affected-row count for the client, if it differs from the number of loaded rows.
     pub(super) affected: Option<u64>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn new(rows: Rows, removed: Removed) -> Change<'a> {
+        Change { rows, effect: std::future::ready(Ok(Effect { removed, affected: None })).boxed() }
+    }
+
+    /// A change whose effect is known only after `write` has sent all rows.
+    fn streamed<F: Future<Output = Result<Effect>> + Send + 'a>(write: impl FnOnce(Output) -> F) -> Change<'a> {
+        let (sender, receiver) = mpsc::channel(1);
+        Change { rows: ReceiverStream::new(receiver).map(Ok).boxed(), effect: write(Output(sender)).boxed() }
+    }
+}
+
+/// Takes the rows to load.
+struct Output(mpsc::Sender<RecordBatch>);
+
+impl Output {
+    async fn send(&self, rows: RecordBatch) -> Result<()> {
+        self.0.send(rows).await.map_err(|_| Error::bug("the load ended before it had all rows"))
+    }
 }
 
 /// Refuses UPDATE and row-level DELETE unless the table's key identifies a single row.
@@ -54,116 +76,93 @@ pub(super) fn check_model(table: &Table, statement: &Rewrite) -> Result<()> {
     )))
 }
 
-pub(super) async fn update(
+pub(super) async fn update<'a>(
+    context: &'a Context,
     source: &Source,
-    target: Target<'_>,
+    target: Target<'a>,
     selection: &Selection,
     assignments: &[Assignment],
-) -> Result<Change> {
+) -> Result<Change<'a>> {
     let schema = &target.table.schema;
     let query = target.updated(selection, assignments)?;
-    let rows = source.rows(schema, query.columns, query.text).await?;
+    let rows = source.rechecking().rows(schema, query.columns, query.text).await?;
     let sets = |at: usize| assignments.iter().any(|assignment| schema.index_of(&assignment.column) == Some(at));
     if !schema.sequence().is_some_and(|at| sets(at) || schema.columns[at].updates_to_now()) {
-        return Ok(Change { rows, removed: Removed::Nothing, affected: None });
+        return Ok(Change::new(rows, Removed::Nothing));
     }
-    // Delete the old rows too, because a new row with a smaller sequence value would lose to them.
-    let deletion = delete(source, target, selection).await?;
-    Ok(Change { rows: rows.chain(deletion.rows).boxed(), ..deletion })
+    // Remove the old rows too, because a new row with a smaller sequence value would lose to them.
+    Ok(Change::streamed(move |output| async move {
+        let keys = collect_keys(target.table, rows, Some(&output)).await?;
+        remove(context, target, keys, output).await
+    }))
 }
 
-pub(super) async fn delete(source: &Source, target: Target<'_>, selection: &Selection) -> Result<Change> {
+pub(super) async fn delete<'a>(
+    context: &'a Context,
+    source: &Source,
+    target: Target<'a>,
+    selection: &Selection,
+) -> Result<Change<'a>> {
+    let schema = Schema { columns: target.keys().to_vec(), ..target.table.schema.clone() };
+    let rows = source.rechecking().rows(&schema, Vec::new(), target.selected_keys(selection)).await?;
+    let keys = collect_keys(target.table, rows, None).await?;
+    Ok(Change::streamed(move |output| remove(context, target, keys, output)))
+}
+
+/// Collects the keys of `rows`, and passes the rows on to `output`.
+async fn collect_keys(table: &Table, mut rows: Rows, output: Option<&Output>) -> Result<SelectedKeys> {
+    let mut keys = SelectedKeys::new(table)?;
+    while let Some(batch) = rows.try_next().await? {
+        if let Some(output) = output {
+            output.send(batch.clone()).await?;
+        }
+        keys = blocking(move || keys.add(&batch).map(|()| keys)).await?;
+    }
+    Ok(keys)
+}
+
+/// Chooses a predicate that removes `keys`, and sends everything else that it removes to `output`.
+async fn remove(context: &Context, target: Target<'_>, keys: SelectedKeys, output: Output) -> Result<Effect> {
     let table = target.table;
-    let found = find(source, target, selection).await?;
-    let affected = Some(found.rows);
-    if found.rows == 0 {
-        return Ok(Change { rows: futures::stream::empty().boxed(), removed: Removed::Nothing, affected });
+    let partitions = keys.partitions(table);
+    if partitions.is_empty() {
+        return Ok(Effect { removed: Removed::Nothing, affected: Some(0) });
     }
-    let names: Vec<String> =
-        found.partitions.iter().filter_map(|id| Some(table.partitions.get(id)?.name.clone())).collect();
-    let predicate =
-        found.keys.as_ref().map(|keys| covering_predicate(&table.schema, keys)).transpose()?.unwrap_or(Predicate::ALL);
-    let rows = match found.keys.filter(|_| predicate != Predicate::ALL) {
-        Some(keys) => {
-            without(source.rows(&table.schema, Vec::new(), target.matching(&names, &predicate)).await?, &keys)?
-        }
-        None => source.rows(&table.schema, Vec::new(), target.unselected(&names, selection)).await?,
-    };
-    Ok(Change { rows, removed: Removed::Matching(predicate, found.partitions), affected })
-}
-
-/// The rows that a DELETE selects.
-struct SelectedRows {
-    rows: u64,
-    partitions: BTreeSet<PartitionId>,
-    /// The rows' keys; `None` if they exceed `MAX_LISTED_ROWS` or `MAX_LISTED_BYTES`.
-    keys: Option<RecordBatch>,
-}
-
-async fn find(source: &Source, target: Target<'_>, selection: &Selection) -> Result<SelectedRows> {
-    let table = target.table;
-    let schema = Schema { columns: target.keys().to_vec(), ..table.schema.clone() };
-    let mut router = Router::new(&schema, &table.layout())?;
-    let partition_of: HashMap<u64, PartitionId> =
-        table.tablets().map(|(partition, tablet)| (tablet.id.0, partition.id)).collect();
-    let mut batches = source.rows(&schema, Vec::new(), target.selected_keys(selection)).await?;
-    let (mut rows, mut bytes, mut partitions, mut listed) = (0, 0, BTreeSet::new(), Some(Vec::new()));
-    while let Some(batch) = batches.try_next().await? {
-        let routed = router.route(&batch)?;
-        if !routed.unroutable.is_empty() {
-            let text = format!("a partition was added to table '{}' while the statement ran; run it again", table.name);
-            return Err(Error::conflict(text).numbered(WRITE_CONFLICT));
-        }
-        partitions.extend(routed.tablets.iter().filter_map(|(tablet, _)| partition_of.get(tablet)));
-        rows += batch.num_rows() as u64;
-        bytes += batch.columns().iter().map(|column| value_bytes(column)).sum::<usize>();
-        listed = listed.filter(|_| rows <= MAX_LISTED_ROWS && bytes <= MAX_LISTED_BYTES);
-        if let Some(listed) = &mut listed {
-            listed.push(batch);
+    let predicate = keys.covering_predicate(&table.schema)?;
+    let reader = TabletReader::new(context.backends.clone(), table, &predicate)?;
+    let mut tablets = BTreeMap::new();
+    for partition in table.partitions.values().filter(|partition| partitions.contains(&partition.id)) {
+        tablets.extend(reader.tablets(partition).map(|tablet| (tablet.id, partition)));
+    }
+    let mut filter = blocking(move || keys.into_filter()).await?;
+    for (tablet, partition) in tablets {
+        let mut stored = read_unchanged(context, &reader, target, partition, tablet)?;
+        while let Some(batch) = stored.try_next().await? {
+            let kept;
+            (kept, filter) = blocking(move || Ok((filter.keep(tablet, &batch)?, filter))).await?;
+            output.send(kept).await?;
         }
     }
-    let keys = listed.map(|listed| concat_batches(&schema.for_input().arrow(), &listed)).transpose().map_err(defect)?;
-    Ok(SelectedRows { rows, partitions, keys })
+    Ok(Effect { removed: Removed::Matching(predicate, partitions), affected: Some(filter.finish()?) })
 }
 
-/// A predicate that matches at least `keys`. It omits binary columns and columns with a NULL, which IN cannot list.
-fn covering_predicate(schema: &Schema, keys: &RecordBatch) -> Result<Predicate> {
-    let mut conditions = Vec::new();
-    for (column, values) in schema.columns.iter().zip(keys.columns()) {
-        if values.null_count() == 0 && !matches!(column.kind, ColumnType::Binary { .. }) {
-            let distinct: BTreeSet<String> = texts_of(values)?.iter().flatten().map(str::to_owned).collect();
-            let values = distinct.into_iter().collect();
-            conditions.push(Condition { column: column.name.clone(), comparison: Comparison::In, values });
-        }
-    }
-    let predicate = Predicate { conditions };
-    // Check that the predicate compiles, because backends must apply it on every later read.
-    predicate.compile_for_rows(schema).map(|_| predicate)
-}
-
-/// Removes the rows with `keys` from `rows`. Fails if a key is absent: the query may then have missed rows to keep too.
-fn without(rows: Rows, keys: &RecordBatch) -> Result<Rows> {
-    let fields = keys.columns().iter().map(|column| SortField::new(column.data_type().clone())).collect();
-    let converter = RowConverter::new(fields).map_err(defect)?;
-    let encoded = converter.convert_columns(keys.columns()).map_err(defect)?;
-    let mut unseen: HashSet<Vec<u8>> = encoded.iter().map(|key| key.as_ref().to_vec()).collect();
-    let width = keys.num_columns();
-    let kept = rows.map_ok(Some).chain(futures::stream::iter([Ok(None)])).try_filter_map(move |batch| {
-        std::future::ready(match batch {
-            Some(batch) => converter
-                .convert_columns(&batch.columns()[..width])
-                .map(|keys| keys.iter().map(|key| Some(!unseen.remove(key.as_ref()))).collect::<BooleanArray>())
-                .and_then(|keep| filter_record_batch(&batch, &keep))
-                .map(Some)
-                .map_err(defect),
-            None if unseen.is_empty() => Ok(None),
-            None => Err(Error::conflict("selected rows were removed while the statement ran; run it again")
-                .numbered(WRITE_CONFLICT)),
-        })
+/// Reads a tablet from its current replicas. Fails if its partition has changed since the attempt began.
+fn read_unchanged(
+    context: &Context,
+    reader: &TabletReader,
+    target: Target<'_>,
+    partition: &Partition,
+    tablet: TabletId,
+) -> Result<Rows> {
+    let rows = context.meta.view(|state| {
+        let (_, table) = state.table_by_id(state.find_database(target.database)?.id, target.table.id)?;
+        let current = table.partitions.get(&partition.id)?;
+        let tablet = current.tablets.iter().find(|known| known.id == tablet)?;
+        let is_unchanged = current.visible_version == partition.visible_version && table.schema == target.table.schema;
+        is_unchanged.then(|| reader.read(state, tablet, partition.visible_version))
     });
-    Ok(kept.boxed())
-}
-
-fn defect(error: ArrowError) -> Error {
-    Error::bug(format!("keys of deleted rows: {error}"))
+    rows.ok_or_else(|| {
+        let text = format!("table '{}' was changed while the statement ran; run it again", target.table.name);
+        Error::conflict(text).numbered(WRITE_CONFLICT)
+    })
 }

@@ -10,7 +10,7 @@ pub(super) fn constant_text(expr: &Expr) -> Option<String> {
         Expr::Value(value) => match &value.value {
             Value::Null => Some("null".to_owned()),
             Value::Boolean(truth) => Some(truth.to_string()),
-            Value::Number(digits, _) => Some(digits.clone()),
+            Value::Number(digits, _) => Some(canonical_number(digits)),
             Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => Some(quoted(text)),
             _ => None,
         },
@@ -32,6 +32,17 @@ pub(super) fn constant_text(expr: &Expr) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Spells a decimal literal as its value prints: `007` is `7`, `.50` is `0.50` and `-0` is `0`.
+pub(super) fn canonical_number(literal: &str) -> String {
+    if literal.contains(['e', 'E']) {
+        return literal.to_owned();
+    }
+    let is_negative = literal.starts_with('-') && literal.contains(|digit| matches!(digit, '1'..='9'));
+    let digits = literal.trim_start_matches(['-', '0']).trim_end_matches('.');
+    let zero = if digits.is_empty() || digits.starts_with('.') { "0" } else { "" };
+    format!("{}{zero}{digits}", if is_negative { "-" } else { "" })
 }
 
 fn constructed(function: &str, parts: Vec<String>) -> Option<String> {

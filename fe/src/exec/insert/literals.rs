@@ -5,7 +5,7 @@
 //! means the column's default.
 
 use super::binary::{checked_binary, takes_numbers};
-use super::constructors::constant_text;
+use super::constructors::{canonical_number, constant_text};
 use super::convert::null_refused;
 use arrow::array::RecordBatch;
 use coffer_fe_meta::error::{Error, Result};
@@ -210,6 +210,10 @@ fn number_for(kind: ColumnType, text: Cow<'_, str>) -> Cow<'_, str> {
         Boolean => {
             let zero = text.parse::<f64>().is_ok_and(|value| value == 0.0);
             Cow::Borrowed(if zero { "0" } else { "1" })
+        }
+        _ if kind.is_text() || kind.is_json() || matches!(kind, ColumnType::Binary { .. }) => {
+            let double = text.parse::<f64>().ok().filter(|value| value.is_finite() && text.contains(['e', 'E']));
+            double.map_or_else(|| canonical_number(&text), |value| coffer_mysql::Value::from(value).to_string()).into()
         }
         _ => text,
     }

@@ -13,11 +13,13 @@ mod change;
 mod constructors;
 mod convert;
 mod create_as;
+mod keys;
 mod literals;
 mod queries;
 mod rewrite;
+mod sorter;
+pub(in crate::exec) mod warnings;
 
-pub(in crate::exec) use queries::condition_sql;
 pub(in crate::exec) use rewrite::{rewrite, rewrite_with};
 
 use crate::exec::answer::Answer;
@@ -28,7 +30,7 @@ use crate::load::{Begin, Loads};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::ipc::writer::StreamWriter;
 use coffer_fe_meta::error::{Error, Result, unknown_column};
-use coffer_fe_query::{Caller, Engine};
+use coffer_fe_query::{Caller, Engine, QueryStream};
 use coffer_fe_raft::{author, authored_by};
 use coffer_fe_sql::ast::Insert;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect};
@@ -70,11 +72,13 @@ pub async fn insert(context: &Context, session: &Session, insert: Insert) -> Res
         let (database, table) = state.table(&insert.table, session.database.as_deref())?;
         Ok::<_, Error>((database.name.clone(), table.name.clone(), Arc::new(table.schema.clone())))
     })?;
+    let found = [warnings::omitted_sequence(&schema, &insert.columns), warnings::partial_row(&schema, &insert.columns)];
     let rows = Source::new(context, session, &table).rows(&schema, insert.columns, insert.source).await?;
     let label = insert.label.unwrap_or_else(|| new_label("insert"));
     let begin = Begin { database, table, label: label.clone(), timeout_s: timeout_s(session) };
     let (plan, guard) = Guard::begin(&context.loads, move |loads| async move { loads.begin(&begin).await }).await?;
-    append(context, plan, guard, rows, &schema).await.map(|done| done.answer(&label))
+    let done = append(context, plan, guard, rows, &schema).await?;
+    Ok(warnings::attach(done.answer(&label), found.into_iter().flatten()))
 }
 
 /// Loads the rows and commits, or aborts.
@@ -119,11 +123,26 @@ struct Source {
     caller: Caller,
     now_ms: u64,
     table: String,
+    /// Whether queries evaluate their WHERE again on each row that they select.
+    rechecks: bool,
 }
 
 impl Source {
     fn new(context: &Context, session: &Session, table: &str) -> Source {
-        Source { engine: context.engine.clone(), caller: caller(session), now_ms: now_ms(), table: table.to_owned() }
+        let (engine, table) = (context.engine.clone(), table.to_owned());
+        Source { engine, caller: caller(session), now_ms: now_ms(), table, rechecks: false }
+    }
+
+    /// The source for the rows that UPDATE and DELETE select.
+    fn rechecking(&self) -> Source {
+        Source { rechecks: true, ..self.clone() }
+    }
+
+    async fn query(&self, text: &str) -> Result<QueryStream> {
+        match self.rechecks {
+            true => self.engine.query_to_change(&self.caller, text, self.now_ms).await,
+            false => self.engine.query_at(&self.caller, text, self.now_ms).await,
+        }
     }
 
     /// The rows of `text` (VALUES or a query), which supplies the `named` columns, or all columns if `named` is empty.
@@ -189,7 +208,7 @@ impl Reader {
             Chunk::Literals(batches) => return Ok(futures::stream::iter(batches).map(Ok).boxed()),
             Chunk::Query(query) => query,
         };
-        let source = self.source.engine.query_at(&self.source.caller, &query, self.source.now_ms).await?;
+        let source = self.source.query(&query).await?;
         let origins = origins(&self.schema, &self.source.table, &self.named, source.columns.len())?;
         let columns = Arc::new(Columns::new(&self.schema, &origins)?);
         let (schema, has_literal) = (Arc::clone(&self.schema), binary::has_binary_literal(&query));

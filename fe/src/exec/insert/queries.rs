@@ -6,8 +6,8 @@
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::{Error, Result, unknown_column};
 use coffer_fe_sql::ast::{Assignment, Selection};
-use coffer_mysql::{quote, quote_identifier};
-use coffer_table::{Column, ColumnType, Comparison, Condition, Predicate, Schema};
+use coffer_mysql::quote_identifier;
+use coffer_table::Column;
 
 /// The table that a statement changes, as defined in the metadata that the statement read.
 #[derive(Clone, Copy)]
@@ -83,24 +83,6 @@ impl<'a> Target<'a> {
         let (columns, values): (Vec<String>, Vec<String>) = supplied.unzip();
         Ok(Query { columns, text: format!("SELECT {} {}", numbered(values.into_iter()), self.selected(rows)) })
     }
-
-    pub(super) fn matching(self, partitions: &[String], predicate: &Predicate) -> String {
-        format!("SELECT * FROM {} WHERE {}", self.name(partitions), condition_sql(predicate, &self.table.schema))
-    }
-
-    /// The query for the rows of these partitions that are not selected.
-    pub(super) fn unselected(self, partitions: &[String], rows: &Selection) -> String {
-        let equal = |(at, key): (usize, &Column)| {
-            format!("{} {} selected.c{at}", qualified("kept", key), if key.nullable { "<=>" } else { "=" })
-        };
-        format!(
-            "SELECT {} FROM {} AS kept LEFT ANTI JOIN ({}) AS selected ON {}",
-            numbered(self.table.schema.columns.iter().map(|column| qualified("kept", column))),
-            self.name(partitions),
-            self.selected_keys(rows),
-            self.keys().iter().enumerate().map(equal).collect::<Vec<_>>().join(" AND ")
-        )
-    }
 }
 
 fn qualified(table: &str, column: &Column) -> String {
@@ -109,36 +91,4 @@ fn qualified(table: &str, column: &Column) -> String {
 
 fn numbered(values: impl Iterator<Item = String>) -> String {
     values.enumerate().map(|(at, value)| format!("{value} AS c{at}")).collect::<Vec<_>>().join(", ")
-}
-
-pub(in crate::exec) fn condition_sql(predicate: &Predicate, schema: &Schema) -> String {
-    let one = |condition: &Condition| {
-        let kind = schema.index_of(&condition.column).map(|at| schema.columns[at].kind);
-        let values = condition.values.iter().map(|value| literal(kind, value)).collect::<Vec<_>>().join(", ");
-        let test = match condition.comparison {
-            Comparison::Equal => format!("= {values}"),
-            Comparison::NotEqual => format!("!= {values}"),
-            Comparison::Less => format!("< {values}"),
-            Comparison::LessOrEqual => format!("<= {values}"),
-            Comparison::Greater => format!("> {values}"),
-            Comparison::GreaterOrEqual => format!(">= {values}"),
-            Comparison::In => format!("IN ({values})"),
-            Comparison::NotIn => format!("NOT IN ({values})"),
-            Comparison::IsNull => "IS NULL".to_owned(),
-            Comparison::IsNotNull => "IS NOT NULL".to_owned(),
-        };
-        format!("{} {test}", quote_identifier(&condition.column))
-    };
-    predicate.conditions.iter().map(one).collect::<Vec<_>>().join(" AND ")
-}
-
-/// Formats `value` as an SQL literal of type `kind`. Numbers stay unquoted, so that they are compared exactly.
-fn literal(kind: Option<ColumnType>, value: &str) -> String {
-    let is_number = value.parse::<f64>().is_ok_and(f64::is_finite);
-    let is_truth = value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
-    match kind {
-        Some(ColumnType::Boolean) if value == "0" || value == "1" => (value == "1").to_string(),
-        Some(kind) if (kind.is_numeric() || kind == ColumnType::Boolean) && (is_number || is_truth) => value.to_owned(),
-        _ => quote(value),
-    }
 }

@@ -3,7 +3,7 @@
 use super::change::{self, Change};
 use super::create_as::create_as;
 use super::queries::Target;
-use super::{Committed, Guard, Source, load, new_label, timeout_s};
+use super::{Committed, Guard, Source, load, new_label, timeout_s, warnings};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::ddl::{chosen_partitions, recycling_warning, table_not_view};
@@ -25,11 +25,8 @@ const ATTEMPTS: u32 = 4;
 pub(in crate::exec) async fn rewrite(context: &Context, session: &Session, statement: Rewrite) -> Result<Answer> {
     let is_overwrite = matches!(statement, Rewrite::Overwrite { .. });
     let warning = recycling_warning(context).filter(|_| is_overwrite);
-    let mut answer = rewrite_with(context, session, statement, is_overwrite && warning.is_none()).await?;
-    if let Answer::Done(done) = &mut answer {
-        done.warnings.extend(warning.map(str::to_owned));
-    }
-    Ok(answer)
+    let answer = rewrite_with(context, session, statement, is_overwrite && warning.is_none()).await?;
+    Ok(warnings::attach(answer, warning.map(str::to_owned)))
 }
 
 /// With `recycles`, the overwritten partitions are copied to the recycle bin.
@@ -47,10 +44,14 @@ pub(in crate::exec) async fn rewrite_with(
         Rewrite::Update { .. } => new_label("update"),
         Rewrite::Delete(_) => new_label("delete"),
     };
-    let (database, table) = context.meta.view(|state| {
+    let (database, table, warning) = context.meta.view(|state| {
         let (database, table) = table_not_view(state, statement.table(), session.database.as_deref())?;
         change::check_model(table, &statement)?;
-        Ok::<_, Error>((database.name.clone(), table.name.clone()))
+        let warning = match &statement {
+            Rewrite::Overwrite { insert, .. } => warnings::omitted_sequence(&table.schema, &insert.columns),
+            _ => None,
+        };
+        Ok::<_, Error>((database.name.clone(), table.name.clone(), warning))
     })?;
     let source = Source::new(context, session, &table);
     let mut attempt = 1;
@@ -65,7 +66,7 @@ pub(in crate::exec) async fn rewrite_with(
         let outcome = outcome.await;
         match guard.settle(outcome).await {
             Err(error) if error.number() == WRITE_CONFLICT && attempt < ATTEMPTS => attempt += 1,
-            outcome => return outcome.map(|done| done.answer(&label)),
+            outcome => return outcome.map(|done| warnings::attach(done.answer(&label), warning)),
         }
     }
 }
@@ -81,14 +82,15 @@ async fn run(
     let table = context.loads.table_of(TransactionId(plan.transaction_id))?;
     let target = Target { database, table: &table };
     let change = match statement {
-        Rewrite::Update { rows, assignments } => change::update(source, target, rows, assignments).await?,
-        Rewrite::Delete(rows) => change::delete(source, target, rows).await?,
+        Rewrite::Update { rows, assignments } => change::update(context, source, target, rows, assignments).await?,
+        Rewrite::Delete(rows) => change::delete(context, source, target, rows).await?,
         Rewrite::Overwrite { insert, scope } => overwrite(source, &table, insert, scope, &mut plan).await?,
         Rewrite::CreateAs { .. } => return Err(Error::bug("CREATE TABLE AS SELECT rewrites no table")),
     };
-    let request = load(context, plan, change.rows, &table.schema).await?;
-    let visible = context.loads.finish_rewrite(&request, &table, change.removed, recycles).await?;
-    Ok(Committed { transaction: request.transaction_id, rows: change.affected.unwrap_or(request.rows), visible })
+    let (request, effect) =
+        futures::future::try_join(load(context, plan, change.rows, &table.schema), change.effect).await?;
+    let visible = context.loads.finish_rewrite(&request, &table, effect.removed, recycles).await?;
+    Ok(Committed { transaction: request.transaction_id, rows: effect.affected.unwrap_or(request.rows), visible })
 }
 
 async fn overwrite(
@@ -97,7 +99,7 @@ async fn overwrite(
     insert: &Insert,
     scope: &OverwriteScope,
     plan: &mut v1::LoadPlan,
-) -> Result<Change> {
+) -> Result<Change<'static>> {
     let removed = match scope {
         OverwriteScope::Table => Removed::Everything,
         OverwriteScope::Written if table.partition_columns.is_empty() => Removed::Everything,
@@ -113,5 +115,5 @@ async fn overwrite(
         }
     };
     let rows = source.rows(&table.schema, insert.columns.clone(), insert.source.clone()).await?;
-    Ok(Change { rows, removed, affected: None })
+    Ok(Change::new(rows, removed))
 }

@@ -4,7 +4,7 @@ use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
 use crate::exec::session::Session;
-use crate::exec::{privilege, variables};
+use crate::exec::{privilege, rollback, variables};
 use coffer_fe_meta::error::{ErrorKind, Result};
 use coffer_stdx::time::now_ms;
 
@@ -45,7 +45,9 @@ pub(in crate::exec) fn status(context: &Context, session: &Session, pattern: Opt
 pub(in crate::exec) fn warnings(session: &Session) -> RowSet {
     let mut set = errors(session);
     for warning in &session.warnings {
-        set.push(["Note", NOTE, warning]);
+        let (level, code) =
+            if warning == rollback::WARNING { ("Warning", rollback::WARNING_CODE) } else { ("Note", NOTE) };
+        set.push([level, code, warning]);
     }
     set
 }
