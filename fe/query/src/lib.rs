@@ -285,7 +285,9 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
     let mut builder = SessionStateBuilder::new_with_default_features();
     builder.expr_planners().get_or_insert_default().insert(0, Arc::new(FieldAccess));
     let mut state = builder.with_config(config).with_runtime_env(runtime).build();
-    state.register_udf(Arc::new(optimizer::subquery_label()))?;
+    for marker in optimizer::markers() {
+        state.register_udf(Arc::new(marker))?;
+    }
     state.register_udaf(Arc::new(AggregateUDF::from(Checksum::new())))?;
     state.register_expr_planner(Arc::new(Comparisons))?;
     state.register_expr_planner(Arc::new(Division))?;

@@ -7,6 +7,7 @@ use crate::rewrite::operands::Operands;
 use crate::rewrite::rows::Rows;
 use crate::rewrite::sorted_casts::SortedCasts;
 use crate::rewrite::subqueries::Subqueries;
+use crate::rewrite::volatile::VolatileCalls;
 use crate::rewrite::wildcards::Wildcards;
 use crate::rewrite::written_groups::WrittenGroups;
 use crate::scan::pin::Pinned;
@@ -67,6 +68,7 @@ impl Parsed {
         if let Some(inner) = query_of(&mut self.statement) {
             let _ = inner.visit(&mut Wildcards);
             let _ = inner.visit(&mut Having);
+            let _ = inner.visit(&mut VolatileCalls::default());
             let _ = inner.visit(&mut Subqueries::default());
             let _ = inner.visit(&mut Rows);
             let _ = inner.visit(&mut Exponents);

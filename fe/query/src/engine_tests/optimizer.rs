@@ -37,6 +37,8 @@ async fn conditions_select_their_rows() {
         ("(g, v) <= (3, 0)", "1 2"),
         ("(g, v) NOT IN ((1, 1), (3, 3))", "2"),
         (&long_list, "2"),
+        ("v IN (SELECT u.id FROM u WHERE u.g <= x.g GROUP BY u.id)", "1 2"),
+        ("(SELECT max(u.id) FROM u WHERE (u.g = x.g AND u.id = 1) OR (u.g = x.g AND u.id = 2)) = 2", "1"),
         ("3 NOT IN (SELECT v FROM u)", ""),
         ("v NOT IN (SELECT id FROM u WHERE id > 1)", "1"),
         ("(v IN (SELECT v FROM u)) IS NULL", "2 3"),
@@ -61,7 +63,7 @@ async fn conditions_select_their_rows() {
 #[tokio::test]
 async fn joins_groups_and_sorts_keep_their_meaning() {
     let (engine, _, _) = engine().await;
-    let null_key = "x LEFT JOIN (SELECT v, count(*) n FROM u GROUP BY v) y ON y.v IS NULL AND id = 1";
+    let null_key = "x LEFT JOIN (SELECT v, max(id) n FROM u GROUP BY v) y ON y.v IS NULL AND id = 1";
     for (query, expected) in [
         ("SELECT a + 1 AS a FROM (SELECT a + 1 AS a FROM (SELECT 1 a))", "3"),
         (&format!("SELECT count(*) FROM (SELECT y.v, n FROM {null_key} GROUP BY y.v, n) z"), "2"),
@@ -70,6 +72,20 @@ async fn joins_groups_and_sorts_keep_their_meaning() {
         ("SELECT count(*) FROM x JOIN u ON x.v <=> u.v JOIN u w ON w.id = u.id", "2"),
         ("SELECT CAST(sum(id + 8) AS CHAR) FROM x GROUP BY id ORDER BY sum(id + 8)", "9 10 11"),
         ("SELECT (SELECT id FROM x ORDER BY price DESC LIMIT 1 OFFSET 2)", "1"),
+        (
+            &format!(
+                "SELECT id FROM (SELECT id, 0e0 * -id z FROM x) y WHERE (z, id) IN ({}(0, 2))",
+                "(9, 9), ".repeat(70)
+            ),
+            "2",
+        ),
+        (
+            "SELECT count(elt(1 + floor(rand() * 2), 'a', 'b')), sum(rand() BETWEEN 0.5 AND 0.5) FROM x, x a, x b, x c",
+            "81 0",
+        ),
+        ("SELECT count(*) FROM x, x a, x b, x c WHERE (floor(rand() * 2), 1) NOT IN ((0, 1), (1, 1))", "0"),
+        ("SELECT ((SELECT rand()), 1) BETWEEN (0.5, 1) AND (0.5, 1)", "0"),
+        ("SELECT a = b, rand() = rand() FROM (SELECT rand() a, rand() b) y", "0 0"),
         ("SELECT id FROM x ORDER BY price LIMIT 0", ""),
         ("SELECT n FROM x, LATERAL (SELECT count(*) n FROM u WHERE u.g = x.g) y ORDER BY id", "2 0 0"),
         ("SELECT count(*) FROM (SELECT 1 a UNION SELECT 1.5) y WHERE EXISTS (SELECT 1 FROM u WHERE id = a)", "1"),
@@ -114,5 +130,21 @@ async fn the_second_evaluation_reuses_volatile_values() {
     ] {
         let query = format!("WITH n (value) AS (VALUES {numbers}) SELECT value FROM n WHERE {condition}");
         assert!(!shown(engine.query_to_change(&caller(), &query, 0).await).await.unwrap().is_empty(), "{condition}");
+    }
+}
+
+#[tokio::test]
+async fn conditions_prune_through_joins_and_negations() {
+    let (engine, _, _) = engine().await;
+    for from in [
+        "t a LEFT JOIN t b ON a.id = b.id WHERE b.id = 11",
+        "t a LEFT JOIN t b ON a.id = b.id WHERE a.id = 11",
+        "t a WHERE id = 11 AND EXISTS (SELECT 1 FROM t b WHERE b.id = a.id)",
+        "t WHERE NOT (id < 11 OR id > 11)",
+        "t WHERE if(1 = 1, id = 11, true)",
+    ] {
+        let plan = all(&engine, &format!("EXPLAIN SELECT count(*) FROM {from}")).await;
+        assert!(plan.contains("partitions=1/2") && !plan.contains("partitions=2/2"), "{plan}");
+        assert_eq!(one(&engine, &format!("SELECT count(*) FROM {from}")).await, "1", "{from}");
     }
 }

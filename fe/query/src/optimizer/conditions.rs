@@ -5,9 +5,13 @@ use super::lower::fold;
 use super::plans::{all, any, covers};
 use crate::convert::has_date;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::utils::{split_binary, split_binary_owned, split_conjunction, split_conjunction_owned};
-use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, Operator, TryCast, binary_expr, lit};
+use datafusion::logical_expr::{BinaryExpr, Case, Cast, Expr, ExprSchemable, Operator, TryCast, binary_expr, lit};
+
+/// The longest `year(day) IN (...)` that becomes ranges of days.
+const MAX_YEARS: usize = 16;
 
 /// The normalized parts of `condition` that must all hold.
 pub(super) fn conjuncts(condition: Expr, schema: &DFSchema) -> Result<Vec<Expr>> {
@@ -16,8 +20,8 @@ pub(super) fn conjuncts(condition: Expr, schema: &DFSchema) -> Result<Vec<Expr>>
 }
 
 fn normalize(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    Ok(match expr {
-        Expr::BinaryExpr(BinaryExpr { op: op @ (Operator::And | Operator::Or), .. }) => {
+    Ok(match taken_branch(expr) {
+        expr @ Expr::BinaryExpr(BinaryExpr { op: op @ (Operator::And | Operator::Or), .. }) => {
             let parts = split_binary_owned(expr, op).into_iter().map(|part| normalize(part, schema));
             let mut parts = parts.collect::<Result<Vec<_>>>()?;
             let is_and = op == Operator::And;
@@ -32,14 +36,13 @@ fn normalize(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             Some(swapped) if left.as_literal().is_some() => comparison(*right, swapped, *left, schema)?,
             _ => comparison(*left, op, *right, schema)?,
         },
-        Expr::Not(inner) => match normalize(*inner, schema)? {
-            Expr::BinaryExpr(BinaryExpr { left, op, right })
-                if let Some(opposite) = op.negate().filter(|_| is_comparison(op)) =>
-            {
-                binary_expr(*left, opposite, *right)
-            }
-            other => Expr::Not(Box::new(other)),
-        },
+        Expr::Not(inner) => negate(normalize(*inner, schema)?),
+        Expr::InList(test)
+            if test.list.len() == 1 || (test.list.len() <= MAX_YEARS && year_of(&test.expr).is_some()) =>
+        {
+            let equal = any(test.list.into_iter().map(|item| Expr::eq(*test.expr.clone(), item)).collect());
+            normalize(if test.negated { negate(equal) } else { equal }, schema)?
+        }
         Expr::InList(mut test) => {
             while let Some((value, list)) = without_cast(&test.expr, &test.list, schema) {
                 (*test.expr, test.list) = (value, list);
@@ -48,6 +51,46 @@ fn normalize(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         }
         other => other,
     })
+}
+
+/// The result of a CASE whose conditions are constant.
+fn taken_branch(expr: Expr) -> Expr {
+    let Expr::Case(Case { expr: None, when_then_expr, else_expr }) = &expr else { return expr };
+    match (when_then_expr.iter().find(|(when, _)| **when != lit(false)), else_expr) {
+        (Some((when, then)), _) if **when == lit(true) => *then.clone(),
+        (None, Some(otherwise)) => *otherwise.clone(),
+        _ => expr,
+    }
+}
+
+fn negate(expr: Expr) -> Expr {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => negate(*left).or(negate(*right)),
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => negate(*left).and(negate(*right)),
+        Expr::BinaryExpr(BinaryExpr { left, op, right })
+            if let Some(opposite) = op.negate().filter(|_| is_comparison(op)) =>
+        {
+            binary_expr(*left, opposite, *right)
+        }
+        other => Expr::Not(Box::new(other)),
+    }
+}
+
+/// The argument of `year(column)`.
+fn year_of(expr: &Expr) -> Option<&Expr> {
+    match under_casts(expr) {
+        Expr::ScalarFunction(call) if call.name() == "year" => {
+            call.args.first().filter(|day| matches!(under_casts(day), Expr::Column(_)))
+        }
+        _ => None,
+    }
+}
+
+fn under_casts(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::Cast(Cast { expr, .. }) | Expr::TryCast(TryCast { expr, .. }) => under_casts(expr),
+        other => other,
+    }
 }
 
 fn is_comparison(op: Operator) -> bool {
@@ -65,14 +108,15 @@ fn factor(alternatives: Vec<Expr>) -> Expr {
 }
 
 fn comparison(value: Expr, op: Operator, other: Expr, schema: &DFSchema) -> Result<Expr> {
+    let other = taken_branch(other);
+    if op == Operator::Eq && other == lit(true) && !matches!(value, Expr::Column(_)) {
+        return normalize(value, schema);
+    }
     if let Some((value, mut literals)) = without_cast(&value, std::slice::from_ref(&other), schema) {
         return comparison(value, op, literals.remove(0), schema);
     }
     // `year(day) = 2024` is a range of days.
-    if let Expr::ScalarFunction(call) = &value
-        && call.name() == "year"
-        && let [expr @ (Expr::Column(_) | Expr::Cast(_))] = &call.args[..]
-        && !expr.is_volatile()
+    if let (Expr::ScalarFunction(_), Some(expr)) = (&value, year_of(&value))
         && let kind = expr.get_type(schema)?
         && let Some((start, end)) = new_year(&other, 0, &kind).zip(new_year(&other, 1, &kind))
     {
@@ -135,4 +179,43 @@ pub(super) fn implied(condition: &Expr, schema: &DFSchema) -> Option<Expr> {
         (!parts.is_empty()).then(|| all(parts))
     };
     split_binary(condition, Operator::Or).into_iter().map(own).collect::<Option<_>>().map(any)
+}
+
+/// Whether `condition` is never true for a row in which all columns of `schema` are NULL.
+pub(super) fn rejects_nulls(condition: &Expr, schema: &DFSchema) -> bool {
+    let is_null = |value: &Expr| matches!(under_casts(value), Expr::Column(_)) && covers(schema, value);
+    match condition {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
+            Operator::And => rejects_nulls(left, schema) || rejects_nulls(right, schema),
+            Operator::Or => rejects_nulls(left, schema) && rejects_nulls(right, schema),
+            _ => is_comparison(*op) && (is_null(left) || is_null(right)),
+        },
+        Expr::InList(test) => is_null(&test.expr),
+        Expr::Like(test) => is_null(&test.expr),
+        Expr::IsNotNull(value) => is_null(value),
+        _ => false,
+    }
+}
+
+/// What follows from `known` by the equalities in `on`: `a.day = b.day` and `a.day > 5` give `b.day > 5`.
+pub(super) fn transferred(known: &[Expr], on: &[Expr]) -> Result<Vec<Expr>> {
+    let mut found = Vec::new();
+    for condition in known {
+        let column = match condition {
+            Expr::BinaryExpr(test) if is_comparison(test.op) && test.right.as_literal().is_some() => &test.left,
+            Expr::InList(test) if test.list.iter().all(|item| item.as_literal().is_some()) => &test.expr,
+            _ => continue,
+        };
+        for equality in on {
+            if let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = equality
+                && matches!((&**left, &**right), (Expr::Column(_), Expr::Column(_)))
+                && let Some((_, other)) = [(left, right), (right, left)].into_iter().find(|(one, _)| *one == column)
+            {
+                let replace = |part: Expr| Ok(Transformed::yes(if part == **column { *other.clone() } else { part }));
+                found.push(condition.clone().map_children(replace)?.data);
+            }
+        }
+    }
+    found.retain(|condition| !known.contains(condition));
+    Ok(found)
 }

@@ -1,7 +1,6 @@
-//! Moves conditions towards the scans. It never merges two conditions or carries one over to another column, and a
-//! volatile condition stays where it is.
+//! Moves conditions towards the scans. It never merges two conditions, and a volatile one stays where it is.
 
-use super::conditions::{conjuncts, implied};
+use super::conditions::{conjuncts, implied, rejects_nulls, transferred};
 use super::joins::{hash_join, join_in_order};
 use super::plans::{all, columns, covers, filter, join_conditions, no_rows, restrict, substitute};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
@@ -37,7 +36,7 @@ fn push(plan: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
     if conditions.iter().any(|condition| condition.as_literal().is_some()) {
         return Ok(no_rows(schema));
     }
-    match plan {
+    match narrowed(plan, &conditions) {
         LogicalPlan::Filter(node) if !node.predicate.is_volatile() => {
             conditions.insert(0, node.predicate);
             push(Arc::unwrap_or_clone(node.input), conditions)
@@ -45,11 +44,12 @@ fn push(plan: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
         LogicalPlan::TableScan(scan) if scan.fetch.is_none() => into_scan(scan, conditions),
         LogicalPlan::Join(join) if is_reorderable(&join) => restrict(inner_joins(join, conditions)?, &schema),
         LogicalPlan::Join(join) => other_join(join, conditions),
-        _ => {
+        plan => {
             let (below, above): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|one| passes(one, &plan));
             let computed = match &plan {
                 LogicalPlan::Projection(node) => Some(node.expr.clone()),
                 LogicalPlan::Aggregate(node) => Some(node.group_expr.clone()),
+                LogicalPlan::Unnest(_) => Some(columns(&schema)),
                 _ => None,
             };
             let plan = plan.map_children(|input| {
@@ -62,6 +62,17 @@ fn push(plan: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
     }
 }
 
+/// Makes a left or right join an inner one if `conditions` remove all rows without a match.
+fn narrowed(mut plan: LogicalPlan, conditions: &[Expr]) -> LogicalPlan {
+    if let LogicalPlan::Join(join @ Join { join_type: JoinType::Left | JoinType::Right, .. }) = &mut plan {
+        let optional = if join.join_type == JoinType::Left { &join.right } else { &join.left };
+        if conditions.iter().any(|condition| rejects_nulls(condition, optional.schema())) {
+            join.join_type = JoinType::Inner;
+        }
+    }
+    plan
+}
+
 /// Whether applying `condition` to the input of `node` is the same as applying it to the output.
 fn passes(condition: &Expr, node: &LogicalPlan) -> bool {
     let reads_only = |allowed: &dyn Fn(usize) -> bool| {
@@ -71,6 +82,10 @@ fn passes(condition: &Expr, node: &LogicalPlan) -> bool {
     let is_exact = |at: usize| !node.schema().field(at).data_type().is_floating();
     match node {
         LogicalPlan::SubqueryAlias(_) | LogicalPlan::Union(_) => true,
+        LogicalPlan::Unnest(unnest) => {
+            covers(unnest.input.schema(), condition)
+                && !unnest.exec_columns.iter().any(|list| condition.column_refs().contains(list))
+        }
         LogicalPlan::Sort(sort) => sort.fetch.is_none(),
         LogicalPlan::Projection(projection) => reads_only(&|at| is_cheap(&projection.expr[at])),
         // An aggregate without groups, or a ROLLUP, returns a row even for no input.
@@ -123,6 +138,7 @@ fn inner_joins(join: Join, mut conditions: Vec<Expr>) -> Result<LogicalPlan> {
             input => inputs.push(input),
         }
     }
+    conditions.extend(transferred(&conditions, &conditions)?);
     let filtered = inputs.into_iter().map(|input| {
         let own = take_for(input.schema(), &mut conditions);
         push(input, own)
@@ -136,7 +152,15 @@ fn other_join(join: Join, mut above: Vec<Expr>) -> Result<LogicalPlan> {
     let mut on = conjuncts(all(join_conditions(&join)), &merge_schema(&[&join.left, &join.right]))?;
     // WHERE filters the side whose rows are kept, and ON the other side.
     let (for_left, for_right) = match join.join_type {
-        Left | LeftSemi | LeftAnti | LeftMark => (take_for(left, &mut above), take_for(right, &mut on)),
+        Left | LeftSemi | LeftAnti | LeftMark => {
+            let for_left = take_for(left, &mut above);
+            let mut known = for_left.clone();
+            if let LogicalPlan::Filter(below) = join.left.as_ref() {
+                known.extend(conjuncts(below.predicate.clone(), left)?);
+            }
+            on.extend(transferred(&known, &on)?);
+            (for_left, take_for(right, &mut on))
+        }
         Right | RightSemi | RightAnti => (take_for(left, &mut on), take_for(right, &mut above)),
         _ => (Vec::new(), Vec::new()),
     };

@@ -3,6 +3,7 @@
 
 use super::plans::{columns, map_expressions, no_rows, refresh};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -104,11 +105,15 @@ fn compared_by_bits(expr: &mut Expr) -> Vec<&mut Expr> {
     }
 }
 
-/// Adds 0.0 to a float, which turns -0.0 into 0.0 and changes nothing else.
+/// Adds 0.0 to a float or to those in a row, which turns -0.0 into 0.0 and changes nothing else.
 pub(super) fn unsign_zero(value: &mut Expr, schema: &DFSchema) -> Result<()> {
     let kind = value.get_type(schema)?;
     if kind.is_floating() {
         *value = take(value) + lit(ScalarValue::new_zero(&kind)?);
+    } else if matches!(kind, DataType::Struct(_)) {
+        *value = take(value)
+            .map_children(|mut member| unsign_zero(&mut member, schema).map(|()| Transformed::yes(member)))?
+            .data;
     }
     Ok(())
 }
@@ -147,7 +152,7 @@ fn is_constant(expr: &Expr) -> Result<bool> {
     Ok(expr.apply_children(literal)? == TreeNodeRecursion::Continue)
 }
 
-fn evaluate(expr: &Expr) -> Result<Expr> {
+pub(super) fn evaluate(expr: &Expr) -> Result<Expr> {
     let schema = DFSchema::empty();
     let one_row = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::clone(schema.inner()), Vec::new(), &one_row)?;

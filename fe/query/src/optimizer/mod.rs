@@ -17,6 +17,7 @@ mod subqueries;
 
 use crate::rewrite::subqueries::LABEL;
 use crate::rewrite::typing;
+use crate::rewrite::volatile::ONCE;
 use crate::rewrite::written_groups::WrittenGroups;
 use crate::scan::runtime_filter_rule::SendKeys;
 use crate::thread_pool::YieldOften;
@@ -51,9 +52,9 @@ pub(crate) fn install(mut builder: SessionStateBuilder, variables: &BTreeMap<Str
         .with_physical_optimizer_rules(up_to(level, physical()))
 }
 
-/// The function that `rewrite::subqueries` calls by name.
-pub(crate) fn subquery_label() -> ScalarUDF {
-    marker::function(LABEL)
+/// The functions that rewritten statements call by name.
+pub(crate) fn markers() -> [ScalarUDF; 2] {
+    [LABEL, ONCE].map(marker::function)
 }
 
 fn up_to<T>(level: Level, rules: Vec<(Level, T)>) -> Vec<T> {

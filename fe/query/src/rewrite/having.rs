@@ -3,6 +3,7 @@
 
 use super::dialect::engine_name;
 use super::macros::filled;
+use super::volatile::VOLATILE;
 use crate::functions::checksum::Checksum;
 use datafusion::functions_aggregate::all_default_aggregate_functions;
 use datafusion::logical_expr::AggregateUDFImpl;
@@ -18,8 +19,6 @@ static AGGREGATES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let names = all.iter().flat_map(|sum| std::iter::once(sum.name()).chain(sum.aliases().iter().map(String::as_str)));
     names.chain(["group_concat", Checksum::new().name()]).map(str::to_owned).collect()
 });
-/// Volatile functions. They must not be duplicated, or the condition would test a different value from the one shown.
-const VOLATILE: [&str; 3] = ["rand", "random", "uuid"];
 
 /// Maximum total size of the alias expansions in one condition.
 const MAX_COPIED_BYTES: usize = 1 << 20;

@@ -15,5 +15,6 @@ pub(crate) mod struct_fields;
 pub(crate) mod subqueries;
 pub(crate) mod typing;
 pub(crate) mod versions;
+pub(crate) mod volatile;
 pub(crate) mod wildcards;
 pub(crate) mod written_groups;

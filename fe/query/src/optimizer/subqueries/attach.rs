@@ -60,6 +60,20 @@ impl<'a> Test<'a> {
         if self.negated { Expr::Not(Box::new(value)) } else { value }
     }
 
+    /// Duplicates do not change a test, so a GROUP BY without aggregates is left out.
+    fn flatten(self, names: &AliasGenerator) -> Result<Flat<'_>> {
+        if let LogicalPlan::Projection(top) = self.subquery
+            && let LogicalPlan::Aggregate(node) = top.input.as_ref()
+            && node.aggr_expr.is_empty()
+            && !matches!(node.group_expr[..], [Expr::GroupingSet(_), ..])
+            && is_correlated(&node.input)?
+        {
+            let rows = project(node.input.as_ref().clone(), node.group_expr.clone())?;
+            return Flat::of(&project(rows, top.expr.clone())?, names);
+        }
+        Flat::of(self.subquery, names)
+    }
+
     fn compared(self, flat: &Flat<'_>) -> Option<Expr> {
         self.comparison.map(|(operand, op)| binary_expr(operand.clone(), op, flat.values[0].clone()))
     }
@@ -89,7 +103,7 @@ impl<'a> Test<'a> {
         if !suits {
             return Ok(None);
         }
-        let (mut rows, mut flat) = (rows.clone(), Flat::of(self.subquery, names)?);
+        let (mut rows, mut flat) = (rows.clone(), self.flatten(names)?);
         if flat.single.is_some() {
             return Ok(None);
         }
@@ -114,7 +128,7 @@ impl<'a> Test<'a> {
             });
             return Ok(self.signed(any(branches.collect::<Result<_>>()?)));
         }
-        let flat = Flat::of(self.subquery, names)?;
+        let flat = self.flatten(names)?;
         let compared = self.compared(&flat);
         if flat.single.is_some() {
             let exists = join_single(rows, &flat)?.is_true();

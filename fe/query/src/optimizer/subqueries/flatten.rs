@@ -5,7 +5,8 @@
 
 use super::outer::is_correlated;
 use crate::errors::to_engine;
-use crate::optimizer::plans::{append, column, columns, filter, join, join_conditions, project, substitute};
+use crate::optimizer::conditions::conjuncts;
+use crate::optimizer::plans::{all, append, column, columns, filter, join, join_conditions, project, substitute};
 use coffer_stdx::Error;
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::{JoinType, Result, ScalarValue, internal_err};
@@ -148,7 +149,10 @@ impl<'a> Flat<'a> {
             having.extend(conditions);
             return Ok(());
         }
-        let (outer, inner): (Vec<_>, Vec<_>) = conditions.into_iter().partition(Expr::contains_outer);
+        let (outer, mut inner): (Vec<_>, Vec<_>) = conditions.into_iter().partition(Expr::contains_outer);
+        // This finds the equality in `(u.g = t.g AND a) OR (u.g = t.g AND b)`.
+        let mut outer = conjuncts(all(outer), self.rows.schema())?;
+        inner.extend(outer.extract_if(.., |condition| !condition.contains_outer()));
         self.on.extend(outer);
         self.rows = filter(take(&mut self.rows), inner)?;
         Ok(())

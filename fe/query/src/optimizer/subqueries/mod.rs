@@ -1,7 +1,8 @@
 //! Replaces subqueries with joins and with uncorrelated scalar subqueries, which DataFusion evaluates once.
 //!
 //! [`flatten`] separates a correlated subquery from the outer row or refuses it, and [`attach`] joins it to the outer
-//! rows. [`constant`] handles the others. This module decides where in a plan node that happens.
+//! rows. [`constant`] handles the others. This module decides where in a plan node that happens, and
+//! likewise turns volatile calls into columns.
 
 mod attach;
 mod constant;
@@ -10,15 +11,17 @@ mod outer;
 
 pub(super) use outer::OuterTypes;
 
+use super::lower::evaluate;
 use super::marker::marked;
 use super::plans::{all, append, filter, join, join_conditions, map_expressions, refresh, restrict};
 use super::recheck::{self, RECHECK};
 use crate::rewrite::subqueries::LABEL;
+use crate::rewrite::volatile::ONCE;
 use attach::Test;
 use datafusion::common::alias::AliasGenerator;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{JoinType, Result};
+use datafusion::common::{JoinType, Result, not_impl_err};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::AnalyzerRule;
@@ -38,28 +41,41 @@ impl AnalyzerRule for Subqueries {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let names = AliasGenerator::new();
-        let mut changed = false;
-        let plan = plan.transform_up_with_subqueries(|node| {
-            let node = if changed { refresh(node)? } else { node };
-            if !is_lateral(&node) && !node.expressions().iter().any(needs_rewrite) {
-                return Ok(Transformed::new_transformed(node, changed));
-            }
-            changed = true;
-            let schema = Arc::clone(node.schema());
-            restrict(self.rewrite(node, &names)?, &schema).map(Transformed::yes)
-        })?;
-        if is_correlated(&plan.data)? {
+        let plan = self.rewrite_all(plan, &AliasGenerator::new())?;
+        if is_correlated(&plan)? {
             return refuse(
                 "in ORDER BY or without grouping by them",
                 "put the subquery in the select list of a derived table",
             );
         }
-        Ok(plan.data)
+        Ok(plan)
     }
 }
 
 impl Subqueries {
+    fn rewrite_all(&self, plan: LogicalPlan, names: &AliasGenerator) -> Result<LogicalPlan> {
+        let mut changed = false;
+        plan.transform_up(|node| {
+            if !is_lateral(&node) && !node.expressions().iter().any(needs_rewrite) {
+                return if changed { refresh(node).map(Transformed::yes) } else { Ok(Transformed::no(node)) };
+            }
+            changed = true;
+            // Copies of a subquery run once only if they stay equal, so they must get the same generated names.
+            let mut known: Vec<(LogicalPlan, LogicalPlan)> = Vec::new();
+            let node = node.map_subqueries(|subquery| {
+                if let Some((_, new)) = known.iter().find(|(old, _)| *old == subquery) {
+                    return Ok(Transformed::yes(new.clone()));
+                }
+                let new = self.rewrite_all(subquery.clone(), names)?;
+                known.push((subquery, new.clone()));
+                Ok(Transformed::yes(new))
+            })?;
+            let schema = Arc::clone(node.data.schema());
+            restrict(self.rewrite(node.data, names)?, &schema).map(Transformed::yes)
+        })
+        .data()
+    }
+
     /// The result may have more columns than `node`.
     fn rewrite(&self, node: LogicalPlan, names: &AliasGenerator) -> Result<LogicalPlan> {
         let is_lateral = is_lateral(&node);
@@ -74,10 +90,13 @@ impl Subqueries {
             }
             node => {
                 let mut inputs: Vec<LogicalPlan> = node.inputs().into_iter().cloned().collect();
-                // Equal grouping expressions must stay equal, and a join evaluates its condition for each pair.
-                let hoists = matches!(node, LogicalPlan::Projection(_));
-                let mut replacer = Replacer { inputs: &mut inputs, names, hoists, known: Vec::new() };
-                let node = map_expressions(node, |expr| replacer.replace(expr))?;
+                // The windows of one node must keep equal keys.
+                let shares_calls = matches!(node, LogicalPlan::Window(_));
+                let mut known = Vec::new();
+                let node = map_expressions(node, |expr| {
+                    known.retain(|(part, _)| shares_calls || marked(part, ONCE).is_none());
+                    Replacer { inputs: &mut inputs, names, known: &mut known }.replace(expr)
+                })?;
                 match refresh(node.map_children(|_| Ok(Transformed::yes(inputs.remove(0))))?.data)? {
                     LogicalPlan::Join(node) if is_lateral => attach::lateral(&node, names),
                     node => Ok(node),
@@ -92,6 +111,7 @@ impl Subqueries {
         let conjuncts = split_conjunction_owned(rechecked.unwrap_or(predicate));
         let (others, mut applied): (Vec<_>, Vec<_>) = conjuncts.into_iter().partition(needs_rewrite);
         let mut rows = filter(input, applied.clone())?;
+        let mut known = Vec::new();
         for condition in others {
             if self.semi_joins
                 && let Some(test) = Test::of(&condition)
@@ -102,7 +122,7 @@ impl Subqueries {
                 continue;
             }
             let inputs = std::slice::from_mut(&mut rows);
-            let condition = Replacer { inputs, names, hoists: true, known: Vec::new() }.replace(condition)?;
+            let condition = Replacer { inputs, names, known: &mut known }.replace(condition)?;
             rows = filter(rows, vec![condition.clone()])?;
             applied.push(condition);
         }
@@ -114,27 +134,40 @@ impl Subqueries {
 struct Replacer<'a> {
     inputs: &'a mut [LogicalPlan],
     names: &'a AliasGenerator,
-    /// Whether volatile calls become columns, so that `rand() BETWEEN a AND b` and a recheck see one value.
-    hoists: bool,
-    /// The subqueries replaced so far, with their replacements.
-    known: Vec<(Expr, Expr)>,
+    /// The subqueries and volatile calls replaced so far, with their replacements.
+    known: &'a mut Vec<(Expr, Expr)>,
 }
 
 impl Replacer<'_> {
     fn replace(&mut self, expr: Expr) -> Result<Expr> {
         expr.transform_up(|part| {
-            if self.hoists && part.is_volatile_node() {
-                return append(&mut self.inputs[0], part, &self.names.next("__volatile")).map(Transformed::yes);
+            let known = self.known.iter().find(|(known, _)| *known == part).map(|(_, value)| value.clone());
+            if known.as_ref().is_some_and(Expr::is_volatile)
+                || matches!(&part, Expr::Between(test) if test.expr.is_volatile())
+            {
+                return not_impl_err!(
+                    "the ON of an outer join would compute rand() or uuid() twice: select it in a derived table"
+                );
             }
-            let Some(subquery) = subquery_of(&part) else { return Ok(Transformed::no(part)) };
-            if let Some((_, value)) = self.known.iter().find(|(known, _)| *known == part) {
-                return Ok(Transformed::yes(value.clone()));
-            }
-            let value = self.value(&part, subquery)?;
+            let value = match (known, marked(&part, ONCE), subquery_of(&part)) {
+                (Some(value), ..) => return Ok(Transformed::yes(value)),
+                (_, Some(call), _) => self.once(call)?,
+                (_, _, Some(subquery)) => self.value(&part, subquery)?,
+                _ => return Ok(Transformed::no(part)),
+            };
             self.known.push((part, value.clone()));
             Ok(Transformed::yes(value))
         })
         .data()
+    }
+
+    /// The value of a volatile call for one row: of VALUES, of a single input, or of a join.
+    fn once(&mut self, call: &Expr) -> Result<Expr> {
+        match self.inputs {
+            [] => evaluate(call),
+            [input] => append(input, call.clone(), &self.names.next("__volatile")),
+            _ => Ok(call.clone()),
+        }
     }
 
     fn value(&mut self, expr: &Expr, subquery: &LogicalPlan) -> Result<Expr> {
