@@ -173,6 +173,9 @@ class Expressions(ABC):
         places = [f"{{{at + 1}}}" for at in range(len(items))]
         definition = " OR ".join(f"{{0}} = {place}" for place in places)
         operator, mariadb = self.random.choice([("IN", f"({definition})"), ("NOT IN", f"(1 - ({definition}))")])
+        # A list that starts with a subquery is read as IN (subquery).
+        if items[0].kind and str(items[0]).lstrip("(").startswith("SELECT"):
+            places[0] = "coalesce({1})"
         return Node(f"({{0}} {operator} ({', '.join(places)}))", (left, *items), Kind.BOOLEAN, mariadb)
 
     def _tuples(self, scope: Scope, depth: int) -> Node:

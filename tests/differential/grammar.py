@@ -94,7 +94,9 @@ FUNCTIONS = {
         Form("ni", "({} * {})"),
         *(Form(arguments, "({} % {})", "({} % {} + 1 - 1)") for arguments in ("nn", "ni", "ni")),
         Form("nn", "({} / {})", portable=False),
-        *forms("n", "abs({}); round({}, 1); round({}); floor({}); ceil({})"),
+        *forms("n", "abs({}); round({}, 1); round({})"),
+        # In a UNION, MariaDB gives the floor of an integer too few digits.
+        *(Form("n", f"{name}({{}})", f"CAST({name}({{}}) AS DECIMAL(40, 0))") for name in ("floor", "ceil")),
         Form("n", "(- {})", "(0 - {})"),
         *(decimal_cast("n", digits, scale) for digits, scale in ((9, 1), (3, 0), (20, 4))),
         decimal_cast("i", 4, 2),

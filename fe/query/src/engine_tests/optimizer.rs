@@ -31,6 +31,7 @@ async fn conditions_select_their_rows() {
         ("CAST(price AS INT) > 1", "3"),
         ("CAST(price AS DECIMAL(9, 1)) = 2.0", "3"),
         ("1 IN (id, price) AND 1 IN (v, g)", "1"),
+        ("id IN (CASE WHEN v IS NULL THEN 0 ELSE v END, 7, 8, 9)", "1 2"),
         ("id = 1 AND 1 = id", "1"),
         ("(id - 1) * -1e0 IN (0e0, 5e0, 6e0, 7e0)", "1"),
         ("(g, v) = (3, NULL)", ""),
@@ -63,11 +64,11 @@ async fn conditions_select_their_rows() {
 #[tokio::test]
 async fn joins_groups_and_sorts_keep_their_meaning() {
     let (engine, _, _) = engine().await;
-    let null_key = "x LEFT JOIN (SELECT v, max(id) n FROM u GROUP BY v) y ON y.v IS NULL AND id = 1";
+    let unnested = "(SELECT g, unnest([1, 2]) e FROM u GROUP BY g) y";
     for (query, expected) in [
         ("SELECT a + 1 AS a FROM (SELECT a + 1 AS a FROM (SELECT 1 a))", "3"),
-        (&format!("SELECT count(*) FROM (SELECT y.v, n FROM {null_key} GROUP BY y.v, n) z"), "2"),
-        (&format!("SELECT count(*) FROM {null_key} GROUP BY y.v"), "3"),
+        (&format!("SELECT count(*) FROM (SELECT g, e FROM {unnested} GROUP BY g, e) z"), "2"),
+        (&format!("SELECT count(*) FROM {unnested} GROUP BY g"), "2"),
         ("SELECT count(*) FROM x HAVING (SELECT max(id) FROM u) > 5", ""),
         ("SELECT count(*) FROM x JOIN u ON x.v <=> u.v JOIN u w ON w.id = u.id", "2"),
         ("SELECT CAST(sum(id + 8) AS CHAR) FROM x GROUP BY id ORDER BY sum(id + 8)", "9 10 11"),
@@ -85,6 +86,8 @@ async fn joins_groups_and_sorts_keep_their_meaning() {
         ),
         ("SELECT count(*) FROM x, x a, x b, x c WHERE (floor(rand() * 2), 1) NOT IN ((0, 1), (1, 1))", "0"),
         ("SELECT ((SELECT rand()), 1) BETWEEN (0.5, 1) AND (0.5, 1)", "0"),
+        ("SELECT c FROM (SELECT id, 0 c FROM u) y GROUP BY id, c WITH ROLLUP ORDER BY c", "NULL NULL NULL 0 0"),
+        ("SELECT sum(price), count(DISTINCT g) FROM x UNION ALL SELECT 0.0, 0 ORDER BY 2", "0.00 0 4.29 3"),
         ("SELECT a = b, rand() = rand() FROM (SELECT rand() a, rand() b) y", "0 0"),
         ("SELECT id FROM x ORDER BY price LIMIT 0", ""),
         ("SELECT n FROM x, LATERAL (SELECT count(*) n FROM u WHERE u.g = x.g) y ORDER BY id", "2 0 0"),

@@ -1,6 +1,6 @@
 //! Removes unused columns with DataFusion's rule, which must be kept from two further changes that it would make:
 //!
-//! - It drops a group that it takes to depend on another. After an outer join that is wrong for NULL keys.
+//! - It drops a group that it takes to depend on another. After `unnest`, for example, that is wrong.
 //! - It merges equal projections into one, so that `SELECT a + 1 AS a FROM (SELECT a + 1 AS a ...)` adds 1 once.
 
 use super::plans::{columns, filter, project_as};

@@ -2,21 +2,22 @@
 //!
 //! It only adds operators. DataFusion's rule also moves and removes sorts, among them some that a LIMIT depends on.
 
+use super::opaque::{Plan, opaque};
 use crate::scan::exec::ScanExec;
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
-use datafusion::physical_plan::{Distribution, ExecutionPlan, ExecutionPlanProperties, Partitioning};
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
+use datafusion::physical_plan::{Distribution, ExecutionPlanProperties, Partitioning};
 use std::sync::Arc;
-
-type Plan = Arc<dyn ExecutionPlan>;
 
 #[derive(Debug)]
 pub(super) struct Exchanges;
@@ -25,8 +26,8 @@ impl PhysicalOptimizerRule for Exchanges {
     fn optimize(&self, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
         plan.transform_up(|node| {
             Ok(Transformed::yes(match node.downcast_ref::<SortExec>() {
-                Some(sort) if partitions(sort.input()) > 1 => in_parallel(sort),
-                _ => with_order(with_partitioning(node, options)?)?,
+                Some(sort) => in_parallel(sort),
+                None => with_order(with_partitioning(node, options)?)?,
             }))
         })
         .data()
@@ -46,7 +47,7 @@ fn partitions(plan: &Plan) -> usize {
 }
 
 fn in_parallel(sort: &SortExec) -> Plan {
-    let each = SortExec::new(sort.expr().clone(), Arc::clone(sort.input())).with_preserve_partitioning(true);
+    let each = SortExec::new(sort.expr().clone(), opaque(Arc::clone(sort.input()))).with_preserve_partitioning(true);
     let each = Arc::new(each.with_fetch(sort.fetch()));
     Arc::new(SortPreservingMergeExec::new(sort.expr().clone(), each).with_fetch(sort.fetch()))
 }
@@ -67,6 +68,9 @@ fn with_partitioning(node: Plan, options: &ConfigOptions) -> Result<Plan> {
             _ if is_serial && node.children().len() == 1 => old,
             by_key => Arc::new(RepartitionExec::try_new(old, by_key.create_partitioning(target))?),
         };
+    }
+    if node.is::<AggregateExec>() || node.is::<WindowAggExec>() || node.is::<BoundedWindowAggExec>() {
+        inputs = inputs.into_iter().map(opaque).collect();
     }
     replace_children_if_necessary(node, inputs)
 }

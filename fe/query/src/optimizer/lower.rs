@@ -1,12 +1,13 @@
 //! Replaces what DataFusion cannot execute as planned, and evaluates constant expressions. No algebra is applied: an
 //! expression that reads a column, such as `price % 1`, is computed for every row.
 
-use super::plans::{columns, map_expressions, no_rows, refresh};
+use super::plans::{any, columns, map_expressions, no_rows, refresh};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::utils::merge_schema;
@@ -60,7 +61,7 @@ impl OptimizerRule for Lower {
     }
 }
 
-/// Expands macros and BETWEEN, and makes every kind of comparison treat -0.0 as `=` does.
+/// Expands macros, BETWEEN and IN lists of columns, and makes every kind of comparison treat -0.0 as `=` does.
 pub(super) fn executable(expr: Expr, context: &SimplifyContext) -> Result<Expr> {
     expr.transform_up(|mut expr| {
         compared_by_bits(&mut expr).into_iter().try_for_each(|value| unsign_zero(value, context.schema()))?;
@@ -78,6 +79,13 @@ pub(super) fn executable(expr: Expr, context: &SimplifyContext) -> Result<Expr> 
                 }
                 _ => Expr::ScalarFunction(call),
             },
+            // DataFusion takes a list for constant if it gives single values for no rows, which a CASE can.
+            Expr::InList(InList { expr, list, negated }) if list.iter().any(varies) => {
+                let (varying, constant): (Vec<_>, Vec<_>) = list.into_iter().partition(varies);
+                let mut tests: Vec<Expr> = varying.into_iter().map(|item| Expr::eq(*expr.clone(), item)).collect();
+                tests.extend((!constant.is_empty()).then(|| expr.in_list(constant, false)));
+                if negated { Expr::Not(Box::new(any(tests))) } else { any(tests) }
+            }
             Expr::Between(Between { expr, negated, low, high }) => match negated {
                 false => expr.clone().gt_eq(*low).and(expr.lt_eq(*high)),
                 true => Expr::lt(*expr.clone(), *low).or(Expr::gt(*expr, *high)),
@@ -86,6 +94,10 @@ pub(super) fn executable(expr: Expr, context: &SimplifyContext) -> Result<Expr> 
         }))
     })
     .data()
+}
+
+fn varies(expr: &Expr) -> bool {
+    expr.any_column_refs() || expr.contains_scalar_subquery() || expr.is_volatile()
 }
 
 /// The operands of `expr` that DataFusion compares bit by bit.

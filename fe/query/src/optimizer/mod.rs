@@ -5,11 +5,13 @@
 
 mod columns;
 mod conditions;
+mod distinct;
 mod exchanges;
 mod filters;
 mod joins;
 mod lower;
 mod marker;
+mod opaque;
 mod plans;
 pub(crate) mod recheck;
 mod statistics;
@@ -25,7 +27,6 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::optimizer::push_down_limit::PushDownLimit;
-use datafusion::optimizer::single_distinct_to_groupby::SingleDistinctToGroupBy;
 use datafusion::optimizer::{AnalyzerRule, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::ensure_coop::EnsureCooperative;
@@ -77,7 +78,7 @@ fn logical() -> Vec<(Level, Arc<dyn OptimizerRule + Send + Sync>)> {
         // LIMIT stops a scan, and ORDER BY with LIMIT keeps only that many rows.
         (Optional, Arc::new(PushDownLimit::new())),
         // Lets count(DISTINCT x) spill.
-        (Optional, Arc::new(SingleDistinctToGroupBy::new())),
+        (Optional, Arc::new(distinct::DistinctByGrouping)),
         // Scans read only the columns that are used.
         (Optional, Arc::new(columns::PruneColumns)),
     ]

@@ -1,7 +1,7 @@
 //! Keeps GROUP BY as it was written. No I/O.
 //!
 //! DataFusion's planner appends the columns that it takes to depend on the groups, so that they may be selected. After
-//! an outer join they can split the group of NULL. A constant marks the end of the written list, and the columns after
+//! `unnest`, for example, they would split a group. A constant marks the end of the written list, and the columns after
 //! it become aggregates.
 
 use datafusion::common::Result;

@@ -3,7 +3,7 @@
 //! `SELECT max(v) FROM u WHERE u.g = t.g` becomes `SELECT g, max(v) FROM u GROUP BY g` with the condition `g = t.g`.
 //! Every kind of plan node is either handled here or refused.
 
-use super::outer::is_correlated;
+use super::outer::{is_correlated, is_lateral};
 use crate::errors::to_engine;
 use crate::optimizer::conditions::conjuncts;
 use crate::optimizer::plans::{all, append, column, columns, filter, join, join_conditions, project, substitute};
@@ -47,7 +47,7 @@ pub(super) struct Flat<'a> {
 
 impl<'a> Flat<'a> {
     pub(super) fn of(plan: &LogicalPlan, names: &'a AliasGenerator) -> Result<Flat<'a>> {
-        if !is_correlated(plan)? {
+        if !is_correlated(plan)? && !is_lateral(plan) {
             let renamed = columns(plan.schema()).into_iter().map(|column| column.alias(names.next("__sub")));
             let rows = project(plan.clone(), renamed.collect())?;
             let values = columns(rows.schema());
