@@ -61,20 +61,15 @@ const MAX_STATEMENT_BYTES: usize = 1024 * 1024;
 
 /// Parses exactly one statement, with an optional trailing `;`.
 pub fn parse(sql: &str) -> Result<Statement> {
-    with_one_statement(sql, parse_one)
+    with_one_statement(sql, dispatch)
 }
 
 /// Like [`parse`], but the value of a user variable keeps its quotes, so that `SET @a = '007'` differs from `= 007`.
 pub fn parse_to_run(sql: &str) -> Result<Statement> {
-    with_one_statement(sql, |text| match parse_one(text)? {
-        Statement::Session(ast::SessionStatement::Set(list)) if list.iter().any(|(name, _)| name.starts_with('@')) => {
-            Ok(Statement::Session(ast::SessionStatement::Set(session::assignments_as_written(text)?)))
-        }
-        other => Ok(other),
-    })
+    with_one_statement(sql, |cursor| if cursor.is("SET") { session::set_as_written(cursor) } else { dispatch(cursor) })
 }
 
-fn with_one_statement(sql: &str, parse: fn(&str) -> Result<Statement>) -> Result<Statement> {
+fn with_one_statement(sql: &str, parse: fn(&mut Cursor<'_>) -> Result<Statement>) -> Result<Statement> {
     let sql = coffer_mysql::hints::expand(sql);
     let sql = escapes::normalize(&sql);
     let statement = match coffer_mysql::split::statements(&sql)[..] {
@@ -85,12 +80,8 @@ fn with_one_statement(sql: &str, parse: fn(&str) -> Result<Statement>) -> Result
             return Err(syntax(format!("You have an error in your SQL syntax near '{near}': expected one statement")));
         }
     };
-    parse(statement)
-}
-
-fn parse_one(statement: &str) -> Result<Statement> {
     let mut cursor = Cursor::new(statement)?;
-    let statement = dispatch(&mut cursor)?;
+    let statement = parse(&mut cursor)?;
     cursor.end()?;
     Ok(statement)
 }

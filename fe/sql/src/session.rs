@@ -124,6 +124,17 @@ fn lock(cursor: &mut Cursor<'_>) -> Result<TableLock> {
 
 /// `SET assignment [, ...]`. Names are lowercased and stripped of any scope but [`GLOBAL`].
 fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    set_with(cursor, setting)
+}
+
+/// SET, with the value of each user variable as written.
+pub(super) fn set_as_written(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.check_cost()?;
+    cursor.skip();
+    set_with(cursor, expression)
+}
+
+fn set_with(cursor: &mut Cursor<'_>, user_value: fn(&mut Cursor<'_>) -> Result<String>) -> Result<Statement> {
     if cursor.eat("PASSWORD") {
         return crate::account::set_password(cursor);
     }
@@ -135,7 +146,7 @@ fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.is_nth(scoped, "TRANSACTION") {
         return set_transaction(cursor);
     }
-    let assignments = cursor.list(|cursor| assignment(cursor, setting))?;
+    let assignments = cursor.list(|cursor| assignment(cursor, user_value))?;
     if assignments.len() > 1 && assignments.iter().any(|(name, _)| name.starts_with(GLOBAL)) {
         return Err(Error::not_supported(
             "SET GLOBAL cannot be combined with other assignments: use separate statements",
@@ -155,13 +166,6 @@ fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let text = cursor.rest().to_owned();
     cursor.skip_rest();
     Ok(Statement::Session(SessionStatement::Set(vec![("transaction".to_owned(), text)])))
-}
-
-/// The assignments of a valid SET statement, with the value of each user variable as written.
-pub(super) fn assignments_as_written(sql: &str) -> Result<Vec<(String, String)>> {
-    let mut cursor = Cursor::new(sql)?;
-    cursor.skip();
-    cursor.list(|cursor| assignment(cursor, expression))
 }
 
 fn assignment(cursor: &mut Cursor<'_>, user_value: fn(&mut Cursor<'_>) -> Result<String>) -> Result<(String, String)> {
