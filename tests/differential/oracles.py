@@ -14,7 +14,7 @@ WRONG_ROWS, ERROR, REFUSED, OUT_OF_RANGE = "wrong rows", "error", "refused", "ou
 COMPARED, MARIADB_ERROR = "compared", "MariaDB error"
 # Values that do not fit a type. Most of these errors have the general number 1105.
 RANGE_MESSAGE = re.compile(
-    r"out of range|(?<!stack )overflow|too (large|small) to store|can't cast value|cannot cast string"
+    r"out of range|(?<!stack )overflow|too (large|small) to store|can't cast value|cannot cast string|of type decimal\(38,24\)"
     r"|'-?\d{3,}' is not a value of type \w*int",
     re.IGNORECASE,
 )

@@ -151,3 +151,15 @@ async fn conditions_prune_through_joins_and_negations() {
         assert_eq!(one(&engine, &format!("SELECT count(*) FROM {from}")).await, "1", "{from}");
     }
 }
+
+#[tokio::test]
+async fn join_keys_do_not_filter_another_column_of_the_same_name() {
+    let (engine, _, _) = engine().await;
+    let keys = "(SELECT min(id) AS k FROM t) m";
+    for (key, other) in [("a", "b"), ("b", "a")] {
+        let query = format!(
+            "SELECT count({other}.id) FROM t a JOIN t b ON length(a.Name) % 3 = length(b.Name) % 3 JOIN {keys} ON k = {key}.id"
+        );
+        assert_eq!(one(&engine, &query).await, "3", "{query}");
+    }
+}
