@@ -189,8 +189,9 @@ class Expressions(ABC):
             test = self._in_list(left, [row() for _ in range(self.random.randint(1, 3))])
         else:
             test = Node(f"({{}} {self.random.choice([*COMPARISONS, '<=>'])} {{}})", (left, row()), Kind.BOOLEAN)
-        # MariaDB may assume that a comparison of tuples is never NULL.
-        return replace(test, mariadb=OPAQUE.format(test.mariadb or test.pattern))
+        # MariaDB may assume that a comparison of tuples is never NULL, and miscompares those with an aggregate.
+        portable = not any(node in scope.computed for node in test.walk())
+        return replace(test, mariadb=OPAQUE.format(test.mariadb or test.pattern), portable=portable)
 
     def _match(self, scope: Scope, depth: int) -> Node:
         operator, patterns = self.random.choice([("LIKE", grammar.LIKE_PATTERNS), ("REGEXP", grammar.REGEXP_PATTERNS)])

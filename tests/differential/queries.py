@@ -121,7 +121,9 @@ class Queries(Expressions):
 
     def _single_row(self, request: Request) -> Node:
         if self.chance(0.3):
-            return self.ordered(request, self.limit([1]))
+            query = self.ordered(request, self.limit([1]))
+            # MariaDB can give the wrong value for a scalar set operation with LIMIT.
+            return replace(query, portable=not mentions(query, "UNION|INTERSECT|EXCEPT"))
         if self.chance(0.75):
             return self._grouped(request, keys=0)
         source = self.source(request.nesting)
