@@ -21,14 +21,17 @@ use crate::transfer::archive::VersionsService;
 use crate::transfer::attached::Attached;
 use crate::transfer::cache::Cache;
 use crate::transfer::copy::CopiesService;
+use crate::transfer::origins::OriginsService;
 use arrow_flight::flight_service_server::FlightServiceServer;
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::agent_server::AgentServer;
 use coffer_proto::v1::copies_server::CopiesServer;
 use coffer_proto::v1::options_server::OptionsServer;
+use coffer_proto::v1::origins_server::OriginsServer;
 use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
+use coffer_proto::v1::row_counts_server::RowCountsServer;
 use coffer_proto::v1::tablets_server::TabletsServer;
 use coffer_proto::v1::versions_server::VersionsServer;
 use coffer_proto::{options, tls};
@@ -114,6 +117,7 @@ impl Node {
         );
         notify::ready(&shutdown);
         let replicas = ReplicasService::new(store.clone());
+        let origins = OriginsService(store.clone());
         let versions = VersionsService::new(store.clone(), config.clone());
         let (copies, tablets) = (CopiesService::new(store.clone(), config.clone()), TabletsService::new(load));
         let options = options::service(config.clone(), apply_changed_options);
@@ -122,7 +126,8 @@ impl Node {
         shutdown.spawn(expiry::run(compaction.clone(), cluster));
         let compactor = shutdown.spawn(compaction.run());
         let sweeper = shutdown.spawn(sweep(store, cache, config.clone(), shutdown.clone()));
-        let grpc_services = GrpcServices { agent, tablets, replicas, versions, copies, options, scans, streams };
+        let grpc_services =
+            GrpcServices { agent, tablets, replicas, versions, origins, copies, options, scans, streams };
         // Shutdown also waits for the servers: their open connections keep the store alive, and with it the data
         // directory locks, which must be released before a backend can restart in this process.
         let services = [
@@ -178,6 +183,7 @@ struct GrpcServices {
     tablets: TabletsService,
     replicas: ReplicasService,
     versions: VersionsService,
+    origins: OriginsService,
     copies: CopiesService,
     options: OptionsServer<options::Service<Config>>,
     scans: ScanService,
@@ -185,7 +191,7 @@ struct GrpcServices {
 }
 
 async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
-    let GrpcServices { agent, tablets, replicas, versions, copies, options, scans, streams } = services;
+    let GrpcServices { agent, tablets, replicas, versions, origins, copies, options, scans, streams } = services;
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
         .layer(secret::guard())
@@ -195,8 +201,10 @@ async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shu
         .add_service(ReplicasServer::new(replicas).max_encoding_message_size(limit))
         .add_service(CopiesServer::new(copies).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(VersionsServer::new(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
+        .add_service(OriginsServer::new(origins).max_decoding_message_size(limit))
         .add_service(options)
         .add_service(broker::service(streams))
+        .add_service(RowCountsServer::new(scans.clone()).max_decoding_message_size(limit))
         .add_service(FlightServiceServer::new(scans).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .serve_with_incoming_shutdown(channel::incoming(listener), async move { shutdown.begun().await })
         .await

@@ -28,7 +28,7 @@ impl Frontend {
         let mut session = Session { account: who.account.clone(), ..Session::new(0, &who.user, &who.host) };
         session.variables.insert(exec::variables::CACHED_SNAPSHOTS.to_owned(), "1".to_owned());
         let statement = exec::query::parse(sql).await?;
-        match forward::run(&self.context, &mut session, sql, statement).await? {
+        match forward::run_any(&self.context, &mut session, sql, statement).await? {
             Answer::Rows(set) => Ok(Outcome { table: Table::new(set.columns, set.rows), warnings: session.warnings }),
             Answer::Done(done) => Ok(Outcome { table: Table::default(), warnings: done.warnings }),
             Answer::Stream(_) => Err(Error::bug("the console ran a query")),

@@ -203,7 +203,7 @@ impl Metrics {
         self.backup_health.reset();
         for (database, health) in databases {
             let causes = health.causes();
-            for cause in Cause::ALL {
+            for cause in Cause::all() {
                 let labels = [database, &cause.name().to_ascii_lowercase()];
                 self.backup_health.with_label_values(&labels).set(i64::from(causes.contains(&cause)));
             }

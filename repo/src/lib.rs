@@ -17,7 +17,7 @@
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
 //! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `archive` |
-//! `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
+//! `points` | `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
 //! modules are exported here.
 #![warn(missing_docs)]
 
@@ -26,6 +26,7 @@ pub mod copy;
 pub mod crypto;
 mod delete;
 mod format;
+pub mod points;
 mod protect;
 mod read;
 pub mod repository;
@@ -50,8 +51,10 @@ pub use format::layout::{Layout, PackId, PackPrefix, SnapshotId};
 pub use format::manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
 pub use format::manifest_reader::ManifestReader;
 pub use format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
+pub use format::record::OriginClaim;
 pub use format::stray::Stray;
 pub use format::summary::SnapshotSummary;
+pub use format::tally::{Loss, Run, Tally};
 pub use protect::lease::{Lease, NewSnapshot, Remover};
 pub use protect::object_lock::probe_object_lock;
 pub use read::health::SnapshotHealth;

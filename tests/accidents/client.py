@@ -1,11 +1,14 @@
-"""A MySQL session that reconnects, and polling."""
+"""A MySQL session that reconnects, times, and polling."""
 
 import time
+from datetime import UTC, datetime, timedelta
 
 import pymysql
 
 TIMEOUT_S = 60
 POLL_INTERVAL_S = 0.03
+EPOCH = datetime.fromtimestamp(0, UTC)
+MILLISECOND = timedelta(milliseconds=1)
 
 SqlError = pymysql.MySQLError
 
@@ -21,6 +24,14 @@ def require(condition, message):
 
 def now_ms() -> int:
     return time.time_ns() // 1_000_000
+
+
+def time_text(at_ms: int) -> str:
+    return f"{EPOCH + at_ms * MILLISECOND:%Y-%m-%d %H:%M:%S}.{at_ms % 1000:03} UTC"
+
+
+def parse_time(text: str) -> int:
+    return (datetime.fromisoformat(text.replace(" UTC", "+00:00")) - EPOCH) // MILLISECOND
 
 
 def poll(probe, timeout_s):

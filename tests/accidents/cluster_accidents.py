@@ -55,7 +55,7 @@ def metadata_rollback(world):
     else:
         cluster.export_metadata(export)
     world.log(f"exported the metadata; running backup: {running}")
-    exported = model.save()
+    exported = model.fork()
     model.history = {table: [dict(exported.tables[table])] for table in TABLES}
 
     ordinary.load(world)
@@ -66,9 +66,8 @@ def metadata_rollback(world):
     restart_backends = world.random.random() < 0.5
     world.log(f"import the metadata; restart backends: {restart_backends}")
     cluster.import_metadata(export, restart_backends)
-    exported.moments = model.state.moments
+    exported.moments, exported.own = model.state.moments, model.state.own
     model.state = exported
-    model.timeline += 1
     model.state.paused = True
     world.replaced_tables({table: after_rollback(model.history[table], world.rows("shop", table)) for table in TABLES})
     invariants.check_rows(world)
@@ -93,14 +92,13 @@ def copied_cluster(world):
         # The copy takes a snapshot when it finds the other's records. The model must know which rows it has by then.
         world.pause_schedule()
     cluster.copy_to(other_data)
-    other_state = model.save()
+    other_state = model.fork()
     ordinary.load(world)
     world.run_schedule()
     for _ in range(world.random.randint(1, 2)):
         world.log("switch to the other copy")
         cluster.swap_with(other_data)
         model.state, other_state = other_state, model.state
-        model.timeline += 1
         for _ in range(model.keep_last):
             ordinary.load(world)
             world.run_schedule()

@@ -59,11 +59,12 @@ def check_verification(world):
 def check_reported_damage(world: World) -> set[str]:
     job = world.verify()
     world.model.undetected_rot = False
+    for file in world.rotten_files:
+        file.verified = True
     damage = json.loads(job["Damage"] or "[]")
     require(not damage or job["Status"] != "[OK]", f"false OK: VERIFY found {damage}")
     for entry in damage:
-        explained = any(name in entry["object"] for name in world.model.rotten_files)
-        require(explained, f"snapshots: the cluster lost or damaged an object that the test did not touch: {entry}")
+        world.require_damage(f"snapshots: VERIFY reports {entry}", entry["object"])
     world.listing()
     labels = {label for entry in damage for label in entry["snapshots"] if label in world.model.snapshots}
     for label in labels:
@@ -89,6 +90,7 @@ def check_restore(world, snapshot, repository="safe"):
             check_restored_rows(world, snapshot, database)
             return True
         require(snapshot.exposed, f"snapshots: {snapshot.label} does not restore: {error}")
+        world.require_damage(f"snapshots: {snapshot.label} does not restore", error)
         damaged = check_verification(world)
     require(snapshot.label in damaged, f"false OK: VERIFY passes {snapshot.label}, which does not restore: {error}")
     world.counts["damaged"] += 1

@@ -69,7 +69,9 @@ def hold(world):
     world.log(f"set hold of {snapshot.label} to {not snapshot.held}")
     error = world.sql.attempt(f'ALTER SNAPSHOT {snapshot.label} ON safe SET ("hold" = "{str(not snapshot.held).lower()}")')
     require(not error or snapshot.exposed, f"ALTER SNAPSHOT failed: {error}")
-    if not error:
+    if error:
+        world.require_damage("ALTER SNAPSHOT failed", error)
+    else:
         snapshot.held = not snapshot.held
 
 
@@ -101,6 +103,7 @@ def restore_in_place(world):
     error = world.restore(snapshot.label, "shop", properties='"atomic_restore" = "true", "force_replace" = "true"')
     require(not error or snapshot.exposed, f"snapshots: {snapshot.label} does not restore: {error}")
     if error:
+        world.require_damage(f"snapshots: {snapshot.label} does not restore", error)
         world.found_damage()
     else:
         invariants.check_restored_rows(world, snapshot, "shop")

@@ -11,6 +11,7 @@ import ordinary_steps as ordinary
 import resilience
 from client import require
 from plan import Skipped, step
+from world import RottenFile
 
 # Older than the week for which PRUNE keeps any pack that it cannot attribute.
 OLD_S = 10 * 86400
@@ -90,7 +91,7 @@ def copied_repository(world):
     world.attach(name)
     if not snapshot.exposed:
         invariants.check_restore(world, snapshot, repository=name)
-    if not world.model.rotten_files:
+    if not world.rotten_files:
         world.sql.query(f"DROP SNAPSHOT {snapshot.label} ON {name}")
         world.sql.query(f"PRUNE REPOSITORY {name}")
     world.sql.query(f"DROP REPOSITORY {name}")
@@ -135,8 +136,9 @@ def bit_rot(world):
     # Names are random, so the order of writing is what repeats from run to run.
     files = sorted((file for file in files if file.name not in LITTER), key=lambda file: file.stat().st_ctime_ns)
     file = files[int(world.random.random() * len(files))]
+    world.rotten_files.append(RottenFile(file, file.name, file.read_bytes()))
     damage(world, file)
-    world.model.add_rot(file.name, None if kind == "pack" else snapshot.label)
+    world.model.add_rot(None if kind == "pack" else snapshot.label)
 
     reaction = world.random.choice(["none", "restore", "verify", "repair"])
     if reaction == "restore":

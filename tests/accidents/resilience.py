@@ -23,6 +23,8 @@ def finish_copy(world: World, snapshots: list[Snapshot]) -> bool:
     world.log(f"copy {[snapshot.label for snapshot in snapshots]}: {job['Status']}")
     listed, failed = listed_copies(world), job["State"] != "FINISHED"
     require(not failed or world.impaired or any(one.exposed for one in snapshots), f"copies: a healthy COPY failed: {job}")
+    if failed and not world.impaired:
+        world.require_damage("copies: COPY failed", str(job))
     for snapshot in snapshots:
         if snapshot.label in listed:
             world.model.copies[snapshot.label] = Snapshot(snapshot.label, snapshot.tables)
@@ -70,6 +72,7 @@ def finish_drill(world: World, snapshot: Snapshot) -> dict:
         require(int(job["RowsRestored"]) == rows, f"drills: {snapshot.label} has {rows} rows: {job}")
     else:
         require(snapshot.exposed, f"drills: false fault in {snapshot.label}: {job['Status']}")
+        world.require_damage(f"drills: {snapshot.label} failed", str(job))
     world.counts["drills" if job["Status"] == "[OK]" else "drills failed"] += 1
     return job
 
@@ -80,6 +83,8 @@ def check_drill(world: World) -> None:
         snapshot = world.random.choice(list(world.model.snapshots.values()) or [world.backup()])
         refusal = world.sql.attempt(drill_statement(snapshot, "safe"))
         require(not refusal or snapshot.exposed, f"drills: {snapshot.label} was refused: {refusal}")
+        if refusal:
+            world.require_damage(f"drills: {snapshot.label} was refused", refusal)
         status = refusal or finish_drill(world, snapshot)["Status"]
         if snapshot.exposed:
             restores = invariants.check_restore(world, snapshot)

@@ -98,7 +98,7 @@ def repair_from_copy(world: World) -> None:
 def total_loss(world: World) -> None:
     """An empty cluster recovers the rows, a role and the schedule from either repository."""
     role, accounts = world.new_name("role"), world.new_name("accounts")
-    repository = "offsite" if world.model.rotten_files else world.random.choice(["safe", "offsite"])
+    repository = "offsite" if world.rotten_files else world.random.choice(["safe", "offsite"])
     world.sql.query(f"CREATE ROLE {role}")
     copied_snapshot(world)
     world.sql.query(f"BACKUP GLOBAL SNAPSHOT {accounts} TO safe")

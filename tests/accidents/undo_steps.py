@@ -4,12 +4,12 @@ import json
 
 import ordinary_steps as ordinary
 import past
-from client import SqlError, require
+from client import SqlError, now_ms, require
 from invariants import check_rows
 from model import TABLES, difference
 from plan import step
 from repository_accidents import LITTER, damage
-from world import COLUMNS, World
+from world import COLUMNS, RottenFile, World
 
 
 def maybe_crash(world: World) -> None:
@@ -37,9 +37,10 @@ def recover_after(world: World, table: str, mistake: str, left: dict) -> None:
     world.write(table, mistake, left)
     maybe_crash(world)
     check_rows(world)
+    sent_ms = now_ms()
     world.sql.query(f"RECOVER PARTITION {table} FROM shop.{table}")
     world.model.set_rows(table, before)
-    world.mark()
+    world.mark(sent_ms)
 
 
 def undo_truncate(world: World, table: str) -> None:
@@ -62,7 +63,7 @@ def undo_mistakes(world: World) -> None:
     for moment in moments:
         past.check_read(world, moment, table)
     if world.continuous:
-        past.check_restore(world, world.random.choice(moments))
+        past.check_restore(world, world.random.choice(moments).at_ms)
 
 
 @step(undo=True)
@@ -72,6 +73,7 @@ def attach_snapshot(world: World) -> None:
     world.log(f"attach {snapshot.label} as {database}")
     if error := world.sql.attempt(f"CREATE DATABASE {database} FROM SNAPSHOT {snapshot.label} ON safe"):
         require(snapshot.exposed, f"snapshots: {snapshot.label} cannot be attached: {error}")
+        world.require_damage(f"snapshots: {snapshot.label} cannot be attached", error)
         return
     ordinary.load(world)
     maybe_crash(world)
@@ -84,7 +86,7 @@ def attach_snapshot(world: World) -> None:
         try:
             rows = query(f"SELECT {COLUMNS} FROM {database}.{table}")
         except SqlError as refusal:
-            world.log(f"failed: {refusal}")
+            world.require_damage(f"snapshots: the attached {snapshot.label} is unreadable", str(refusal))
             continue
         wrong = difference(snapshot.tables[table], [tuple(row.values()) for row in rows])
         require(not wrong, f"snapshots: {table} in the attached {snapshot.label} has {wrong}")
@@ -94,25 +96,35 @@ def attach_snapshot(world: World) -> None:
 
 @step(undo=True)
 def archive_rot(world: World) -> None:
-    """Damage the archive's newest record or pack, restore and verify. Then put the file back."""
+    """Restore beyond a paused archive. Damage its newest record or pack, restore and verify. Then put the file back."""
     world.start_archive()
-    ordinary.load(world)
     world.wait_for_archive()
+    undamaged_ms = dict(world.model.archived_ms)
+    world.pause_schedule()
+    ordinary.load(world)
+    past.check_restore(world, world.mark().at_ms)
+    world.resume_schedule()
     files = world.folder.glob(world.random.choice(["archive/*/records/*", "archive/*/packs/*/*"]))
     file = max((file for file in files if file.name not in LITTER), key=lambda file: file.stat().st_ctime_ns)
-    intact, name = file.read_bytes(), str(file.relative_to(world.folder))
-    damage(world, file)
-    world.model.rotten_files.add(name)
-    past.check_restore(world, renew=False)
+    rotten = RottenFile(file, str(file.relative_to(world.folder)), file.read_bytes())
 
     def is_reported() -> bool:
-        return any(name in entry["object"] for entry in json.loads(world.verify()["Damage"] or "[]"))
+        return any(rotten.name in entry["object"] for entry in json.loads(world.verify()["Damage"] or "[]"))
 
-    require(is_reported(), f"false OK: VERIFY passes {name}")
+    world.rotten_files.append(rotten)
+    with world.examining_damage():
+        damage(world, file)
+        world.model.archived_ms = undamaged_ms
+        past.check_restore(world)
+        require(is_reported(), f"false OK: VERIFY passes {rotten.name}")
+        rotten.verified = True
+        world.listing()
+        past.check_end_before_damage(world)
     world.found_damage()
     # A new snapshot may have made the damaged segment expire.
     if file.exists():
-        file.write_bytes(intact)
-    world.model.rotten_files.remove(name)
-    require(not is_reported(), f"VERIFY still reports {name}, which was put back")
+        file.write_bytes(rotten.intact)
+    world.rotten_files.remove(rotten)
+    require(not is_reported(), f"VERIFY still reports {rotten.name}, which was put back")
+    world.listing()
     past.check_restore(world)

@@ -5,15 +5,36 @@ import contextlib
 import itertools
 import random
 from collections.abc import Iterator
+from dataclasses import dataclass
 from decimal import Decimal
+from pathlib import Path
 
-from client import Failure, now_ms, require, wait_for
+from client import Failure, SqlError, now_ms, require, wait_for
 from model import TABLES, Model, Moment, difference
 
 COLUMNS = "k, price, amount, note"
 BACKUPS = "SHOW BACKUP FROM shop"
 # The Status of a removed snapshot whose packs are kept until every other snapshot can be read.
 PARTLY_DELETED = "ERROR: No info file found"
+
+
+@dataclass
+class RottenFile:
+    """A file of the repository that the test damaged."""
+
+    path: Path
+    # The end of the path, long enough to identify the file in a message.
+    name: str
+    intact: bytes
+    # VERIFY REPOSITORY has run since, so the listings must know.
+    verified: bool = False
+
+    def is_damaged(self) -> bool:
+        """False once it is repaired or deleted."""
+        try:
+            return self.path.read_bytes() != self.intact
+        except FileNotFoundError:
+            return False
 
 
 class World:
@@ -36,7 +57,9 @@ class World:
         self.can_copy = False
         # A process may die at any time, so a load may become visible only after it was acknowledged.
         self.crashing = False
-        self._scheduled_labels: set[str] = set()
+        self.rotten_files: list[RottenFile] = []
+        # The model has all scheduled snapshots from before this time.
+        self._recorded_ms = now_ms()
         self._keys = itertools.count(1)
         self._names = itertools.count(1)
 
@@ -66,11 +89,11 @@ class World:
         if self.continuous:
             wait_for("the archive", lambda: (row := self.schedule())["ArchiveLag"] == "0" and row["Activity"] == "IDLE")
             self._record_scheduled_backups()
-            self.model.archived_ms[self.model.timeline] = self.mark().at_ms
+            self.model.archived_ms[self.model.state.timeline] = self.mark().at_ms
 
-    def mark(self) -> Moment:
+    def mark(self, sent_ms: int | None = None) -> Moment:
         """Remember the current time with the current rows."""
-        moment = self.model.add_moment(now_ms())
+        moment = self.model.add_moment(now_ms(), sent_ms)
         # The next commit must not share this millisecond.
         while now_ms() == moment.at_ms:
             pass
@@ -115,6 +138,7 @@ class World:
     def write(self, table, statement, result):
         """Send a load until it has taken effect. One that fails must take effect entirely or not at all."""
         for _ in range(5):
+            sent_ms = now_ms()
             error = self.sql.attempt(statement)
             if error:
                 self.log(f"failed: {error}")
@@ -125,7 +149,7 @@ class World:
                 self.model.set_rows(table, result)
                 if self.crashing:
                     wait_for("the acknowledged rows", lambda: not difference(result, self.rows("shop", table)))
-                self.mark()
+                self.mark(sent_ms)
                 return
             changed = difference(self.model.state.tables[table], found)
             require(not changed, f"acknowledged rows: a failed load changed {table}: {changed}")
@@ -142,14 +166,15 @@ class World:
     def begin_backup(self, kind=None):
         """Submit a backup. Returns a function that waits for its end and returns its snapshot, if it has one."""
         label, kind = self.new_name("manual"), kind or self.random.choice(["full", "incremental", "incremental"])
-        tables = self.model.save().tables
+        tables, sent_ms = dict(self.model.state.tables), now_ms()
         self.log(f"{kind} backup {label}")
         refusal = self._submit(f'BACKUP SNAPSHOT shop.{label} TO safe PROPERTIES ("type" = "{kind}")')
+        taken_ms = range(sent_ms, now_ms() + 1)
 
         def finish():
             job = {"State": "refused", "Status": refusal} if refusal else self.sql.job_end(BACKUPS)
             if job["State"] == "FINISHED":
-                return self.model.add_snapshot(label, tables, kind == "incremental")
+                return self.model.add_snapshot(label, tables, taken_ms, kind == "incremental")
             self.tolerate(f"backup {label}", job["Status"])
             return None
 
@@ -179,6 +204,13 @@ class World:
         self.log(f"{what} failed: {error}")
         self.counts["refusals"] += 1
 
+    def require_damage(self, what: str, error: str) -> list[RottenFile]:
+        """Damage excuses an error only if it names a file that is still damaged. Returns those files."""
+        named = [file for file in self.rotten_files if file.name in error and file.is_damaged()]
+        require(named, f"{what}, and no damaged file is named: {error}")
+        self.counts["errors that name damage"] += 1
+        return named
+
     def schedule(self):
         return self.sql.read("SHOW BACKUP SCHEDULES")[0]
 
@@ -199,7 +231,7 @@ class World:
     @contextlib.contextmanager
     def examining_damage(self) -> Iterator[None]:
         """Keep a continuous schedule from replacing a damaged snapshot while it is checked."""
-        pauses = self.continuous and self.model.rotten_files and not self.model.state.paused
+        pauses = self.continuous and self.rotten_files and not self.model.state.paused
         if pauses:
             self.pause_schedule()
         yield
@@ -231,13 +263,13 @@ class World:
     def _record_scheduled_backups(self) -> None:
         """Record the new snapshots, and forget those that retention was allowed to remove and did."""
         finished = [job["SnapshotName"] for job in self.sql.read(BACKUPS) if job["State"] == "FINISHED"]
-        labels = [label for label in finished if label.startswith("nightly_") and label not in self._scheduled_labels]
+        labels = [label for label in finished if label.startswith("nightly_") and label not in self.model.finished]
         if not labels:
             return
+        since_ms, self._recorded_ms = self._recorded_ms, now_ms()
         for label in labels:
-            snapshot = self.model.add_snapshot(label, dict(self.model.state.tables), incremental=True)
-            snapshot.timeline = self.model.timeline if self.continuous else None
-        self._scheduled_labels.update(labels)
+            snapshot = self.model.add_snapshot(label, dict(self.model.state.tables), range(since_ms, now_ms()), incremental=True)
+            snapshot.is_base = self.continuous
         self.model.state.scheduled += labels
         self.mark()
         expirable = {old for old in self.model.expirable() if not self.model.snapshots[old].displaced}
@@ -264,8 +296,10 @@ class World:
         if snapshot.held:
             require(error, f"snapshots: the held snapshot {snapshot.label} was dropped")
             return
-        if error and not self.model.rotten_files:
+        if error and self.impaired:
             self.tolerate(f"DROP SNAPSHOT {snapshot.label}", error)
+        elif error:
+            self.require_damage(f"DROP SNAPSHOT {snapshot.label} failed", error)
         # A drop that failed may have begun.
         if not error or self.listing().get(snapshot.label) != "OK":
             del self.model.snapshots[snapshot.label]
@@ -275,11 +309,12 @@ class World:
 
     def prune(self):
         self.log("prune")
-        if self.impaired or self.model.rotten_files:
-            self.sql.attempt("PRUNE REPOSITORY safe")
-        else:
-            blocked = [row for row in self.sql.query("PRUNE REPOSITORY safe") if row["Action"] == "BLOCKED"]
-            require(not blocked, f"PRUNE is blocked on a healthy repository: {blocked}")
+        try:
+            errors = [str(row) for row in self.sql.query("PRUNE REPOSITORY safe") if row["Action"] == "BLOCKED"]
+        except SqlError as error:
+            errors = [str(error)]
+        if errors and not self.impaired:
+            self.require_damage("PRUNE is blocked", "; ".join(errors))
 
     def restore(self, label, database, repository="safe", properties='"force_download" = "true"'):
         """Restore a snapshot. Returns why that failed, or None."""

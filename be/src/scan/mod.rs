@@ -1,5 +1,6 @@
 //! Scans: rows of tablets at given versions, over Arrow Flight.
 
+mod count;
 mod facts;
 pub mod read;
 pub mod service;

@@ -2,6 +2,7 @@
 
 use crate::limits::{SCAN_QUEUE, SCANS};
 use crate::metrics::Metrics;
+use crate::scan::count::{SAMPLE_ROWS, count};
 use crate::scan::facts::facts;
 use crate::scan::read::{Readable, Scan};
 use crate::tablet::TabletStore;
@@ -71,6 +72,21 @@ impl ScanService {
             .with_max_flight_data_size(MESSAGE_BYTES)
             .build(ReceiverStream::new(receiver));
         Ok(encoded.map_err(Status::from).boxed())
+    }
+}
+
+#[tonic::async_trait]
+impl v1::row_counts_server::RowCounts for ScanService {
+    async fn count(&self, request: Request<v1::CountRows>) -> Result<Response<v1::RowsCounted>, Status> {
+        let mut reply = v1::RowsCounted::default();
+        for (position, ticket) in (0..).zip(request.into_inner().partitions) {
+            let (_permit, store) = (self.permits.acquire().await, Arc::clone(&self.store));
+            match blocking(move || count(&store, &ticket, SAMPLE_ROWS)).await {
+                Ok(rows) => _ = reply.rows.insert(position, rows),
+                Err(error) => tracing::info!(%error, "cannot count the rows of a partition"),
+            }
+        }
+        Ok(Response::new(reply))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Records the snapshot that a tablet was restored from, so that a later restore can reuse rowsets that were compacted
 //! since.
 
+use coffer_repo::Checksum;
 use serde::{Deserialize, Serialize};
 
 /// Describes the snapshot that a tablet was restored from. Advisory: without it, a later restore only downloads more.
@@ -12,6 +13,9 @@ pub struct Provenance {
     pub(crate) version: u64,
     /// A fingerprint of each of the snapshot's non-empty rowsets and DELETEs, sorted by version.
     pub(crate) pieces: Vec<Fingerprint>,
+    /// The content digest of the manifest record, by which the leader finds the same rows in an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) record_digest: Option<Checksum>,
     /// Bytes restored from each source, kept so that a retried task reports the same result.
     pub(crate) downloaded: u64,
     pub(crate) peer_copied: u64,

@@ -1,23 +1,34 @@
 //! The `Versions` service: uploads the files of recent commits to the archive, and describes a tablet with its history.
 //!
-//! An upload keeps no state. If it fails, its packs stay unused until their segment is deleted.
+//! A repeated request takes the files that this process has already stored from their packs. Packs that no record
+//! names stay until their segment is deleted.
+
+mod sent;
 
 use crate::config::Config;
+use crate::sync;
 use crate::tablet::{Pin, TabletStore, meta, past};
 use crate::transfer::{blocking, open_known, source};
 use coffer_proto::v1::versions_server::Versions;
 use coffer_proto::{status, v1};
 use coffer_repo::body::{entries, packed_bytes};
 use coffer_repo::plan::{DEFAULT_TARGET_BYTES, PackPlan};
-use coffer_repo::{PackBody, PackFile, PackId, PackPrefix, Repository, TabletRecord};
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_repo::{Checksum, PackBody, PackFile, PackId, PackPrefix, Repository, TabletRecord};
+use coffer_stdx::{ErrorKind, Result};
+use futures::future::{join_all, try_join_all};
 use prost::Message;
-use std::sync::Arc;
+use sent::{Location, Sent};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 /// Maximum packs that a backend uploads to archives at once.
 const UPLOADS: usize = 4;
+/// A pack of up to this size does not count, so that it does not wait for the backlog of another database.
+const SMALL_PACK_BYTES: u64 = 4 << 20;
+/// Maximum packs of earlier requests that are looked up at once.
+const LOOKUPS: usize = 32;
 /// The number of folders over which a segment's packs are spread.
 const LANES: u8 = 16;
 
@@ -25,7 +36,17 @@ pub(crate) struct VersionsService {
     store: Arc<TabletStore>,
     config: Arc<Config>,
     uploads: Semaphore,
+    sent: Mutex<Sent>,
 }
+
+struct Upload {
+    file: PackFile,
+    /// Identifies the file, its tablet and its segment.
+    key: Checksum,
+}
+
+/// By [`Upload::key`].
+type Locations = BTreeMap<Checksum, Location>;
 
 /// The tablets that have something to archive, with their files pinned, and those that cannot be archived from here.
 #[derive(Default)]
@@ -36,7 +57,7 @@ struct Pinned {
 
 impl VersionsService {
     pub(crate) fn new(store: Arc<TabletStore>, config: Arc<Config>) -> VersionsService {
-        VersionsService { store, config, uploads: Semaphore::new(UPLOADS) }
+        VersionsService { store, config, uploads: Semaphore::new(UPLOADS), sent: Mutex::default() }
     }
 
     /// Files are checked as they are sent. Only if one fails are they checked first, to tell the tablets apart.
@@ -56,10 +77,11 @@ impl VersionsService {
         let (mut records, mut files) = (Vec::new(), Vec::new());
         for (tablet, pin) in &mut tablets {
             for file in tablet.rowsets.iter_mut().flat_map(|rowset| &mut rowset.files) {
-                files.push(PackFile {
-                    path: pin.tablet().file_path(&file.name),
-                    bytes: file.length,
-                    checksum: file.checksum()?,
+                let (path, checksum) = (pin.tablet().file_path(&file.name), file.checksum()?);
+                let key = format!("{}/{}/{}/{checksum}", work.segment, tablet.tablet_id, file.name);
+                files.push(Upload {
+                    file: PackFile { path, bytes: file.length, checksum },
+                    key: Checksum::of(key.as_bytes()),
                 });
                 records.push(file);
             }
@@ -67,17 +89,10 @@ impl VersionsService {
         if !files.is_empty() {
             let (repository, segment) =
                 (open_known(&self.config, work.storage.as_ref(), &work.repository).await?, work.segment.parse()?);
-            for some in PackPlan::new(files.iter().map(|file| file.bytes), DEFAULT_TARGET_BYTES).packs.chunks(UPLOADS) {
-                let packs: Vec<Vec<PackFile>> =
-                    some.iter().map(|pack| pack.iter().map(|at| files[*at].clone()).collect()).collect();
-                let uploads: Vec<_> = packs.iter().map(|pack| self.put(&repository, segment, pack)).collect();
-                for ((id, pack), positions) in
-                    futures::future::try_join_all(uploads).await?.iter().zip(&packs).zip(some)
-                {
-                    for (blob, at) in entries(pack).iter().zip(positions) {
-                        (records[*at].pack, records[*at].offset) = (id.encode(), blob.offset);
-                    }
-                }
+            let locations = self.store_files(&repository, segment, &files).await?;
+            for (record, upload) in records.into_iter().zip(&files) {
+                let location = locations[&upload.key];
+                (record.pack, record.offset) = (location.pack.encode(), location.offset);
             }
         }
         Ok(v1::VersionsArchived {
@@ -86,13 +101,52 @@ impl VersionsService {
         })
     }
 
-    async fn put(&self, repository: &Repository, segment: PackPrefix, files: &[PackFile]) -> Result<PackId> {
-        let _permit = self.uploads.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
-        let id = PackId::archived(segment, rand::random::<u8>() % LANES);
-        repository
-            .put_pack_unchecked(&id, PackBody::new(files.to_vec(), |_| ()), packed_bytes(files))
-            .await
-            .map(|()| id)
+    async fn store_files(&self, repository: &Repository, segment: PackPrefix, files: &[Upload]) -> Result<Locations> {
+        let mut locations = self.already_stored(repository, files).await?;
+        let new: Vec<&Upload> = files.iter().filter(|upload| !locations.contains_key(&upload.key)).collect();
+        let plan = PackPlan::new(new.iter().map(|upload| upload.file.bytes), DEFAULT_TARGET_BYTES);
+        for some in plan.packs.chunks(UPLOADS) {
+            let packs: Vec<Vec<&Upload>> = some.iter().map(|pack| pack.iter().map(|at| new[*at]).collect()).collect();
+            let uploads: Vec<_> = packs.iter().map(|pack| self.put(repository, segment, pack)).collect();
+            // One failure must not cancel the others, which might be stored without being remembered.
+            for stored in join_all(uploads).await {
+                locations.extend(stored?);
+            }
+        }
+        Ok(locations)
+    }
+
+    /// The files that earlier requests stored, in packs that are still there.
+    async fn already_stored(&self, repository: &Repository, files: &[Upload]) -> Result<Locations> {
+        let mut known: Locations =
+            files.iter().filter_map(|upload| Some((upload.key, sync::lock(&self.sent).get(&upload.key)?))).collect();
+        let mut packs: BTreeSet<_> = known.values().map(|location| (location.pack, location.pack_bytes)).collect();
+        for some in Vec::from_iter(packs.clone()).chunks(LOOKUPS) {
+            let lookups: Vec<_> = some.iter().map(|(id, bytes)| repository.has_pack(id, *bytes)).collect();
+            for (exists, pack) in try_join_all(lookups).await?.into_iter().zip(some) {
+                if !exists {
+                    packs.remove(pack);
+                }
+            }
+        }
+        known.retain(|_, location| packs.contains(&(location.pack, location.pack_bytes)));
+        Ok(self.remember(known))
+    }
+
+    async fn put(&self, repository: &Repository, segment: PackPrefix, uploads: &[&Upload]) -> Result<Locations> {
+        let files: Vec<PackFile> = uploads.iter().map(|upload| upload.file.clone()).collect();
+        let (pack, pack_bytes) = (PackId::archived(segment, rand::random::<u8>() % LANES), packed_bytes(&files));
+        let _permit = if pack_bytes > SMALL_PACK_BYTES { self.uploads.acquire().await.ok() } else { None };
+        let blobs = entries(&files);
+        repository.put_pack_unchecked(&pack, PackBody::new(files, |_| ()), pack_bytes).await?;
+        let locations = blobs.iter().map(|blob| Location { pack, pack_bytes, offset: blob.offset });
+        Ok(self.remember(uploads.iter().map(|upload| upload.key).zip(locations).collect()))
+    }
+
+    fn remember(&self, locations: Locations) -> Locations {
+        let mut sent = sync::lock(&self.sent);
+        locations.iter().for_each(|(key, location)| sent.insert(*key, *location));
+        locations
     }
 }
 

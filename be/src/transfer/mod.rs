@@ -16,6 +16,7 @@ pub mod estimate;
 mod flush;
 mod limits;
 mod local;
+pub(crate) mod origins;
 mod pack_sizes;
 mod peer;
 mod piece;

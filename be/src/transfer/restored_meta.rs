@@ -39,7 +39,9 @@ impl TargetMeta {
     pub(super) fn from_record(target: &v1::RestoreTablet, record: &TabletRecord) -> Result<TargetMeta> {
         let (schema, convert_to) = schemas(target)?;
         let mut meta = new_meta(target, schema, record).context(|| name_of(target))?;
-        meta.provenance = Some(Box::new(Provenance { source_key: target.source_key, ..provenance_of(&meta)? }));
+        let record_digest = convert_to.is_none().then(|| record.content_digest());
+        meta.provenance =
+            Some(Box::new(Provenance { source_key: target.source_key, record_digest, ..provenance_of(&meta)? }));
         Ok(TargetMeta { meta, convert_to, converted: false })
     }
 

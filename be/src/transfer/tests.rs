@@ -1,6 +1,7 @@
 //! Runs every backup and restore task against a local store: the full round trip, repeated steps, damage on either
 //! side, and missing data.
 
+mod archive;
 mod in_flight;
 mod sources;
 

@@ -23,6 +23,8 @@ Examples:
 pub(crate) enum RepositoryCommand {
     /// List the snapshots.
     List(LocationArgs),
+    /// List the instants and ranges to which each database can be restored.
+    Points(LocationArgs),
     /// Describe a snapshot: its tables, partitions and views.
     Show(ShowArgs),
     /// Check that snapshots are intact, and name each damaged object.

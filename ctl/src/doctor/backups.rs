@@ -6,7 +6,7 @@ use crate::sql::Row;
 const CHECK: &str = "backups";
 
 /// The level and advice for each `Cause`, and for each `Status` of an older frontend that has no such column.
-const ADVICE: [(&str, Level, &str); 11] = [
+const ADVICE: [(&str, Level, &str); 12] = [
     ("DAMAGED", Level::Problem, "see SHOW VERIFY, then run REPAIR SNAPSHOT or take a full backup"),
     ("UNWRITABLE", Level::Problem, "free space with DROP SNAPSHOT and PRUNE, or restore access; see SHOW REPOSITORIES"),
     (
@@ -20,6 +20,7 @@ const ADVICE: [(&str, Level, &str); 11] = [
     ("UNKNOWN", Level::Problem, "check SHOW REPOSITORIES and SHOW BROKER"),
     ("UNPROTECTED", Level::Warning, "run BACKUP SNAPSHOT or CREATE BACKUP SCHEDULE"),
     ("CANCELLED", Level::Warning, "run the backup again"),
+    ("CLOCK", Level::Warning, "check the time on every frontend"),
     ("INCOMPLETE", Level::Warning, "back up the whole database"),
     ("PAUSED", Level::Warning, "resume it when the reason for the pause is gone"),
 ];

@@ -5,6 +5,7 @@ mod export;
 mod list;
 mod open;
 mod outcome;
+mod points;
 mod properties;
 mod show;
 mod snapshot;
@@ -21,7 +22,7 @@ use std::process::ExitCode;
 
 pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
     let at = match command {
-        RepositoryCommand::List(at) => at,
+        RepositoryCommand::List(at) | RepositoryCommand::Points(at) => at,
         RepositoryCommand::Show(args) => &args.at,
         RepositoryCommand::Verify(args) => &args.at,
         RepositoryCommand::Export(args) => &args.of.at,
@@ -46,6 +47,7 @@ async fn execute(command: &RepositoryCommand, at: &LocationArgs) -> Result<Outco
     let repository = open::repository(at).await?;
     match command {
         RepositoryCommand::List(_) => list::run(&repository).await,
+        RepositoryCommand::Points(_) => points::run(&repository).await,
         RepositoryCommand::Show(args) => show::run(&repository, args).await,
         RepositoryCommand::Verify(args) => verify::run(&repository, args).await,
         RepositoryCommand::Export(args) => export::run(&repository, args).await,

@@ -1,4 +1,4 @@
-//! The leader's side of history: expires journal entries, and serves the `History` service to backends.
+//! The leader's side of history: logs the time, expires journal entries, and serves the `History` service to backends.
 
 use crate::attachment::locate::Locator;
 use crate::context::Context;
@@ -15,7 +15,7 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tonic::{Request, Response, Status};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,10 +24,19 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
     let expire = || async {
+        let mut next_expiry = Instant::now();
         loop {
-            let is_due = context.meta.view(|state| state.needs_expiry(now_ms()));
-            let is_done = is_due && context.meta.propose(Command::Undo(UndoChange::Expire)).await.is_ok();
-            tokio::time::sleep(if is_done { EXPIRY_INTERVAL } else { POLL_INTERVAL }).await;
+            let (needs_tick, needs_expiry) = context.meta.view(|state| {
+                let has_clock = state.rules >= feature_version::RECOVERY_POINTS;
+                let may_expire = Instant::now() >= next_expiry;
+                (has_clock && state.history.clock().needs_tick(now_ms()), may_expire && state.needs_expiry(now_ms()))
+            });
+            let is_done =
+                (needs_tick || needs_expiry) && context.meta.propose(Command::Undo(UndoChange::Expire)).await.is_ok();
+            if is_done && needs_expiry {
+                next_expiry = Instant::now() + EXPIRY_INTERVAL;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     context.meta.while_leading(&shutdown, expire).await;

@@ -9,6 +9,7 @@ pub use crate::compat::in_decommission::*;
 use crate::jobs::{JobRef, RunningJob};
 use crate::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId};
+use std::collections::BTreeMap;
 
 /// A partition, live or in the recycle bin, with the ids of its table and database.
 #[derive(Debug, Clone, Copy)]
@@ -85,6 +86,31 @@ impl State {
         let database = self.databases.values().find(|db| db.tables.get(&swap.table).is_some_and(has_partition));
         let is_idle = database.is_some_and(|database| self.running_job(database.id).is_none());
         is_idle && !swap.lost && !swap.adds() && !self.is_recovering()
+    }
+
+    /// What keeps a decommissioned backend in the cluster, for operators; `None` if it may be removed.
+    pub fn removal_blocker(&self, backend: BackendId) -> Option<String> {
+        let unarchived = Some(self.unarchived_tablets(backend)).filter(|count| *count > 0).map(|count| {
+            format!("{count} dropped tablets until a continuous backup has archived them (see SHOW BACKUP SCHEDULES)")
+        });
+        self.leftovers(backend)
+            .describe()
+            .into_iter()
+            .chain(unarchived)
+            .reduce(|left, right| format!("{left}, {right}"))
+    }
+
+    /// Counts the tablets on `backend` that only an archive still needs. They are not moved.
+    fn unarchived_tablets(&self, backend: BackendId) -> usize {
+        let mut erased: BTreeMap<_, _> =
+            self.unarchived_partitions().into_iter().map(|partition| (partition.id, partition)).collect();
+        for placed in self.all_partitions() {
+            erased.remove(&placed.partition.id);
+        }
+        // The journal does not follow moves in the recycle bin, so the replica of a removed backend may be on any other.
+        let may_be_here = |replica: &BackendId| *replica == backend || !self.backends.contains_key(replica);
+        let tablets = erased.values().flat_map(|partition| &partition.tablets);
+        tablets.filter(|tablet| tablet.replicas.iter().any(may_be_here)).count()
     }
 
     pub fn leftovers(&self, backend: BackendId) -> Leftovers {

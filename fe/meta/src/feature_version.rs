@@ -7,9 +7,12 @@
 
 use crate::catalog::copy::COPY_PREFIX;
 use crate::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
-use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, VERIFY_EVERY};
+use crate::catalog::notification::EventKind;
+use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, VERIFY_EVERY};
 use crate::catalog::{database, partition_retention, rate};
-use crate::command::{Command, DrainChange, GlobalRestore, NewRestore, ScheduleChange};
+use crate::command::{
+    Command, DrainChange, GlobalRestore, LedgerChange, NewRestore, NotificationChange, ResilienceChange, ScheduleChange,
+};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -18,7 +21,7 @@ use coffer_table::{Column, Schema};
 use std::collections::BTreeMap;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = RESILIENCE;
+pub const KNOWN: u32 = RECOVERY_POINTS;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -57,16 +60,21 @@ pub const UNDO: u32 = 12;
 /// Copies between repositories, restore drills, and RESTORE ALL DATABASES.
 pub const RESILIENCE: u32 = 13;
 
+/// The log's clock gives each commit a distinct time and records clock steps. A full journal trims the table that fills
+/// it. Retention keeps the snapshot before a sudden loss of rows.
+pub const RECOVERY_POINTS: u32 = 14;
+
 /// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn required_version(state: &State, command: &Command) -> u32 {
     match command {
-        Command::Resilience { .. } => RESILIENCE,
+        Command::Resilience { change, .. } => resilience_version(change),
         Command::RestoreGlobal { restore, .. } => global_version(restore),
         Command::Undo(_) | Command::Stamped { .. } => UNDO,
         Command::JobCondition { .. } => UNATTENDED,
         Command::CreateRepository(new) if rate::has_hours(&new.properties) => UNATTENDED,
         Command::AlterRepository(change) if rate::has_hours(&change.properties) => UNATTENDED,
-        Command::Drain(DrainChange::Balance { .. }) | Command::Notification(_) => UNATTENDED,
+        Command::Drain(DrainChange::Balance { .. }) => UNATTENDED,
+        Command::Notification(change) => notification_version(change),
         Command::Settle(_) => RECOVERY,
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
         Command::SetProperties { properties, .. } if partition_retention::limit(properties).is_some() => ADOPTION,
@@ -139,8 +147,24 @@ fn required_version(state: &State, command: &Command) -> u32 {
     }
 }
 
+fn resilience_version(change: &ResilienceChange) -> u32 {
+    match change {
+        ResilienceChange::RecoverCluster { restore, .. } => global_version(restore).max(RESILIENCE),
+        _ => RESILIENCE,
+    }
+}
+
+fn notification_version(change: &NotificationChange) -> u32 {
+    match change {
+        NotificationChange::Create { events, .. } if events.contains(&EventKind::Shrunk) => RECOVERY_POINTS,
+        _ => UNATTENDED,
+    }
+}
+
 fn global_version(restore: &GlobalRestore) -> u32 {
-    if restore.schedules.iter().any(|one| copies_or_drills(&one.spec.properties)) {
+    if restore.schedules.iter().any(|one| one.spec.properties.contains_key(KEEP_AFTER_LOSS)) {
+        RECOVERY_POINTS
+    } else if restore.schedules.iter().any(|one| copies_or_drills(&one.spec.properties)) {
         RESILIENCE
     } else if restore.has_copies() {
         STANDBY
@@ -151,6 +175,9 @@ fn global_version(restore: &GlobalRestore) -> u32 {
 
 fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
+        ScheduleChange::Create(spec) if spec.properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,
+        ScheduleChange::Alter { properties, .. } if properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,
+        ScheduleChange::Ledger(LedgerChange::Losses { .. }) => RECOVERY_POINTS,
         ScheduleChange::Create(spec) if copies_or_drills(&spec.properties) => RESILIENCE,
         ScheduleChange::Alter { properties, .. } if copies_or_drills(properties) => RESILIENCE,
         ScheduleChange::Create(spec) if concerns_archive(&spec.properties) => UNDO,

@@ -33,9 +33,10 @@ impl State {
         if self.rules < feature_version::UNDO {
             return refuse("history begins once all frontends are upgraded; see SHOW FRONTENDS");
         }
-        if at_ms > now_ms.max(self.history.clock_ms) + MAX_AHEAD_MS {
+        if at_ms > now_ms.max(self.history.clock_ms).max(self.history.clock.issued_ms) + MAX_AHEAD_MS {
             return refuse(&format!("it is only {}; check the time zone", exact_time(now_ms)));
         }
+        let at_ms = self.log_time(database.id, table.id, at_ms, now_ms);
         let earliest_ms = self.earliest_ms(database, table, now_ms);
         if at_ms < earliest_ms {
             return refuse(&format!(
@@ -53,6 +54,17 @@ impl State {
             }
         }
         Ok(past)
+    }
+
+    /// While the clock is behind the log, changes carry future times. A time on that clock includes those made until
+    /// then, unless SHOW HISTORY prints it for some change.
+    fn log_time(&self, db: DbId, table: TableId, at_ms: u64, now_ms: u64) -> u64 {
+        let later = || self.changes_of(db, table).take_while(|entry| entry.at_ms >= at_ms);
+        if at_ms > now_ms + 1_000 || later().any(|entry| entry.at_ms <= at_ms + 1) {
+            return at_ms;
+        }
+        let made = later().find(|entry| entry.at_ms > now_ms && entry.at_ms.saturating_sub(entry.ahead_ms) <= at_ms);
+        made.map_or(at_ms, |entry| entry.at_ms)
     }
 
     /// The earliest time at which the table can be read.
@@ -85,7 +97,7 @@ impl State {
         let Some((database, table)) = self.table_by_id(db, id) else { return u64::MAX };
         let began_ms = Some(self.history.began_ms).filter(|ms| *ms > 0).unwrap_or(now_ms);
         let start_ms = self.history.journal(db).and_then(|journal| journal.starts.get(&id)).copied().unwrap_or(0);
-        now_ms.saturating_sub(retention_ms(database, table)).max(began_ms).max(start_ms)
+        self.history.clock.cutoff_ms(now_ms, retention_ms(database, table)).max(began_ms).max(start_ms)
     }
 
     /// Whether neither time travel nor an archive needs the oldest entry of a journal.
@@ -107,6 +119,11 @@ impl State {
     pub fn floors(&self, wanted: &BTreeSet<PartitionId>, now_ms: u64) -> BTreeMap<PartitionId, u64> {
         let current = self.all_partitions().map(|placed| (placed.partition.id, placed.partition.visible_version));
         let mut floors: BTreeMap<PartitionId, u64> = current.filter(|(id, _)| wanted.contains(id)).collect();
+        // A scheduled backup counts its rows when it commits.
+        let running = self.backups.values().filter(|job| job.schedule.is_some() && !job.state.is_over());
+        for (_, pinned) in running.flat_map(|job| job.loaded_partitions()) {
+            floors.entry(pinned.id).and_modify(|floor| *floor = pinned.visible_version.min(*floor));
+        }
         let mut starts = BTreeMap::new();
         for (db, journal) in &self.history.journals {
             let archived = journal.archived();

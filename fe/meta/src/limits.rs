@@ -171,7 +171,8 @@ pub const MAX_RESULT_ROW_BYTES: usize = 64 << 20;
 /// memory.
 pub const THREAD_STACK_BYTES: usize = 16 << 20;
 
-/// Maximum total weight of one database's journal: about 110,000 commits to one partition each, or 50 MB.
+/// Maximum weight of each part of a database's journal: its commits, its catalog changes, and what an archive lacks.
+/// About 110,000 commits to one partition each, or 50 MB.
 pub(crate) const MAX_JOURNAL_WEIGHT: u64 = 1_000_000;
 /// Maximum segments that a lagging archive has yet to open. Further backups start none.
 pub(crate) const MAX_PENDING_SEGMENTS: usize = 64;

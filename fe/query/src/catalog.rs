@@ -51,8 +51,10 @@ struct Database {
 }
 
 impl Catalog {
+    /// The statement reads `pinned`, and `information_schema` shows `listed`.
     pub(crate) fn new(
-        mut pinned: Pinned,
+        pinned: &Pinned,
+        mut listed: Pinned,
         source: &Arc<dyn Source>,
         known: &Arc<StatisticsCache>,
         views: &ViewSlots,
@@ -64,10 +66,10 @@ impl Catalog {
         };
         let databases = pinned.databases.iter().map(|(name, tables)| (name.clone(), database(name, tables))).collect();
         // Do not list the synthetic tables that stand for PARTITION and FOR TIME AS OF clauses.
-        for tables in pinned.databases.values_mut() {
+        for tables in listed.databases.values_mut() {
             tables.retain(|name, pinned| *name == pinned.table.name);
         }
-        Catalog { databases, system: Arc::new(System::new(Arc::new(pinned))) }
+        Catalog { databases, system: Arc::new(System::new(Arc::new(listed))) }
     }
 }
 

@@ -210,10 +210,13 @@ impl Executor {
         let target = if wanted.catalog { Target::Catalog } else { Target::Tables };
         let mut pinned = metadata.lookup(Lookup::new(target, &wanted, current)).await?;
         pinned.processes.clone_from(&caller.processes);
+        // The user may not be allowed to see the tables of the views.
+        let listed = if wanted.catalog { pinned.clone() } else { Pinned::default() };
         views::pin(metadata, &mut pinned, &mut beneath).await?;
         parsed.fix_names(&pinned, wanted.catalog);
         let slots = ViewSlots::default();
-        let context = self.context(state, request, pinned, slots.clone());
+        let context =
+            self.context(state, request, Catalog::new(&pinned, listed, &self.source, &self.statistics, &slots));
         views::plan(&context, &slots, beneath).await?;
         let mut plan = plan_statement(&context, parsed.clone()).await;
         if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {
@@ -227,7 +230,7 @@ impl Executor {
         Ok((context, plan))
     }
 
-    fn context(&self, state: SessionState, request: &Request, pinned: Pinned, views: ViewSlots) -> SessionContext {
+    fn context(&self, state: SessionState, request: &Request, catalog: Catalog) -> SessionContext {
         let caller = &request.caller;
         // Do not share the base state's catalog list: each statement has its own tables and privileges.
         let catalogs = Arc::new(MemoryCatalogProviderList::new());
@@ -241,7 +244,7 @@ impl Executor {
             config.set_extension(Arc::new(Strict));
         }
         let context = SessionContext::new_with_state(optimizer::install(builder, &caller.variables).build());
-        context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, &self.source, &self.statistics, &views)));
+        context.register_catalog(CATALOG, Arc::new(catalog));
         let now_us = i64::try_from(request.now_ms).unwrap_or(0) * 1_000;
         for function in functions::session::of_session(caller, now_us) {
             context.register_udf(function);

@@ -26,6 +26,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+/// A log that is further ahead of the clock is not waited for: the clock was set back.
+const MAX_CLOCK_WAIT_MS: u64 = 1_000;
+
 /// A handle for reading and changing the replicated state. Cheap to clone.
 #[derive(Clone)]
 pub struct Meta {
@@ -120,7 +123,9 @@ impl Meta {
     /// or `Timeout` the change may still take effect.
     pub async fn propose(&self, command: Command) -> Result<Outcome> {
         self.view(|state| feature_version::check(state, &command))?;
-        let command = request::with_request_id(self.view(|state| request::stamped(state, command)));
+        let command = self.view(|state| request::stamped(state, command));
+        let is_stamped = matches!(command, Command::Stamped { .. });
+        let command = request::with_request_id(command);
         match &self.log {
             Log::Memory { .. } => {
                 let outcome = self.shared.change(|state| apply(state, &command));
@@ -145,8 +150,20 @@ impl Meta {
                 let written = written.map_err(|_| {
                     Error::timeout("timed out appending the change to the metadata log; it may still take effect")
                 })?;
+                if is_stamped {
+                    self.wait_for_clock().await;
+                }
                 written.map_err(|error| write_error(&error))?.into_result()
             }
+        }
+    }
+
+    /// Waits until the clock has reached the times given to the applied changes, which run ahead of it in a burst. Call
+    /// this before acknowledging a change, so that AS OF the present includes it.
+    pub async fn wait_for_clock(&self) {
+        let ahead_ms = self.view(|state| state.history.clock().issued_ms).saturating_sub(now_ms());
+        if (1..=MAX_CLOCK_WAIT_MS).contains(&ahead_ms) {
+            tokio::time::sleep(Duration::from_millis(ahead_ms)).await;
         }
     }
 

@@ -51,7 +51,7 @@ pub mod view_text;
 pub use compat::*;
 pub use session::TransactionStep;
 
-use ast::{Statement, TableStatement};
+use ast::{AnyStatement, Statement, TableStatement};
 use coffer_fe_meta::error::{Error, Result, number, syntax};
 use cursor::Cursor;
 use sqlparser::tokenizer::{Token, Tokenizer};
@@ -64,12 +64,21 @@ pub fn parse(sql: &str) -> Result<Statement> {
     with_one_statement(sql, dispatch)
 }
 
-/// Like [`parse`], but the value of a user variable keeps its quotes, so that `SET @a = '007'` differs from `= 007`.
-pub fn parse_to_run(sql: &str) -> Result<Statement> {
-    with_one_statement(sql, |cursor| if cursor.is("SET") { session::set_as_written(cursor) } else { dispatch(cursor) })
+/// Parses every statement that the frontend runs. Unlike in [`parse`], the value of a user variable keeps its quotes, so
+/// that `SET @a = '007'` differs from `= 007`.
+pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
+    with_one_statement(sql, |cursor| {
+        if cursor.eat_all(&["SHOW", "RECOVERY", "POINTS"]) {
+            show::recovery_points(cursor)
+        } else if cursor.is("SET") {
+            session::set_as_written(cursor).map(AnyStatement::Base)
+        } else {
+            dispatch(cursor).map(AnyStatement::Base)
+        }
+    })
 }
 
-fn with_one_statement(sql: &str, parse: fn(&mut Cursor<'_>) -> Result<Statement>) -> Result<Statement> {
+fn with_one_statement<T>(sql: &str, parse: fn(&mut Cursor<'_>) -> Result<T>) -> Result<T> {
     let sql = coffer_mysql::hints::expand(sql);
     let sql = escapes::normalize(&sql);
     let statement = match coffer_mysql::split::statements(&sql)[..] {

@@ -1,8 +1,8 @@
 //! SHOW: one function per subject.
 
 use crate::ast::{
-    BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement, RowCondition,
-    RowFilter, RowOperator, SessionStatement, Statement, TableStatement, UndoStatement, ViewStatement,
+    AnyStatement, BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement,
+    RowCondition, RowFilter, RowOperator, SessionStatement, Statement, TableStatement, UndoStatement, ViewStatement,
 };
 use crate::cursor::Cursor;
 use crate::rows::{conditions, exactly, filter, optional_like};
@@ -379,4 +379,12 @@ fn undo(cursor: &mut Cursor<'_>) -> Result<Option<UndoStatement>> {
     } else {
         None
     })
+}
+
+pub(super) fn recovery_points(cursor: &mut Cursor<'_>) -> Result<AnyStatement> {
+    cursor.check_cost()?;
+    cursor.need_one_of(&["ON", "FROM"])?;
+    let repository = cursor.name("a repository name")?;
+    let database = cursor.eat_all(&["FOR", "DATABASE"]).then(|| cursor.name("a database name")).transpose()?;
+    Ok(AnyStatement::ShowRecoveryPoints { repository, database, filter: filter(cursor)? })
 }

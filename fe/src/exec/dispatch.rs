@@ -6,8 +6,8 @@ use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
     account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, notification,
-    privilege, query, recycle_bin, repository, resilience, restore, schedule, set, settings, show, undo, variables,
-    verify, view,
+    privilege, query, recovery_points, recycle_bin, repository, resilience, restore, schedule, set, settings, show,
+    undo, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
@@ -15,15 +15,28 @@ use coffer_fe_meta::error::{Error, Result, database_denied};
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::authored_by;
 use coffer_fe_sql::ast::{
-    BackupStatement, ClusterStatement, DatabaseStatement, ObjectName, RecycleBinStatement, RepositoryStatement,
-    Rewrite, SessionStatement, Statement, TableLock, TableStatement, UndoStatement, ViewStatement,
+    AnyStatement, BackupStatement, ClusterStatement, DatabaseStatement, ObjectName, RecycleBinStatement,
+    RepositoryStatement, Rewrite, SessionStatement, Statement, TableLock, TableStatement, UndoStatement, ViewStatement,
 };
 
 /// Checks the session's privileges and runs one statement.
 pub async fn execute(context: &Context, session: &mut Session, statement: Statement) -> Result<Answer> {
-    privilege::check(context, session, &statement)?;
-    let author = Author { user: session.user.clone(), kind: load_kind(&statement).to_owned() };
-    authored_by(author, Box::pin(run(context, session, statement))).await
+    execute_any(context, session, AnyStatement::Base(statement)).await
+}
+
+pub(crate) async fn execute_any(context: &Context, session: &mut Session, statement: AnyStatement) -> Result<Answer> {
+    privilege::check_any(context, session, &statement)?;
+    match statement {
+        AnyStatement::Base(statement) => {
+            let author = Author { user: session.user.clone(), kind: load_kind(&statement).to_owned() };
+            authored_by(author, Box::pin(run(context, session, statement))).await
+        }
+        AnyStatement::ShowRecoveryPoints { repository, database, filter, .. } => {
+            let rows = recovery_points::show(context, &repository, database.as_deref()).await?;
+            filter::apply(rows, &filter).map(Answer::Rows)
+        }
+        _ => Err(Error::bug("a statement has no executor")),
+    }
 }
 
 /// How SHOW HISTORY names the statement's load, if it has one.

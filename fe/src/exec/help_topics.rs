@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 130] = files![
+pub(super) static FILES: [&str; 131] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -118,6 +118,7 @@ pub(super) static FILES: [&str; 130] = files![
     "show-partitions",
     "show-proc",
     "show-processlist",
+    "show-recovery-points",
     "show-repositories",
     "show-restore",
     "show-roles",

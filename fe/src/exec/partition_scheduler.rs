@@ -84,7 +84,8 @@ fn settings(database: &Database, table: &Table) -> BTreeMap<String, String> {
 async fn expire(context: &Context, db: DbId, table: TableId) {
     let expired = |state: &State| {
         let (_, table) = state.table_by_id(db, table).filter(|(database, _)| !database.pauses_partition_drops())?;
-        Some(partition_retention::expired(table, now_ms()))
+        let now_ms = now_ms();
+        Some(partition_retention::expired(table, now_ms.min(state.history.clock().undisturbed_ms(now_ms))))
     };
     for partition in context.meta.view(expired).unwrap_or_default() {
         let drop = Definition::DropPartition { db, table, partition, recycle_ms: Some(now_ms()) };
@@ -108,7 +109,7 @@ async fn maintain_table(context: &Context, db: DbId, id: TableId) {
         return;
     }
     let most = context.config.max_dynamic_partition_num.get();
-    let Some(mut planned) = plan_for_table(table, &spec, most) else { return };
+    let Some(mut planned) = plan_for_table(&state, table, &spec, most) else { return };
     let mut changed = false;
     let mut create_error = planned.conflict.clone().unwrap_or_default();
     let mut drop_error = String::new();
@@ -135,10 +136,15 @@ async fn maintain_table(context: &Context, db: DbId, id: TableId) {
     });
 }
 
-fn plan_for_table(table: &Table, spec: &Spec, most: u64) -> Option<Plan> {
+/// After a step of the clock, drops only the partitions that would also go without it.
+fn plan_for_table(state: &State, table: &Table, spec: &Spec, most: u64) -> Option<Plan> {
     let kind = *table.partition_kinds().first()?;
-    let now = spec.local(now_ms()).ok()?;
-    Some(plan::plan_changes(spec, kind, table.partitions.values(), now, most))
+    let now_ms = now_ms();
+    let mut planned = plan::plan_changes(spec, kind, table.partitions.values(), spec.local(now_ms).ok()?, most);
+    let undisturbed = spec.local(state.history.clock().undisturbed_ms(now_ms)).ok()?;
+    planned.drop =
+        plan::too_old(spec, kind, planned.drop.iter().filter_map(|id| table.partitions.get(id)), undisturbed);
+    Some(planned)
 }
 
 /// Creates the planned partitions, and returns whether there were any.

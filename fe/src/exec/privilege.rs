@@ -13,9 +13,9 @@ use coffer_fe_meta::account::{AccountName, Grantee, Privilege, Rights, Scope, Wh
 use coffer_fe_meta::error::{self, Error, Result, database_denied, privilege_needed, table_denied};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{
-    AccountStatement, BackupStatement, BinKind, ClusterStatement, DatabaseStatement, GrantOn, Granted, GrantsOf,
-    LoadStatement, ObjectName, RecycleBinStatement, RepositoryStatement, SessionStatement, Statement, TableChange,
-    TableLock, TableStatement, UndoStatement, ViewStatement,
+    AccountStatement, AnyStatement, BackupStatement, BinKind, ClusterStatement, DatabaseStatement, GrantOn, Granted,
+    GrantsOf, LoadStatement, ObjectName, RecycleBinStatement, RepositoryStatement, SessionStatement, Statement,
+    TableChange, TableLock, TableStatement, UndoStatement, ViewStatement,
 };
 use std::collections::BTreeSet;
 use std::iter;
@@ -36,6 +36,8 @@ enum Need<'a> {
     OnName(Privilege, Option<&'a str>, &'a str),
     /// SELECT on both tables or on neither, because a swap would expose one table under the other's name; error 1142.
     SelectBothOrNeither(&'a ObjectName, &'a str),
+    /// Like `OnTable`, but only if the table exists and has no partition columns.
+    IfUnpartitioned(Privilege, &'a ObjectName),
     All(Vec<Need<'a>>),
     /// The database must be visible to the user; error 1044.
     SeeDatabase(Option<&'a str>),
@@ -149,7 +151,10 @@ fn need_of_load(statement: &LoadStatement) -> Need<'_> {
 fn need_of_recycle_bin(statement: &RecycleBinStatement) -> Need<'_> {
     match statement {
         RecycleBinStatement::Recover(recover) => match (&recover.kind, &recover.table) {
-            (BinKind::Partition, Some(table)) => Need::OnTable(Create, table),
+            // An unpartitioned table loses its current rows, as by TRUNCATE.
+            (BinKind::Partition, Some(table)) => {
+                Need::All(vec![Need::OnTable(Create, table), Need::IfUnpartitioned(Load, table)])
+            }
             (BinKind::Table, _) => {
                 let database = recover.database.as_deref();
                 let renamed = recover.as_name.iter().map(|to| renamed_table(database, &recover.name, to));
@@ -267,6 +272,11 @@ pub fn check(context: &Context, session: &Session, statement: &Statement) -> Res
     context.meta.view(|state| decide(state, &session.who(), session.database.as_deref(), statement))
 }
 
+/// Like [`check`], for every statement. Those that [`Statement`] lacks need ADMIN.
+pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnyStatement) -> Result<()> {
+    statement.as_base().map_or_else(|| need_admin(context, session), |base| check(context, session, base))
+}
+
 pub fn need_admin(context: &Context, session: &Session) -> Result<()> {
     context.meta.view(|state| global(&state.rights(&session.who())?, &[Admin]))
 }
@@ -297,6 +307,12 @@ fn meets(state: &State, rights: &Rights<'_>, who: &Who, current: Option<&str>, n
             on_table(rights, who, privilege, table.database.as_deref().or(current), &table.name)
         }
         Need::OnName(privilege, database, name) => on_table(rights, who, privilege, database.or(current), name),
+        Need::IfUnpartitioned(privilege, name) => match state.table(name, current) {
+            Ok((_, table)) if table.partition_columns.is_empty() => {
+                meets(state, rights, who, current, &Need::OnTable(privilege, name))
+            }
+            _ => Ok(()),
+        },
         Need::SelectBothOrNeither(one, other) => {
             let Some(database) = one.database.as_deref().or(current) else { return Ok(()) };
             let lacking: Vec<&str> = [one.name.as_str(), other]

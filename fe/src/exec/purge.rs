@@ -28,7 +28,7 @@ async fn purge_loop(context: Context) {
 
 async fn sweep(context: &Context) -> Result<()> {
     let keep_ms = context.config.catalog_trash_expire_second.get().saturating_mul(1_000);
-    let Some(upto_ms) = now_ms().checked_sub(keep_ms) else { return Ok(()) };
+    let upto_ms = context.meta.view(|state| state.history.clock().cutoff_ms(now_ms(), keep_ms));
     let entries = context.meta.view(|state| {
         // A metadata recovery restarts the expiry period, because the lost log entries may have recovered the object.
         let since_ms = state.recovery.started_ms();

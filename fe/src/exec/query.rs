@@ -7,7 +7,7 @@ use crate::exec::{privilege, variables};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_query::{Caller, QueryStream};
 use coffer_fe_raft::Leader;
-use coffer_fe_sql::ast::Statement;
+use coffer_fe_sql::ast::AnyStatement;
 use coffer_mysql::Column;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -23,7 +23,7 @@ const SHORT_TEXT_BYTES: usize = 4 << 10;
 static LONG_PARSES: Semaphore = Semaphore::const_new(4);
 
 /// Parses a statement without blocking the threads that run Raft and other connections.
-pub(crate) async fn parse(text: &str) -> Result<Statement> {
+pub(crate) async fn parse(text: &str) -> Result<AnyStatement> {
     let text = text.to_owned();
     parsing(text.len(), move || coffer_fe_sql::parse_to_run(&text)).await
 }

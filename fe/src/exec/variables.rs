@@ -558,7 +558,9 @@ mod tests {
             ("SET NAMES binary", None),
             ("SET NAMES DEFAULT", None),
         ] {
-            let Ok(Statement::Session(SessionStatement::Set(assignments))) = coffer_fe_sql::parse_to_run(sql) else {
+            let Ok(coffer_fe_sql::ast::AnyStatement::Base(Statement::Session(SessionStatement::Set(assignments)))) =
+                coffer_fe_sql::parse_to_run(sql)
+            else {
                 panic!("{sql}")
             };
             let mut session = Session::new(1, "root", "h");

@@ -5,7 +5,7 @@ use crate::exec::{self, Answer, Context, Session};
 use coffer_fe_meta::command::Outcome;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_raft::{Leader, Request};
-use coffer_fe_sql::ast::Statement;
+use coffer_fe_sql::ast::AnyStatement;
 use coffer_proto::ids::BackendId;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) async fn run(
     session: &mut Session,
     request: &str,
     wait: Duration,
-    statement: Statement,
+    statement: AnyStatement,
 ) -> Attempt {
     if let Err(error) = context.meta.barrier_within(wait).await {
         return Attempt::NotBegun(error);
@@ -29,14 +29,14 @@ pub(super) async fn run(
     }
     let backends: Vec<BackendId> = context.meta.view(|state| state.backends.keys().copied().collect());
     context.backends.acquainted(&backends, BACKEND_REPORT_TIMEOUT).await;
-    if !super::route::is_repeatable(&statement) {
-        return classify(exec::execute(context, session, statement).await);
+    if !statement.as_base().is_none_or(super::route::is_repeatable) {
+        return classify(exec::execute_any(context, session, statement).await);
     }
     let request = Request::new(request);
     if let Some(outcome) = context.meta.view(|state| request.answer(state)) {
         return Attempt::Answered(answer(outcome));
     }
-    classify(request.scope(exec::execute(context, session, statement)).await)
+    classify(request.scope(exec::execute_any(context, session, statement)).await)
 }
 
 fn answer(outcome: Outcome) -> Result<Answer> {

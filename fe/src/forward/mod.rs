@@ -25,7 +25,7 @@ use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
 use coffer_fe_meta::error::{Error, Reason, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_raft::Leader;
-use coffer_fe_sql::ast::{BackupStatement, SessionStatement, Statement, TableStatement};
+use coffer_fe_sql::ast::{AnyStatement, BackupStatement, SessionStatement, Statement, TableStatement};
 use coffer_mysql::Column;
 use coffer_proto::messages::{CATALOG_NOT_READY, LEADER_LOST};
 use deadline::WaitBudget;
@@ -50,6 +50,19 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
     })
 }
 
+/// Like [`run`], for every statement. Those that [`Statement`] lacks run on the leader.
+pub(crate) async fn run_any(
+    context: &Context,
+    session: &mut Session,
+    text: &str,
+    statement: AnyStatement,
+) -> Result<Answer> {
+    match statement {
+        AnyStatement::Base(statement) => run(context, session, text, statement).await,
+        statement => Box::pin(at_leader(context, session, text, statement)).await,
+    }
+}
+
 async fn run_routed(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
     match route::of(&statement) {
         Place::Here => exec::execute(context, session, statement).await,
@@ -59,7 +72,7 @@ async fn run_routed(context: &Context, session: &mut Session, text: &str, statem
             if !matches!(context.meta.leader(), Leader::At(..)) {
                 return Ok(own);
             }
-            match (own, at_leader(context, session, text, statement).await?) {
+            match (own, at_leader(context, session, text, AnyStatement::Base(statement)).await?) {
                 (Answer::Rows(own), Answer::Rows(leader)) => {
                     Ok(Answer::Rows(exec::settings::with_those_of_the_leader(own, &leader)))
                 }
@@ -73,7 +86,7 @@ async fn run_routed(context: &Context, session: &mut Session, text: &str, statem
         Place::Leader => {
             // Global variables are read without a barrier.
             let sets_variable = matches!(statement, Statement::Session(_));
-            let answer = at_leader(context, session, text, statement).await?;
+            let answer = at_leader(context, session, text, AnyStatement::Base(statement)).await?;
             // Wait until this frontend has applied the write, so that a session with stale reads sees its own writes.
             if (sets_variable || !route::wants_consistent_reads(session))
                 && let Err(error) = context.meta.barrier().await
@@ -93,24 +106,25 @@ async fn catch_up(context: &Context, session: &Session) -> Result<()> {
 /// queries and writes are not run.
 pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Result<Vec<Column>> {
     let statement = exec::query::parse(text).await?;
-    if let Statement::Query(query) = &statement {
-        if route::of(&statement) == Place::Reader {
+    let base = statement.as_base();
+    if let Some(base @ Statement::Query(query)) = base {
+        if route::of(base) == Place::Reader {
             catch_up(context, session).await?;
         }
         return exec::columns(context, session, query).await;
     }
-    if matches!(statement, Statement::Backup(BackupStatement::Prune { .. })) {
+    if matches!(base, Some(Statement::Backup(BackupStatement::Prune { .. }))) {
         return Ok(exec::backup::PRUNE_COLUMNS.into_iter().map(str::to_owned).map(Column::text).collect());
     }
     let has_rows = statement.is_show()
         || matches!(
-            statement,
-            Statement::Table(TableStatement::Describe(_)) | Statement::Session(SessionStatement::Help(_))
+            base,
+            Some(Statement::Table(TableStatement::Describe(_)) | Statement::Session(SessionStatement::Help(_)))
         );
     if !has_rows {
         return Ok(Vec::new());
     }
-    match run(context, session, text, statement).await? {
+    match run_any(context, session, text, statement).await? {
         Answer::Rows(set) => Ok(set.columns.into_iter().map(Column::text).collect()),
         Answer::Stream(query) => Ok(query.columns),
         Answer::Done(_) => Ok(Vec::new()),
@@ -127,22 +141,22 @@ pub async fn use_database(context: &Context, session: &mut Session, name: &str) 
 async fn check_privileges(
     context: &Context,
     session: &Session,
-    statement: &Statement,
+    statement: &AnyStatement,
     budget: &mut WaitBudget,
 ) -> Result<()> {
-    if privilege::check(context, session, statement).is_ok() {
+    if privilege::check_any(context, session, statement).is_ok() {
         return Ok(());
     }
     let begun = Instant::now();
     context.meta.barrier_within(budget.left()).await?;
     budget.waited(begun.elapsed());
-    privilege::check(context, session, statement)
+    privilege::check_any(context, session, statement)
 }
 
-async fn at_leader(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
+async fn at_leader(context: &Context, session: &mut Session, text: &str, statement: AnyStatement) -> Result<Answer> {
     let mut budget = WaitBudget::new();
     check_privileges(context, session, &statement, &mut budget).await?;
-    let repeatable = route::is_repeatable(&statement);
+    let repeatable = statement.as_base().is_none_or(route::is_repeatable);
     // Repeating a statement whose outcome is unknown reuses its request id, even after intervening reads.
     let changes = route::may_write(&statement);
     let earlier = if changes { session.given_again(text) } else { None };

@@ -4,8 +4,9 @@ use crate::exec::Session;
 use crate::exec::settings::are_own;
 use crate::exec::variables::CONSISTENT_READS;
 use coffer_fe_sql::ast::{
-    AccountStatement, BackupStatement, ClusterStatement, DatabaseStatement, LoadStatement, RecycleBinStatement,
-    RepositoryStatement, SessionStatement, Statement, TableStatement, UndoStatement, ViewStatement,
+    AccountStatement, AnyStatement, BackupStatement, ClusterStatement, DatabaseStatement, LoadStatement,
+    RecycleBinStatement, RepositoryStatement, SessionStatement, Statement, TableStatement, UndoStatement,
+    ViewStatement,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,7 +208,7 @@ pub(super) fn is_repeatable(statement: &Statement) -> bool {
 }
 
 /// Whether a statement that runs on the leader may write.
-pub(super) fn may_write(statement: &Statement) -> bool {
+pub(super) fn may_write(statement: &AnyStatement) -> bool {
     !statement.is_show()
 }
 
@@ -219,7 +220,7 @@ pub(super) fn wants_consistent_reads(session: &Session) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coffer_fe_sql::parse;
+    use coffer_fe_sql::{parse, parse_to_run};
 
     #[test]
     fn every_kind_of_statement_is_routed() {
@@ -264,7 +265,9 @@ mod tests {
         assert_eq!(of(&parse("ADMIN SHOW FRONTEND CONFIG").unwrap()), Place::HereAndLeader);
         assert!(is_repeatable(&parse("DROP TABLE t").unwrap()));
         assert!(!is_repeatable(&parse("INSERT INTO t VALUES (1)").unwrap()));
-        assert!(may_write(&parse("DROP TABLE t").unwrap()) && !may_write(&parse("SHOW BACKENDS").unwrap()));
+        assert!(
+            may_write(&parse_to_run("DROP TABLE t").unwrap()) && !may_write(&parse_to_run("SHOW BACKENDS").unwrap())
+        );
     }
 
     #[test]
@@ -278,7 +281,11 @@ mod tests {
             ("SHOW BACKUP SCHEDULES", false),
         ] {
             let statement = parse(text).unwrap();
-            assert_eq!((of(&statement), may_write(&statement)), (Place::Leader, writes), "{text}");
+            assert_eq!(
+                (of(&statement), may_write(&AnyStatement::Base(statement.clone()))),
+                (Place::Leader, writes),
+                "{text}"
+            );
             assert!(is_repeatable(&statement), "{text}");
         }
     }

@@ -331,7 +331,9 @@ impl Loads {
             }
         };
         let limit = Duration::from_millis(self.shared.config.publish_timeout_ms.get());
-        tokio::time::timeout(limit, wait).await.unwrap_or(Ok(false))
+        let is_visible = tokio::time::timeout(limit, wait).await.unwrap_or(Ok(false))?;
+        self.shared.meta.wait_for_clock().await;
+        Ok(is_visible)
     }
 
     /// Aborts a transaction and discards its staged rows.

@@ -359,7 +359,8 @@ impl Publisher {
     }
 
     fn purge(&mut self) {
-        let before_ms = now_ms().saturating_sub(self.loads.shared.config.label_keep_s.get() * 1_000);
+        let keep_ms = self.loads.shared.config.label_keep_s.get() * 1_000;
+        let before_ms = self.loads.shared.meta.view(|state| state.history.clock().cutoff_ms(now_ms(), keep_ms));
         let ended = |state: &TransactionState| match state {
             TransactionState::Visible { at_ms, .. } | TransactionState::Aborted { at_ms, .. } => *at_ms < before_ms,
             TransactionState::Prepared | TransactionState::Precommitted { .. } | TransactionState::Committed { .. } => {

@@ -116,18 +116,21 @@ impl ClientSession {
                 return Err(error);
             }
         };
-        if !matches!(statement, Statement::Session(SessionStatement::ShowWarnings | SessionStatement::ShowErrors)) {
+        let base = statement.as_base();
+        if !matches!(base, Some(Statement::Session(SessionStatement::ShowWarnings | SessionStatement::ShowErrors))) {
             self.session.warnings.clear();
             self.session.error = None;
         }
-        let is_query = match &statement {
-            Statement::Session(SessionStatement::Set(assignments)) => assignments.iter().any(exec::set::needs_query),
-            other => matches!(other, Statement::Query(_)),
+        let is_query = match base {
+            Some(Statement::Session(SessionStatement::Set(assignments))) => {
+                assignments.iter().any(exec::set::needs_query)
+            }
+            other => matches!(other, Some(Statement::Query(_))),
         };
         self.limit = if is_query { Limit::begin(&self.session) } else { Limit::NONE };
-        let (limit, effect) = (self.limit, Effect::of(&statement, text));
+        let (limit, effect) = (self.limit, base.map_or(Effect::Nothing, |base| Effect::of(base, text)));
         let mut answer = tokio::select! {
-            answer = forward::run(&self.context, &mut self.session, text, statement) => answer,
+            answer = forward::run_any(&self.context, &mut self.session, text, statement) => answer,
             () = interrupted => Err(interrupted_error()),
             () = limit.expired() => Err(limit.error()),
         };

@@ -3,18 +3,15 @@
 //! A *segment* holds the numbered [`Record`]s after one backup. Each record names the one before it, also across
 //! segments, and an unbroken chain is a *timeline*. No snapshot references the archive.
 //!
-//! Modules, bottom to top: `segment` | `write`, `replay`, `ranges`, `expiry` | `locate`, `reader`.
+//! Modules, bottom to top: `segment` | `write`, `replay` | `located`, `reader`.
 
-pub(crate) mod expiry;
-mod locate;
-mod ranges;
+mod located;
 mod reader;
-mod replay;
+pub(crate) mod replay;
 pub(crate) mod segment;
 mod write;
 
 pub use crate::format::record::{Change, Link, Record, SegmentHead};
-pub use locate::{Ending, Located};
-pub use ranges::RestorableRange;
+pub use located::{Ending, Located, RestorableRange};
 pub use reader::TabletReader;
 pub use replay::Point;

@@ -1,6 +1,9 @@
 //! Reads the tablets of a manifest part, or of a point in the archive.
 
+mod origins;
+
 use super::replay::{Point, Replay};
+use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
 use crate::format::manifest::TabletRecord;
 use crate::format::manifest_reader::ManifestReader;
@@ -25,27 +28,19 @@ pub struct TabletReader<'a> {
 impl Repository {
     /// Reads the manifest part `name`. If `name` is a [`Point`], reads all tablets of the snapshot as they were then.
     pub async fn tablets<'a>(&'a self, snapshot: &'a SnapshotId, name: &str) -> Result<TabletReader<'a>> {
-        let mut reader = TabletReader {
-            repository: self,
-            snapshot,
-            part: None,
-            parts: vec![name.to_owned()],
-            replay: None,
-            others: Vec::new(),
-        };
         if let Some(point) = Point::parse(name) {
-            reader.replay_to(point).boxed().await?;
+            return TabletReader::at(self, snapshot, point).boxed().await;
         }
-        Ok(reader)
+        let parts = vec![name.to_owned()];
+        Ok(TabletReader { repository: self, snapshot, part: None, parts, replay: None, others: Vec::new() })
     }
 }
 
-impl TabletReader<'_> {
-    async fn replay_to(&mut self, point: Point) -> Result<()> {
-        let repository = self.repository;
-        let info = repository.read_info(self.snapshot).await?;
+impl<'a> TabletReader<'a> {
+    async fn at(repository: &'a Repository, snapshot: &'a SnapshotId, point: Point) -> Result<TabletReader<'a>> {
+        let info = repository.read_info(snapshot).await?;
         let changed =
-            || Error::corrupt(format!("the archive after snapshot {} was changed during the restore", self.snapshot));
+            || Error::corrupt(format!("the archive after snapshot {snapshot} was changed during the restore"));
         let mut chain = vec![(point.record.segment, point.record.number)];
         while !info.belongs_to(&chain[0].0) {
             let previous = repository.read_record(chain[0].0, 0).await?.0.previous;
@@ -60,20 +55,28 @@ impl TabletReader<'_> {
         if replay.point != Some(point) {
             return Err(changed());
         }
+        Ok(TabletReader::replaying(repository, snapshot, info, replay))
+    }
+
+    fn replaying(repository: &'a Repository, snapshot: &'a SnapshotId, info: SnapshotInfo, replay: Replay) -> Self {
         let partitions = info.tables.iter().flat_map(|table| &table.partitions);
         let listed: BTreeSet<u64> =
             partitions.filter(|partition| partition.version > 1).map(|partition| partition.id).collect();
-        self.others = replay.empty_tablets(|partition| !listed.contains(&partition));
-        self.parts = info.manifests.into_iter().rev().map(|part| part.name).collect();
-        self.replay = Some(replay);
-        Ok(())
+        let others = replay.other_tablets(|partition| listed.contains(&partition));
+        let parts = info.manifests.into_iter().rev().map(|part| part.name).collect();
+        TabletReader { repository, snapshot, part: None, parts, replay: Some(replay), others }
     }
 
     /// The next tablet, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<TabletRecord>> {
         while let Some(tablet) = self.next_stored().await? {
             let Some(replay) = &mut self.replay else { return Ok(Some(tablet)) };
-            if let Some(advanced) = replay.advance(tablet)? {
+            if let Some(advanced) = replay.advance_stored(tablet)? {
+                return Ok(Some(advanced));
+            }
+        }
+        while let Some((replay, tablet)) = self.replay.as_mut().zip(self.others.pop()) {
+            if let Some(advanced) = replay.advance_other(tablet)? {
                 return Ok(Some(advanced));
             }
         }
@@ -93,7 +96,7 @@ impl TabletReader<'_> {
                 return Ok(Some(tablet));
             }
             self.part = None;
-            let Some(name) = self.parts.pop() else { return Ok(self.others.pop()) };
+            let Some(name) = self.parts.pop() else { return Ok(None) };
             self.part = Some(self.repository.manifest(self.snapshot, &name).await?);
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::format::manifest::{DeleteRecord, RowsetRecord, TabletRecord};
 use crate::format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta};
-use crate::format::record::{Change, Link, Record};
+use crate::format::record::{Change, Link, Origin, Record};
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,30 +41,34 @@ impl Point {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Added {
+    /// For a tablet with an origin, the snapshot's tablet that takes the place of its own.
+    root: Option<u64>,
     rowsets: Vec<RowsetRecord>,
     deletes: Vec<DeleteRecord>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Replay {
+pub(crate) struct Replay {
     /// `None` before the first record.
-    pub(super) point: Option<Point>,
+    pub(crate) point: Option<Point>,
     /// The database's name and properties, if they changed.
-    pub(super) database: Option<String>,
-    pub(super) properties: Option<BTreeMap<String, String>>,
+    pub(crate) database: Option<String>,
+    pub(crate) properties: Option<BTreeMap<String, String>>,
     tables: BTreeMap<u64, TableMeta>,
     /// Each with its table's id.
     partitions: BTreeMap<u64, (u64, PartitionMeta)>,
     views: BTreeMap<u64, ViewMeta>,
     /// By tablet id. May reach beyond the point.
     added: BTreeMap<u64, Added>,
+    /// The snapshot's tablets that are the root of another; empty until they are read.
+    roots: BTreeMap<u64, TabletRecord>,
     items: u64,
 }
 
 impl Replay {
-    pub(super) fn new(base: SnapshotMeta) -> Replay {
+    pub(crate) fn new(base: SnapshotMeta) -> Replay {
         let mut replay =
             Replay { views: base.views.into_iter().map(|view| (view.id, view)).collect(), ..Replay::default() };
         for mut table in base.tables {
@@ -75,14 +79,14 @@ impl Replay {
     }
 
     /// Applies the record's changes up to `until_ms`. Returns whether it has later ones.
-    pub(super) fn add(&mut self, mut record: Record, link: Link, until_ms: u64) -> Result<bool> {
+    pub(crate) fn add(&mut self, mut record: Record, link: Link, until_ms: u64) -> Result<bool> {
         let wanted = record.changes.partition_point(|change| change.at_ms <= until_ms);
         let has_later = wanted < record.changes.len();
         if has_later && wanted == 0 {
             return Ok(true);
         }
         record.changes.truncate(wanted);
-        self.items += record.items();
+        self.items = self.items.saturating_add(record.items());
         if self.items > MAX_ITEMS {
             return Err(Error::invalid(format!(
                 "the archive has over {MAX_ITEMS} files between the last snapshot and that time; choose an earlier time"
@@ -95,6 +99,7 @@ impl Replay {
                 .entry(table)
                 .and_modify(|table| drop(table.properties.insert(NEXT_ID.to_owned(), next.to_string())));
         }
+        self.derive(&record.origins);
         for tablet in record.tablets {
             self.tables.entry(tablet.table_id).and_modify(|table| table.had_deletes |= !tablet.deletes.is_empty());
             let added = self.added.entry(tablet.tablet_id).or_default();
@@ -107,7 +112,24 @@ impl Replay {
         Ok(has_later)
     }
 
-    fn apply(&mut self, change: Change) -> Result<()> {
+    /// Starts each tablet with the rows of its origin.
+    pub(super) fn derive(&mut self, origins: &BTreeMap<u64, Origin>) {
+        let mut derived = Vec::new();
+        for (id, origin) in origins {
+            let mut added = self.added.get(&origin.tablet).cloned().unwrap_or_default();
+            added.rowsets.retain(|rowset| rowset.end_version <= origin.version);
+            added.deletes.retain(|delete| applies_at(delete, origin.version));
+            self.roots.entry(*added.root.get_or_insert(origin.tablet)).or_default();
+            derived.push((*id, added));
+        }
+        self.added.extend(derived);
+    }
+
+    fn root_of(&self, tablet: u64) -> Option<u64> {
+        self.added.get(&tablet)?.root
+    }
+
+    pub(super) fn apply(&mut self, change: Change) -> Result<()> {
         self.database = change.database.or(self.database.take());
         self.properties = change.properties.or(self.properties.take());
         for id in &change.dropped {
@@ -128,7 +150,7 @@ impl Replay {
         Ok(())
     }
 
-    pub(super) fn meta(&self) -> SnapshotMeta {
+    pub(crate) fn meta(&self) -> SnapshotMeta {
         let mut tables = self.tables.clone();
         for (table, partition) in self.partitions.values() {
             tables.entry(*table).and_modify(|table| table.partitions.push(partition.clone()));
@@ -140,18 +162,32 @@ impl Replay {
         SnapshotMeta { format: crate::NEWEST_SNAPSHOT_VERSION, tables, views, pack_prefix: String::new() }
     }
 
-    /// Empty records for the tablets of the partitions that `accepts` takes, to be passed to [`Replay::advance`].
-    pub(super) fn empty_tablets(&self, accepts: impl Fn(u64) -> bool) -> Vec<TabletRecord> {
+    /// Empty records for the tablets that have an origin or whose partition the snapshot does not list.
+    pub(super) fn other_tablets(&self, is_listed: impl Fn(u64) -> bool) -> Vec<TabletRecord> {
         let mut tablets = Vec::new();
-        for (table_id, partition) in self.partitions.values().filter(|(_, partition)| accepts(partition.id)) {
+        for (table_id, partition) in self.partitions.values() {
             let empty = TabletRecord { table_id: *table_id, partition_id: partition.id, ..TabletRecord::default() };
-            tablets.extend(partition.tablets.iter().map(|id| TabletRecord { tablet_id: *id, ..empty.clone() }));
+            let ids = partition.tablets.iter().filter(|id| !is_listed(partition.id) || self.root_of(**id).is_some());
+            tablets.extend(ids.map(|id| TabletRecord { tablet_id: *id, ..empty.clone() }));
         }
         tablets
     }
 
-    /// Brings a tablet of the snapshot to the point; `None` if it is gone or was never loaded.
-    pub(super) fn advance(&mut self, mut tablet: TabletRecord) -> Result<Option<TabletRecord>> {
+    /// Brings a tablet of the snapshot to the point; `None` if it is gone, was never loaded or has an origin.
+    pub(super) fn advance_stored(&mut self, tablet: TabletRecord) -> Result<Option<TabletRecord>> {
+        self.roots.entry(tablet.tablet_id).and_modify(|root| root.clone_from(&tablet));
+        if self.root_of(tablet.tablet_id).is_some() { Ok(None) } else { self.advance(tablet) }
+    }
+
+    /// Brings one of [`Replay::other_tablets`] to the point. Call it after all tablets of the snapshot.
+    pub(super) fn advance_other(&mut self, mut tablet: TabletRecord) -> Result<Option<TabletRecord>> {
+        if let Some(root) = self.root_of(tablet.tablet_id).and_then(|root| self.roots.get(&root)) {
+            (tablet.rowsets, tablet.deletes) = (root.rowsets.clone(), root.deletes.clone());
+        }
+        self.advance(tablet)
+    }
+
+    fn advance(&mut self, mut tablet: TabletRecord) -> Result<Option<TabletRecord>> {
         let version = self.partitions.get(&tablet.partition_id).map(|(_, partition)| partition.visible_version);
         let Some(version) = version.filter(|version| *version >= FIRST_LOADED_VERSION) else { return Ok(None) };
         let added = self.added.remove(&tablet.tablet_id).unwrap_or_default();
@@ -166,15 +202,17 @@ impl Replay {
         let oldest =
             tablet.rowsets.iter().find(|rowset| !rowset.files.is_empty()).map_or(version, |rowset| rowset.end_version);
         tablet.deletes.extend(added.deletes);
-        // The tombstone marker has the largest version.
-        tablet
-            .deletes
-            .retain(|delete| oldest < delete.version && (delete.version <= version || delete.version == u64::MAX));
+        tablet.deletes.retain(|delete| oldest < delete.version && applies_at(delete, version));
         tablet.deletes.sort_by_key(|delete| delete.version);
         tablet.deletes.dedup_by_key(|delete| delete.version);
         let rows = tablet.rowsets.iter().map(|rowset| rowset.rows).fold(0, u64::saturating_add);
         Ok(Some(TabletRecord { version, rows, ..tablet }))
     }
+}
+
+/// The tombstone marker has the largest version, and applies at all.
+fn applies_at(delete: &DeleteRecord, version: u64) -> bool {
+    delete.version <= version || delete.version == u64::MAX
 }
 
 /// Covers the versions up to `end_version`, which added no rows.

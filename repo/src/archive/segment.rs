@@ -5,6 +5,7 @@ use crate::format::layout::{PackId, PackPrefix};
 use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently, if_present};
+use crate::repository::summary_cache::SummaryCache;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -28,10 +29,12 @@ pub(crate) struct Segment {
 
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
-    /// Oldest first.
+    /// Those of one cluster are in the order of its log.
     pub(crate) readable: Vec<Segment>,
     /// Folders without a readable record.
     pub(crate) unreadable: BTreeSet<PackPrefix>,
+    /// Whether the folder of rename markers exists.
+    pub(crate) has_renames: bool,
 }
 
 impl Segments {
@@ -75,10 +78,20 @@ impl Repository {
 
     /// Costs one listing, and one read per segment.
     pub(crate) async fn segments(&self) -> Result<Segments> {
+        self.list_segments(None).await
+    }
+
+    /// Like [`Repository::segments`], but reads only the segments that are new since the last call.
+    pub(crate) async fn cached_segments(&self) -> Result<Segments> {
+        self.list_segments(self.summary_cache.as_ref()).await
+    }
+
+    async fn list_segments(&self, cache: Option<&SummaryCache>) -> Result<Segments> {
         let folders = self.entries_in(&self.layout.archive(), false).await?;
         let ids: Vec<PackPrefix> =
             folders.iter().filter_map(|entry| entry.path().rsplit('/').next()?.parse().ok()).collect();
-        let heads = concurrently(ids.clone(), |id| self.read_head(id).boxed()).await?;
+        cache.inspect(|cache| cache.retain_heads(&ids.iter().copied().collect()));
+        let heads = concurrently(ids.clone(), |id| self.read_head(id, cache).boxed()).await?;
         let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
         for (head, last) in self.open_segments.iter() {
             let lost = || Segment { head: head.clone(), previous: None, known_last: 0, is_closed: false };
@@ -92,28 +105,29 @@ impl Repository {
         let mut unreadable = BTreeSet::new();
         for id in ids.into_iter().filter(|id| !found.contains_key(id)) {
             // A folder is empty while its first record is being written.
-            if !self.list_small(&self.layout.segment(id)).await?.is_empty() && self.read_head(id).await?.is_none() {
+            if !self.list_small(&self.layout.segment(id)).await?.is_empty() && self.read_head(id, None).await?.is_none()
+            {
                 unreadable.insert(id);
             }
         }
         let mut readable: Vec<Segment> = found.into_values().collect();
-        readable.sort_by_key(|segment| (segment.head.start_ms, segment.head.job));
-        Ok(Segments { readable, unreadable })
+        readable.sort_by_key(|segment| (segment.head.job, segment.head.start_ms));
+        let has_renames = folders.iter().any(|entry| entry.path() == self.layout.renames());
+        Ok(Segments { readable, unreadable, has_renames })
     }
 
-    async fn read_head(&self, id: PackPrefix) -> Result<Option<Segment>> {
-        let segment = |(record, _): (Record, Link)| Segment {
-            previous: record.previous.filter(|link| link.segment != id),
-            head: record.segment,
-            known_last: 0,
-            is_closed: false,
-        };
-        if let Ok(first) = unless_outage(self.read_record(id, 0).await)? {
-            return Ok(Some(segment(first)));
+    async fn read_head(&self, id: PackPrefix, cache: Option<&SummaryCache>) -> Result<Option<Segment>> {
+        let segment = |head, previous| Segment { head, previous, known_last: 0, is_closed: false };
+        if let Some((head, previous)) = cache.and_then(|cache| cache.head(id)) {
+            return Ok(Some(segment(head, previous)));
+        }
+        if let Ok((first, _)) = unless_outage(self.read_record(id, 0).await)? {
+            cache.inspect(|cache| cache.record_head(&first));
+            return Ok(Some(segment(first.segment, first.previous)));
         }
         for number in self.record_numbers(id).await?.into_iter().take(HEAD_ATTEMPTS) {
-            if let Ok(other) = unless_outage(self.read_record(id, number).await)? {
-                return Ok(Some(segment(other)));
+            if let Ok((other, _)) = unless_outage(self.read_record(id, number).await)? {
+                return Ok(Some(segment(other.segment, None)));
             }
         }
         Ok(None)

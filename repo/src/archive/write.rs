@@ -20,6 +20,9 @@ impl Repository {
             let stat = |pack: PackId| async move { self.store.stat(&self.layout.pack(&pack)).await }.boxed();
             concurrently(packs(&record)?, stat).await?;
         }
+        if record.changes.iter().any(|change| change.database.is_some()) {
+            self.put_small(&self.layout.rename_marker(link.segment, link.number), b"renamed\n".to_vec()).await?;
+        }
         let options = PutOptions { create_new: true, length_hint: Some(bytes.len() as u64) };
         let (stored, link) = match self.put(&path, from_bytes(bytes), options, || None).await {
             Ok(()) => (record, link),

@@ -4,6 +4,7 @@
 use crate::format::checksum::Checksum;
 use crate::format::delta;
 use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::tally::Tally;
 use crate::{ENCRYPTED_VERSION, FORMAT_VERSION, LAYERED_VERSION, NEWEST_SNAPSHOT_VERSION, check_version};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use coffer_stdx::error::Context;
@@ -245,6 +246,8 @@ pub(crate) struct StoredInfo<T> {
     /// The share of `totals.bytes` that is in other jobs' packs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) reused_bytes: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tally: Option<Tally>,
 }
 
 /// A [`StoredInfo`] whose `tables` may be compressed.

@@ -358,6 +358,24 @@ impl Layout {
         format!("{}/expired", self.segment(segment))
     }
 
+    pub(crate) fn renames(&self) -> String {
+        format!("{}/renames", self.archive())
+    }
+
+    pub(crate) fn segment_renames(&self, segment: PackPrefix) -> String {
+        format!("{}/{segment}", self.renames())
+    }
+
+    pub(crate) fn rename_marker(&self, segment: PackPrefix, number: u64) -> String {
+        format!("{}/{number}", self.segment_renames(segment))
+    }
+
+    pub(crate) fn parse_rename_marker(&self, path: &str) -> Option<(PackPrefix, u64)> {
+        let (segment, number) = path.strip_prefix(&self.renames())?.strip_prefix('/')?.split_once('/')?;
+        let (segment, number) = (segment.parse().ok()?, number.parse().ok()?);
+        (self.rename_marker(segment, number) == path).then_some((segment, number))
+    }
+
     /// The folder with all packs of one job.
     pub fn job_packs(&self, prefix: &PackPrefix) -> String {
         format!("{}/{PACKS}/{prefix}", self.root)

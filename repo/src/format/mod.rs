@@ -15,3 +15,4 @@ pub mod plan;
 pub(crate) mod record;
 pub(crate) mod stray;
 pub(crate) mod summary;
+pub(crate) mod tally;

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const MAGIC: &[u8; 8] = b"CFRARCH\n";
-const VERSION: u32 = 1;
+const PLAIN_VERSION: u32 = 1;
+/// The version of a record with origins.
+const ORIGINS_VERSION: u32 = 2;
 /// Maximum size of a record, before and after compression.
 pub(crate) const MAX_RECORD_BYTES: u64 = 256 << 20;
 
@@ -114,6 +116,36 @@ pub struct Change {
     pub versions: BTreeMap<u64, u64>,
 }
 
+/// The rows with which a tablet starts: those that another tablet had at a version within the segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) tablet: u64,
+    pub(crate) version: u64,
+    /// Their files and DELETEs, as the writer counted them.
+    pub(crate) items: u64,
+}
+
+/// Says that a tablet, at the version with which a change brings it, has the rows of another at that version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OriginClaim {
+    pub(crate) tablet: u64,
+    pub(crate) source: u64,
+    pub(crate) digest: Option<Checksum>,
+}
+
+impl OriginClaim {
+    /// The caller vouches that `tablet` is a copy of `source`, or is `source` itself.
+    pub fn copied(tablet: u64, source: u64) -> OriginClaim {
+        OriginClaim { tablet, source, digest: None }
+    }
+
+    /// `tablet` was restored from a record with this [`TabletRecord::content_digest`], which may be that of `source`.
+    pub fn restored(tablet: u64, source: u64, digest: Checksum) -> OriginClaim {
+        OriginClaim { tablet, source, digest: Some(digest) }
+    }
+}
+
 /// The content of `archive/<prefix>/records/<number>`. Record 0 opens a segment and has no changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -128,6 +160,9 @@ pub struct Record {
     pub changes: Vec<Change>,
     /// By table id, a number above every AUTO_INCREMENT value of these changes.
     pub next_ids: BTreeMap<u64, u64>,
+    /// By the id of a tablet that the first change brings.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) origins: BTreeMap<u64, Origin>,
     /// The rowsets and DELETEs that the changes added to each tablet.
     #[serde(skip)]
     pub tablets: Vec<TabletRecord>,
@@ -145,12 +180,21 @@ impl Record {
     /// The empty record of `segment` that follows `previous`.
     pub fn after(previous: Option<Link>, segment: SegmentHead) -> Record {
         let number = previous.filter(|link| link.segment == segment.id).map_or(0, |link| link.number + 1);
-        Record { segment, number, previous, changes: Vec::new(), next_ids: BTreeMap::new(), tablets: Vec::new() }
+        Record {
+            segment,
+            number,
+            previous,
+            changes: Vec::new(),
+            next_ids: BTreeMap::new(),
+            origins: BTreeMap::new(),
+            tablets: Vec::new(),
+        }
     }
 
     /// The number of files and DELETEs.
     pub fn items(&self) -> u64 {
-        self.tablets.iter().map(|tablet| tablet.files().count() + tablet.deletes.len()).sum::<usize>() as u64
+        let own: usize = self.tablets.iter().map(|tablet| tablet.files().count() + tablet.deletes.len()).sum();
+        self.origins.values().map(|origin| origin.items).fold(own as u64, u64::saturating_add)
     }
 
     pub(crate) fn until_ms(&self) -> u64 {
@@ -164,7 +208,8 @@ impl Record {
         }
         let frame = delta::encode(&[], &body)?;
         let checksum = Checksum::of(&frame);
-        let bytes = [&MAGIC[..], &VERSION.to_le_bytes(), checksum.as_bytes(), &frame].concat();
+        let version = if self.origins.is_empty() { PLAIN_VERSION } else { ORIGINS_VERSION };
+        let bytes = [&MAGIC[..], &version.to_le_bytes(), checksum.as_bytes(), &frame].concat();
         Ok((bytes, Link::new(self.segment.id, self.number, checksum)))
     }
 
@@ -173,7 +218,7 @@ impl Record {
         let broken = |why: &dyn std::fmt::Display| Error::corrupt(format!("'{path}' cannot be read: {why}"));
         let header = bytes.strip_prefix(MAGIC).and_then(|rest| rest.split_first_chunk());
         let (version, rest) = header.ok_or_else(|| broken(&"it is not an archive record"))?;
-        crate::check_version(u32::from_le_bytes(*version), VERSION, &format!("'{path}'"))?;
+        crate::check_version(u32::from_le_bytes(*version), ORIGINS_VERSION, &format!("'{path}'"))?;
         let intact =
             rest.split_first_chunk::<32>().filter(|(checksum, frame)| Checksum::of(frame).as_bytes() == *checksum);
         let (checksum, frame) = intact.ok_or_else(|| broken(&"it does not match its BLAKE3"))?;

@@ -41,7 +41,7 @@ impl SnapshotSummary {
 }
 
 pub(crate) fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummary {
-    let StoredInfo { info, origin, reused_bytes } = stored;
+    let StoredInfo { info, origin, reused_bytes, .. } = stored;
     SnapshotSummary {
         id,
         database: info.database,

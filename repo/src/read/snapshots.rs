@@ -5,6 +5,7 @@ use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo, parse_json};
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label, checksum_in};
 use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::format::tally::Tally;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, if_present};
 use bytes::Bytes;
@@ -124,6 +125,11 @@ impl Repository {
 
     /// Reads the `__info_` object of a complete snapshot.
     pub async fn read_info(&self, snapshot: &SnapshotId) -> Result<SnapshotInfo> {
+        Ok(self.read_tallied(snapshot).await?.0)
+    }
+
+    /// Like [`Repository::read_info`], with the snapshot's tally. That is empty if none was recorded.
+    pub async fn read_tallied(&self, snapshot: &SnapshotId) -> Result<(SnapshotInfo, Tally)> {
         let mut infos = self.objects_of(snapshot).await?;
         infos.retain(|object| object.kind == ObjectKind::Info);
         match infos.as_slice() {
@@ -131,7 +137,10 @@ impl Repository {
                 "snapshot {snapshot} does not exist in repository '{}', or is not complete: see SHOW SNAPSHOT",
                 self.info().name
             ))),
-            [object] => self.read_info_object(snapshot, object).await,
+            [object] => {
+                let stored = self.read_stored_info(snapshot, object).await?;
+                Ok((stored.info, stored.tally.unwrap_or_default()))
+            }
             _ => Err(Error::conflict(format!(
                 "snapshot {snapshot} has {} info files in repository '{}': two clusters wrote it at once",
                 infos.len(),

@@ -1,19 +1,22 @@
-//! Caches the summaries of `__info_` objects, so that a repeated listing need not read them.
+//! Caches the summaries of `__info_` objects and the heads of segments, so that a repeated listing need not read them.
 //!
 //! The cache never decides whether a snapshot exists. An entry is used only for an object that the storage has just
 //! listed with the same name, size and modification time, and a listing that fails to read the object removes it.
 
 use crate::format::checksum::Checksum;
-use crate::format::layout::SnapshotId;
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::record::{Link, Record, SegmentHead};
 use crate::format::summary::SnapshotSummary;
 use crate::repository::objects::Stat;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Approximate memory for the summaries of all repositories. Snapshots that do not fit are read each time.
 const MAX_CACHE_BYTES: usize = 32 << 20;
 /// Approximate memory of an entry, or of one property in it, without strings of unbounded length.
 const ENTRY_BYTES: usize = 640;
+/// Maximum segment heads of all repositories, at about 500 bytes each.
+const MAX_HEADS: usize = 100_000;
 /// Bounds how long damage that changes neither size nor modification time can go unnoticed.
 const LIFETIME_MS: u64 = 15 * 60_000;
 /// Minimum interval between two searches for expired entries.
@@ -32,6 +35,8 @@ struct Entries {
     by_object: HashMap<(u64, Checksum), Box<Entry>>,
     bytes: usize,
     swept_ms: u64,
+    /// By repository and segment, with the record before the segment. A head never changes.
+    heads: BTreeMap<(u64, PackPrefix), (SegmentHead, Option<Link>)>,
 }
 
 struct Entry {
@@ -67,6 +72,21 @@ impl SummaryCache {
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn head(&self, segment: PackPrefix) -> Option<(SegmentHead, Option<Link>)> {
+        self.lock().heads.get(&(self.repository, segment)).cloned()
+    }
+
+    pub(crate) fn record_head(&self, first: &Record) {
+        let heads = &mut self.lock().heads;
+        if heads.len() < MAX_HEADS {
+            heads.insert((self.repository, first.segment.id), (first.segment.clone(), first.previous));
+        }
+    }
+
+    pub(crate) fn retain_heads(&self, listed: &BTreeSet<PackPrefix>) {
+        self.lock().heads.retain(|(repository, id), _| *repository != self.repository || listed.contains(id));
     }
 
     pub(crate) fn get(&self, id: &SnapshotId, info: Checksum, stat: Stat, now_ms: u64) -> Option<SnapshotSummary> {

@@ -106,6 +106,7 @@ impl Repository {
         let expected = |id: &PackId| {
             let mut blobs = contents.packs.get(id)?.1.clone();
             blobs.sort_by_key(|blob| blob.offset);
+            blobs.dedup_by_key(|blob| blob.offset);
             Some(PackContents { id: *id, bytes: 0, blobs })
         };
         let examined: Vec<PackContents> = packs.iter().filter_map(expected).collect();

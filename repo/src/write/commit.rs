@@ -5,6 +5,7 @@
 use crate::format::info::{DropMarker, MAX_INFO_BYTES, ManifestRef, Origin, SnapshotInfo, StoredInfo, parse_json};
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::format::meta::SnapshotMeta;
+use crate::format::tally::Tally;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present};
@@ -37,6 +38,8 @@ pub struct Draft<'a> {
     pub fresh_bases: Option<&'a BaseContents>,
     /// `None` keeps the uploaded parts.
     pub sharing: Option<Sharing<'a>>,
+    /// The row counts of a scheduled snapshot.
+    pub tally: Option<Tally>,
     /// The uploaded parts, once `info` names layered ones.
     replaced: Vec<ManifestRef>,
 }
@@ -44,7 +47,16 @@ pub struct Draft<'a> {
 impl<'a> Draft<'a> {
     /// A snapshot whose `__meta_` is stored, and which shares no metadata.
     pub fn new(info: SnapshotInfo, origin: Origin, bases: &'a [SnapshotId]) -> Draft<'a> {
-        Draft { info, origin, bases, unwritten_meta: None, fresh_bases: None, sharing: None, replaced: Vec::new() }
+        Draft {
+            info,
+            origin,
+            bases,
+            unwritten_meta: None,
+            fresh_bases: None,
+            sharing: None,
+            tally: None,
+            replaced: Vec::new(),
+        }
     }
 }
 
@@ -95,12 +107,12 @@ impl Repository {
                 (self.references_in(&draft.info).await?, true)
             }
         };
-        let (Draft { mut info, origin, bases, .. }, mut written) = (draft, None);
+        let (Draft { mut info, origin, bases, tally, .. }, mut written) = (draft, None);
         if !is_committed {
             let own = info.pack_prefix.parse()?;
             let shared = references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
             (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
-            let stored = StoredInfo { info: info.clone(), origin, reused_bytes: references.reused_bytes(own) };
+            let stored = StoredInfo { info: info.clone(), origin, reused_bytes: references.reused_bytes(own), tally };
             written = Some(self.put_info(stored).await?);
         }
         let alone = async {

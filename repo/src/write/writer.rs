@@ -109,7 +109,7 @@ impl Repository {
         if let Some((name, _)) = committed {
             return Ok(name);
         }
-        let written = self.put_info(StoredInfo { info: info.clone(), origin, reused_bytes: 0 }).await?;
+        let written = self.put_info(StoredInfo { info: info.clone(), origin, reused_bytes: 0, tally: None }).await?;
         self.withdraw_unless_alone(info, &written).await?;
         Ok(written.0.name())
     }

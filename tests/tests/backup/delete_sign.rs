@@ -97,7 +97,7 @@ async fn deleted_rows_never_come_back() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_incomplete_delete_fails_the_load() -> Outcome {
+async fn an_incomplete_delete_fails_the_load_and_time_travel_undoes_a_complete_one() -> Outcome {
     let site = Site::small().await?;
     let db = site.database("d").await?;
     db.run(
@@ -110,6 +110,15 @@ async fn an_incomplete_delete_fails_the_load() -> Outcome {
     assert_eq!(load(&db, "u").header("columns", "k, v, __op").send("1|20|1").await?["Status"], "Fail");
     assert_eq!(load(&db, "u").header("where", "v < 15").send("1|\\N|9|1").await?["Status"], "Fail");
     assert_rows(&db, "u", &["1:20"]).await?;
-    load(&db, "u").must_succeed("1|\\N|9|1").await?;
-    assert_rows(&db, "u", &[]).await
+    let past = format!("SELECT * FROM u FOR TIME AS OF '{}'", db.moment().await?.time);
+    let insert = format!("INSERT INTO u {past} WHERE k IN (1, 2)");
+    for undo in [vec!["DELETE FROM u WHERE k IN (1, 2)", &insert], vec![&*format!("INSERT OVERWRITE TABLE u {past}")]] {
+        load(&db, "u").must_succeed("1|\\N|9|1").await?;
+        // The stored delete has the larger sequence value.
+        db.run(&insert).await?;
+        assert_rows(&db, "u", &[]).await?;
+        db.moments(&undo).await?;
+        assert_rows(&db, "u", &["1:20"]).await?;
+    }
+    Ok(())
 }

@@ -36,6 +36,7 @@ mod total_loss;
 mod undo_archive;
 mod undo_attach;
 mod undo_history;
+mod undo_stalls;
 mod undo_support;
 mod verify;
 mod widened_columns;

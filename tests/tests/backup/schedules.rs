@@ -342,3 +342,29 @@ async fn retention_keeps_the_newest_snapshot_that_has_rows_after_its_deletes() -
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_before_a_loss_outlives_retention_and_its_schedule() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    let mut sql = prepare(&cluster, 1).await?;
+    sql.run(KEEP_ONE).await?;
+    sql.run("INSERT INTO d.t VALUES (1, 1), (2, 2), (3, 3)").await?;
+    let good = back_up(&cluster).await?;
+    sql.run("DELETE FROM d.t WHERE k > 1").await?;
+    let last_with_rows = back_up(&cluster).await?;
+    sql.run("DELETE FROM d.t WHERE k > 0").await?;
+    back_up(&cluster).await?;
+    for statement in ["DROP BACKUP SCHEDULE s", KEEP_ONE, "ALTER BACKUP SCHEDULE s ADOPT SNAPSHOTS"] {
+        sql.run(statement).await?;
+    }
+    let mut kept = BTreeSet::from([good.clone(), last_with_rows, back_up(&cluster).await?]);
+    assert_eq!(snapshots(&mut sql).await?, kept);
+    let shown = sql.query(&format!("SHOW SNAPSHOT ON r WHERE SNAPSHOT = '{good}'")).await?;
+    assert_eq!(shown[0].get("KeptBecause"), "keep_after_loss: table 't' went from 3 to 1 rows");
+
+    sql.run("ALTER BACKUP SCHEDULE s SET ('keep_after_loss' = '0')").await?;
+    idle(&cluster).await?;
+    kept.remove(&good);
+    assert_eq!(snapshots(&mut sql).await?, kept);
+    Ok(())
+}

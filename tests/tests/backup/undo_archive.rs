@@ -55,6 +55,7 @@ async fn every_commit_and_catalog_change_is_restored_on_another_cluster() -> Out
         "INSERT INTO i (v) VALUES (1), (2)",
     ];
     moments.extend(db.moments(&changes).await?);
+    db.check_refused(&db.restore_to(&moments[0].time), "changes by then that are not archived").await?;
     db.run("RESUME BACKUP SCHEDULE d").await?;
     snapshot(&db).await?;
     moments.extend(
@@ -140,10 +141,13 @@ async fn damage_in_the_archive_is_reported_and_repaired() -> Outcome {
     db.wait_for_archive().await?;
     assert!(verify(&db, "VERIFY REPOSITORY d").await?.contains("OK"));
 
+    // Otherwise the schedule would answer the first listing with a new snapshot.
+    db.run("PAUSE BACKUP SCHEDULE d").await?;
     let record = objects(&db, "records").into_iter().max().context("no record")?;
     let bytes = std::fs::read(&record)?;
     std::fs::remove_file(&record)?;
     assert_eq!(states(&db).await?, ["DAMAGED"]);
+    assert_eq!(db.protection().await?.get("Status"), "WARNING");
     db.check_refused("RESTORE DATABASE d AS other FROM d", "has a gap after").await?;
     std::fs::write(&record, bytes)?;
 
@@ -154,6 +158,7 @@ async fn damage_in_the_archive_is_reported_and_repaired() -> Outcome {
     db.run(&db.restore_to(&moments[0].time)).await?;
     assert_eq!(db.sql().job_end("SHOW RESTORE FROM past").await?.get("State"), "CANCELLED");
     assert!(!verify(&db, "VERIFY REPOSITORY d").await?.contains("OK"));
+    db.run("RESUME BACKUP SCHEDULE d").await?;
     eventually("a new snapshot starts another range", TIMEOUT, || async {
         ensure!(states(&db).await? == ["DAMAGED", "GAP", "RESTORABLE"]);
         Ok(())

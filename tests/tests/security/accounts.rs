@@ -73,6 +73,9 @@ async fn privileges_are_checked_filter_lists_and_apply_immediately() -> Outcome 
     let listed = "SELECT TABLE_NAME FROM information_schema.tables WHERE TABLE_SCHEMA = 'd'";
     assert_eq!(eve.table(listed).await?, [["t"]]);
     assert_eq!(code(&mut eve, "SELECT t.id FROM t, u").await?, 1142);
+    root.run("CREATE VIEW d.v AS SELECT count(*) AS n FROM d.u").await?;
+    root.run("GRANT SELECT_PRIV ON d.v TO eve").await?;
+    assert_eq!(eve.table(&format!("{listed} AND (SELECT n FROM v) >= 0 ORDER BY 1")).await?, [["t"], ["v"]]);
     root.run("CREATE ROLE loaders").await?;
     root.run("GRANT LOAD_PRIV, SELECT_PRIV ON d.* TO ROLE 'loaders'").await?;
     root.run("GRANT 'loaders' TO eve").await?;

@@ -12,35 +12,42 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, PartitionId};
 use coffer_repo::archive::{Change, Record};
 use coffer_stdx::{Error, Result};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A record takes no further change once it has about this many files, DELETEs and definitions.
 const RECORD_ITEMS: u64 = 50_000;
 /// A change to more tablets ends the timeline, because only a snapshot spreads its manifest over the backends.
 const MAX_TABLETS_PER_CHANGE: u64 = 200_000;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Batch {
     /// Without its tablets, which backends supply.
     pub(super) record: Record,
     pub(super) spans: BTreeMap<PartitionId, Span>,
+    /// The tablets of whole partitions whose rows up to [`Span::first`] the segment already has.
+    pub(super) present: BTreeSet<u64>,
 }
 
 /// The versions of a partition that a record covers; see `v1::TabletSpan`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Span {
     pub(super) tablets: Vec<Tablet>,
     pub(super) first: u64,
     pub(super) last: u64,
     pub(super) is_whole: bool,
+    /// The partition is in neither the catalog nor the recycle bin, so its replicas may be elsewhere than `tablets` says.
+    pub(super) is_erased: bool,
 }
 
 /// `None` if the archive is up to date. `Conflict` if its timeline cannot continue.
 pub(super) fn next(state: &State, schedule: &Schedule, db: DbId, archive: &Archive) -> Result<Option<Batch>> {
     let previous = archive.segment.as_ref().map(segments::last_record).transpose()?;
     let empty = |anchor| {
-        segments::head(state, schedule, db, anchor)
-            .map(|head| Batch { record: Record::after(previous, head), spans: BTreeMap::new() })
+        segments::head(state, schedule, db, anchor).map(|head| Batch {
+            record: Record::after(previous, head),
+            spans: BTreeMap::new(),
+            present: BTreeSet::new(),
+        })
     };
     if let Some(anchor) = archive.due_anchor() {
         return empty(anchor).map(Some);
@@ -60,7 +67,9 @@ pub(super) fn next(state: &State, schedule: &Schedule, db: DbId, archive: &Archi
     batch.record.changes.reverse();
     // Replicas may have moved since a partition was dropped.
     for placed in state.all_partitions() {
-        batch.spans.entry(placed.partition.id).and_modify(|span| span.tablets.clone_from(&placed.partition.tablets));
+        if let Some(span) = batch.spans.get_mut(&placed.partition.id) {
+            (span.tablets, span.is_erased) = (placed.partition.tablets.clone(), false);
+        }
     }
     Ok(Some(batch).filter(|batch| !batch.record.changes.is_empty()))
 }
@@ -141,6 +150,7 @@ impl Batch {
             first: version,
             last: version,
             is_whole: false,
+            is_erased: true,
         })
     }
 }

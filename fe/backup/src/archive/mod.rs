@@ -1,6 +1,8 @@
 //! Continuous backup: the leader's loop that writes each database's new changes to its archive once per interval.
 
 mod batch;
+mod liveness;
+mod origins;
 mod upload;
 
 use crate::context::Context;
@@ -8,10 +10,11 @@ use crate::repository::audit;
 use batch::Batch;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::archive::Archive;
+use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::{DbId, JobId};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -21,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum databases whose changes are being written at once.
+/// Maximum databases whose changes are being written to one repository at once.
 const MAX_ROUNDS: usize = 16;
 /// Maximum delay before a failed round is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -51,18 +54,19 @@ pub(crate) async fn run(context: Context, shutdown: Shutdown) {
 }
 
 async fn write_changes(context: &Context) {
-    let (mut rounds, mut running) = (FuturesUnordered::new(), BTreeSet::new());
+    let (mut rounds, mut running) = (FuturesUnordered::new(), BTreeMap::new());
     let mut started: BTreeMap<Key, Instant> = BTreeMap::new();
     loop {
-        let mut due = context.meta.view(|state| {
+        let due = context.meta.view(|state| {
             started.retain(|(db, schedule), _| state.history.archive(*db, schedule).is_some());
             due(state, &started)
         });
-        due.retain(|key| !running.contains(key));
-        for key in due.into_iter().take(MAX_ROUNDS - running.len()) {
-            started.insert(key.clone(), Instant::now());
-            running.insert(key.clone());
-            rounds.push(round(context, key).boxed());
+        for (key, repository) in due {
+            if !running.contains_key(&key) && running.values().filter(|id| **id == repository).count() < MAX_ROUNDS {
+                started.insert(key.clone(), Instant::now());
+                running.insert(key.clone(), repository);
+                rounds.push(round(context, key).boxed());
+            }
         }
         tokio::select! {
             Some(key) = rounds.next() => drop(running.remove(&key)),
@@ -73,22 +77,19 @@ async fn write_changes(context: &Context) {
 }
 
 /// The archives that have something to write and have waited for their interval, longest wait first.
-fn due(state: &State, started: &BTreeMap<Key, Instant>) -> Vec<Key> {
+fn due(state: &State, started: &BTreeMap<Key, Instant>) -> Vec<(Key, RepositoryId)> {
     let mut found = Vec::new();
     for (db, id, archive) in state.history.archives() {
-        let schedule = state.schedules.get(id).filter(|schedule| !schedule.paused);
-        let Some(interval) = schedule.and_then(|schedule| schedule.spec.continuous_ms()).map(Duration::from_millis)
-        else {
-            continue;
-        };
+        let Some(schedule) = state.schedules.get(id).filter(|schedule| !schedule.paused) else { continue };
+        let Some(interval) = schedule.spec.continuous_ms().map(Duration::from_millis) else { continue };
         let (key, wait) =
             ((db, id.clone()), if archive.error.is_some() { interval.min(RETRY_AFTER) } else { interval });
         let has_work = !archive.anchors.is_empty() || state.history.unarchived_since(db, archive).is_some();
         if has_work && started.get(&key).is_none_or(|last| last.elapsed() >= wait) {
-            found.push(key);
+            found.push((key, schedule.spec.repository));
         }
     }
-    found.sort_by_key(|key| started.get(key).copied());
+    found.sort_by_key(|(key, _)| started.get(key).copied());
     found
 }
 
@@ -131,9 +132,18 @@ async fn write_next(context: &Context, key: &Key) -> Result<bool> {
     propose(context, key, step).await.map(|()| false)
 }
 
-async fn store(context: &Context, state: &State, schedule: &Schedule, mut batch: Batch) -> Result<ArchiveStep> {
+async fn store(context: &Context, state: &State, schedule: &Schedule, batch: Batch) -> Result<ArchiveStep> {
     let repository =
         state.repositories.get(&schedule.spec.repository).ok_or_else(|| Error::bug("a schedule has no repository"))?;
+    tokio::select! {
+        stored = attempt(context, state, repository, batch.clone()).boxed() => return stored,
+        () = liveness::broker_lost(context, state, repository) => {}
+    }
+    // Only once, so that a broker that keeps coming and going cannot prevent a long upload.
+    attempt(context, state, repository, batch).boxed().await
+}
+
+async fn attempt(context: &Context, state: &State, repository: &Repository, mut batch: Batch) -> Result<ArchiveStep> {
     let open = within("the repository", context.open(repository)).await?;
     let job = JobId(batch.record.segment.job);
     if state.job(job).is_some_and(|job| job.is_active()) && batch.record.number == 0 {
@@ -142,6 +152,7 @@ async fn store(context: &Context, state: &State, schedule: &Schedule, mut batch:
     }
     let backends: Vec<_> = state.backends.keys().copied().collect();
     context.backends.acquainted(&backends, context.config.heartbeat_timeout()).await;
+    origins::find(context, state, &open, &mut batch).await?;
     batch.record.tablets = upload::upload(context, state, repository, &batch).await?;
     let (record, link) = within_more("the repository", RECORD_TIMEOUT, open.append_record(batch.record)).await?;
     Ok(ArchiveStep::Stored {

@@ -1,6 +1,7 @@
 //! Has one replica of each tablet upload the files of a record, with one request per backend.
 
 use super::batch::Batch;
+use super::liveness;
 use crate::context::Context;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
@@ -70,8 +71,21 @@ fn wanted(context: &Context, state: &State, batch: &Batch) -> Vec<Wanted> {
         state.backends.keys().filter(|backend| context.backends.alive(**backend)).collect();
     let mut all = Vec::new();
     for (span, tablet) in batch.spans.values().flat_map(|span| span.tablets.iter().map(move |tablet| (span, tablet))) {
+        let whole = span.is_whole && !batch.present.contains(&tablet.id.0);
+        if !whole && span.first == span.last {
+            continue;
+        }
+        let mut replicas = tablet.replicas.clone();
+        if span.is_erased {
+            let others = state.backends.keys().filter(|backend| !tablet.replicas.contains(backend));
+            // A backend that has not reported since this leader began may have it too.
+            let has_moved = tablet.replicas.iter().any(|backend| !state.backends.contains_key(backend));
+            replicas.extend(
+                others.filter(|backend| has_moved || context.backends.tablet_stat(tablet.id, **backend).is_some()),
+            );
+        }
         let is_down = |backend: &&BackendId| state.backends.contains_key(backend) && !alive.contains(backend);
-        let error = match tablet.replicas.iter().find(is_down) {
+        let error = match replicas.iter().find(is_down) {
             Some(down) => Error::unavailable(format!(
                 "tablet {} needs backend {down}, which is down; see SHOW BACKENDS",
                 tablet.id
@@ -79,8 +93,8 @@ fn wanted(context: &Context, state: &State, batch: &Batch) -> Vec<Wanted> {
             None => Error::conflict(format!("tablet {} has no replica", tablet.id)),
         };
         all.push(Wanted {
-            span: v1::TabletSpan { tablet_id: tablet.id.0, first: span.first, last: span.last, whole: span.is_whole },
-            replicas: tablet.replicas.iter().rev().copied().filter(|backend| alive.contains(backend)).collect(),
+            span: v1::TabletSpan { tablet_id: tablet.id.0, first: span.first, last: span.last, whole },
+            replicas: replicas.into_iter().rev().filter(|backend| alive.contains(backend)).collect(),
             error,
         });
     }
@@ -119,9 +133,5 @@ async fn request(
     };
     let mut client =
         VersionsClient::new(channel::connect(&found.address())?).max_decoding_message_size(MAX_FILE_LIST_BYTES);
-    let reply = client
-        .archive(work)
-        .await
-        .map_err(|error| status::from_status(&error, &format!("backend {}", found.address())))?;
-    Ok(reply.into_inner())
+    liveness::call(context, found, client.archive(work)).await
 }

@@ -6,7 +6,7 @@ use crate::job::carried::is_uploaded;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
-use coffer_repo::{Draft, Published, Repository, Sharing, SnapshotId};
+use coffer_repo::{Draft, Published, Repository, Sharing, SnapshotId, Tally};
 use coffer_stdx::{Error, ErrorKind, Result};
 
 pub(crate) struct Commit<'a> {
@@ -15,6 +15,7 @@ pub(crate) struct Commit<'a> {
     id: SnapshotId,
     cluster: String,
     may_share: bool,
+    pub(crate) tally: Option<Tally>,
 }
 
 impl<'a> Commit<'a> {
@@ -28,6 +29,7 @@ impl<'a> Commit<'a> {
             id: SnapshotId::new(&job.label, &job.timestamp)?,
             cluster: state.cluster_id.clone(),
             may_share: state.rules >= feature_version::SHARED_METADATA,
+            tally: None,
         })
     }
 
@@ -58,6 +60,7 @@ impl<'a> Commit<'a> {
         let (ids, ancestors) = (bases.ids(), bases.ancestors());
         let info = snapshot::info(self.job, self.manifests, reference, self.cluster.clone());
         let mut draft = Draft::new(info, snapshot::origin(self.job), &ids);
+        draft.tally.clone_from(&self.tally);
         draft.unwritten_meta = self.defers_meta().then_some(stored);
         draft.fresh_bases = bases.is_fresh().then_some(&bases.contents);
         draft.sharing = self.may_share.then(|| Sharing::new(&meta, &bases.contents, &ancestors));

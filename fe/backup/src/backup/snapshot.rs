@@ -47,7 +47,7 @@ pub(crate) fn view_meta(view: &View) -> ViewMeta {
     }
 }
 
-fn by_name(job: &BackupJob) -> Vec<&Table> {
+pub(crate) fn by_name(job: &BackupJob) -> Vec<&Table> {
     let mut tables: Vec<&Table> = job.tables.iter().collect();
     tables.sort_by(|left, right| left.name.cmp(&right.name));
     tables

@@ -7,6 +7,7 @@ use crate::context::Context;
 use coffer_fe_meta::catalog::notification::EventKind;
 use coffer_fe_meta::command::{Command, NotificationChange};
 use coffer_fe_meta::error::{Error, Result, unknown_notification};
+use coffer_fe_meta::feature_version::RECOVERY_POINTS;
 use coffer_fe_sql::ast::Properties;
 use coffer_stdx::secret::Secret;
 use coffer_stdx::time::now_ms;
@@ -22,7 +23,10 @@ pub async fn create(context: &Context, name: &str, url: &Secret, properties: &Pr
             quoted(unknown)
         )));
     }
-    let events = events(properties.get(EVENTS).map(String::as_str))?;
+    let mut events = events(properties.get(EVENTS).map(String::as_str))?;
+    if !properties.contains_key(EVENTS) && context.meta.view(|state| state.rules >= RECOVERY_POINTS) {
+        events.extend(EventKind::all());
+    }
     let endpoint = Endpoint::new(url.reveal(), properties.get(SECRET).map(String::as_str), &context.config)?;
     let (origin, secrets) = (endpoint.origin(), endpoint.seal(context.backends.keyring())?);
     let change =
@@ -52,8 +56,8 @@ fn nonce() -> String {
 fn events(list: Option<&str>) -> Result<BTreeSet<EventKind>> {
     let Some(list) = list else { return Ok(EventKind::ALL.into()) };
     let parse = |word: &str| {
-        EventKind::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(word)).ok_or_else(|| {
-            let known = EventKind::ALL.map(EventKind::name).join(", ");
+        EventKind::all().find(|kind| kind.name().eq_ignore_ascii_case(word)).ok_or_else(|| {
+            let known = EventKind::all().map(EventKind::name).collect::<Vec<_>>().join(", ");
             Error::invalid(format!(
                 "Unknown event{}: {EVENTS} must list some of {known}, separated by commas",
                 quoted(word)

@@ -96,7 +96,7 @@ fn problems(findings: &[(Cause, &str)], jobs: Jobs, before: &Problems) -> Proble
                 is_in_doubt = true;
                 continue;
             }
-            Cause::Incomplete | Cause::Paused => continue,
+            Cause::Incomplete | Cause::Paused | Cause::Clock => continue,
         };
         now.entry(kind).or_insert_with(|| text.chars().take(MAX_EVENT_CHARS).collect());
     }

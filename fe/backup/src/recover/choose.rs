@@ -27,9 +27,8 @@ pub(super) struct Evidence<'a> {
     pub(super) seen_ms: u64,
     /// Its entry in the global snapshot.
     pub(super) saved: Option<&'a SavedDatabase>,
-    /// The snapshot to restore, and a newer one that has only part of the database.
+    /// Its newest snapshot with data.
     pub(super) snapshot: Option<&'a SnapshotSummary>,
-    pub(super) newer_part: Option<&'a SnapshotSummary>,
     pub(super) was_dropped: bool,
 }
 
@@ -83,25 +82,14 @@ impl Cluster<'_> {
         let listed = |saved| Evidence { saved: Some(saved), seen_ms: listed_ms, ..Evidence::default() };
         let mut all: BTreeMap<u64, Evidence<'_>> =
             catalog.iter().map(|saved| (saved.id, Evidence { name: saved.name.clone(), ..listed(saved) })).collect();
-        // What a schedule excludes is not meant to come back, so its snapshots count as whole.
-        let is_whole = |one: &SnapshotSummary| {
-            !one.partial
-                || self
-                    .global
-                    .as_ref()
-                    .zip(one.schedule.as_ref())
-                    .is_some_and(|((_, content), tag)| content.excludes(&tag.name))
-        };
         for one in self.snapshots.iter().rev().copied().filter(|one| !one.is_global()) {
             let database = all.entry(one.database_id).or_default();
             if one.backup_time_ms >= database.seen_ms {
                 (database.name, database.seen_ms) = (one.database.clone(), one.backup_time_ms);
             }
             database.was_dropped = database.saved.is_none() && one.backup_time_ms < listed_ms;
-            match database.snapshot {
-                _ if one.content != coffer_repo::Content::All => {}
-                Some(older) if is_whole(older) && !is_whole(one) => database.newer_part = Some(one),
-                _ => (database.snapshot, database.newer_part) = (Some(one), None),
+            if one.content == coffer_repo::Content::All {
+                database.snapshot = Some(one);
             }
         }
         all.into_values().collect()

@@ -3,17 +3,15 @@
 use super::choose::{Cluster, Evidence};
 use crate::context::Context;
 use crate::global::Change;
-use crate::submit::restore::choose::{Choice, check_dates};
 use crate::submit::restore::request::RestoreRequest;
-use crate::submit::restore::{archived, prepare, propose};
-use coffer_fe_meta::catalog::cluster;
+use crate::submit::restore::search::{Found, Rules, Search};
+use crate::submit::restore::{prepare, propose};
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties};
-use coffer_repo::archive::Located;
-use coffer_repo::{Listed, Repository};
+use coffer_repo::points::RecoveryPoint;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::cmp::Reverse;
@@ -39,11 +37,11 @@ impl Step<'_> {
     }
 }
 
-/// A database's newest state in the repository.
-struct Newest {
-    choice: Choice,
-    archived: Option<Located>,
-    at_ms: u64,
+pub(super) struct Plan<'a> {
+    /// Each with its database's name.
+    pub(super) steps: Vec<(String, Step<'a>)>,
+    /// The time that the least recent of the chosen points reaches.
+    pub(super) oldest_ms: u64,
 }
 
 struct Decision<'a> {
@@ -59,36 +57,32 @@ impl Decision<'_> {
 }
 
 pub(super) struct Source<'a> {
-    pub(super) context: &'a Context,
-    pub(super) record: &'a cluster::Repository,
-    pub(super) open: &'a Repository,
-    pub(super) listed: &'a [Listed],
-    pub(super) until_ms: Option<u64>,
+    pub(super) search: Search<'a>,
     /// The properties of each restore job.
     pub(super) properties: &'a Properties,
 }
 
 impl<'a> Source<'a> {
-    /// Returns the steps with their databases' names, and adds a change per database.
-    pub(super) async fn plan(
-        &self,
-        cluster: &Cluster<'_>,
-        changes: &mut Vec<Change>,
-    ) -> Result<Vec<(String, Step<'a>)>> {
+    /// Adds a change per database.
+    pub(super) async fn plan(&self, cluster: &Cluster<'_>, changes: &mut Vec<Change>) -> Result<Plan<'a>> {
         let (mut found, mut steps, mut previous) = (Vec::new(), Vec::new(), None);
 
         for mut database in cluster.databases() {
             if database.was_dropped {
                 continue;
             }
-            let newest = self.newest(&database).boxed().await;
-            if let Ok(Some(Newest { archived: Some(located), .. })) = &newest
+            let newest = self.newest(cluster, &database).boxed().await;
+            if let Ok(Some(Found { archived: Some(located), .. })) = &newest
                 && located.at_ms > database.seen_ms
             {
                 (database.name, database.seen_ms) = (located.database.clone(), located.at_ms);
             }
             found.push((database, newest));
         }
+        let oldest_ms = found
+            .iter()
+            .filter_map(|(_, newest)| Some(newest.as_ref().ok()?.as_ref()?.point.end_ms))
+            .fold(u64::MAX, u64::min);
         found.sort_by_key(|(database, _)| (database.name.clone(), Reverse(database.seen_ms)));
         for (database, newest) in found {
             let decision = if previous.replace(database.name.clone()).as_ref() == Some(&database.name) {
@@ -107,28 +101,23 @@ impl<'a> Source<'a> {
             changes.push(change(decision.action, "DATABASE", &database.name, decision.detail));
             steps.extend(decision.step.map(|step| (database.name, step)));
         }
-        Ok(steps)
+        Ok(Plan { steps, oldest_ms })
     }
 
-    async fn newest(&self, database: &Evidence<'_>) -> Result<Option<Newest>> {
-        let Some(snapshot) = database.snapshot else { return Ok(None) };
-        if self.until_ms.is_none() {
-            check_dates(self.listed, &snapshot.database, coffer_stdx::time::now_ms())?;
-        }
-        let partial = snapshot.partial.then(|| {
-            format!("snapshot {} was taken with ON or EXCLUDE and has only part of the database", snapshot.id)
-        });
-        let newer = database.newer_part.map(|part| {
-            format!("{} is newer, but has only part of the database; RESTORE SNAPSHOT applies it", part.id)
-        });
-        let mut choice = Choice { id: snapshot.id.clone(), warnings: partial.into_iter().chain(newer).collect() };
-        let archived =
-            archived::find(self.context, self.record.id, self.open, self.listed, &mut choice, self.until_ms).await?;
-        Ok(Some(Newest {
-            at_ms: archived.as_ref().map_or(snapshot.backup_time_ms, |located| located.at_ms),
-            choice,
-            archived,
-        }))
+    async fn newest(&self, cluster: &Cluster<'_>, database: &Evidence<'_>) -> Result<Option<Found>> {
+        let points = database.snapshot.and_then(|one| self.search.listing.points.database(cluster.id, one.database_id));
+        let Some(points) = points else { return Ok(None) };
+        let archive_end = points.archive_end(self.search.until_ms.unwrap_or(u64::MAX));
+        let is_archived = archive_end.is_some_and(|(end_ms, _)| !cluster.predates_last_run(end_ms));
+        // What a schedule excludes is not meant to come back, unless another one still archives it.
+        let is_whole = |point: &RecoveryPoint| {
+            let schedule = cluster.global.as_ref().zip(point.schedule.as_ref());
+            !point.partial || !is_archived && schedule.is_some_and(|((_, content), tag)| content.excludes(&tag.name))
+        };
+        self.search
+            .find(points, Rules { allows: &|_| true, is_whole: &is_whole, prefers_newest: false })
+            .await
+            .map(Some)
     }
 
     /// Adds the warnings about the chosen snapshot to `changes`.
@@ -136,10 +125,10 @@ impl<'a> Source<'a> {
         &self,
         cluster: &Cluster<'_>,
         database: &Evidence<'_>,
-        newest: Result<Option<Newest>>,
+        newest: Result<Option<Found>>,
         changes: &mut Vec<Change>,
     ) -> Result<Decision<'a>> {
-        let (state, name) = (self.context.meta.view(State::clone), &database.name);
+        let (state, name) = (self.search.context.meta.view(State::clone), &database.name);
         let existing = state.find_database(name);
         if existing.is_some_and(|found| found.tables.len() + found.views.len() > 0) {
             return Ok(Decision::nothing("KEEP", "it has tables or views here; RESTORE DATABASE would overwrite them"));
@@ -151,7 +140,7 @@ impl<'a> Source<'a> {
         }
         let (newest, listed_ms) = (newest?, cluster.catalog().map_or(0, |(_, at_ms)| at_ms));
         if let Some(saved) =
-            database.saved.filter(|saved| saved.empty && newest.as_ref().is_none_or(|one| one.at_ms <= listed_ms))
+            database.saved.filter(|saved| saved.empty && newest.as_ref().is_none_or(|one| one.at_ms() <= listed_ms))
         {
             let step = existing.is_none().then(|| {
                 Step::Create(Definition::CreateDatabase { name: name.clone(), properties: saved.properties.clone() })
@@ -162,16 +151,23 @@ impl<'a> Source<'a> {
                 step,
             });
         }
-        let Newest { choice, archived, at_ms } = newest.ok_or_else(|| match cluster.left_behind.get(name) {
+        let found = newest.ok_or_else(|| match cluster.left_behind.get(name) {
             Some(id) => {
                 Error::not_found(format!("only an earlier cluster has snapshots of it; set \"cluster_id\" = \"{id}\""))
             }
             None => Error::not_found("it had tables, but this repository has no snapshot of them from that time"),
         })?;
-        let request =
-            RestoreRequest::internal(self.context, self.record, choice.id, name, &Objects::All, self.properties)?;
-        let request = request.for_recovery(archived, choice.warnings);
-        let prepared = prepare::prepare(self.context, request.clone()).await?;
+        let request = RestoreRequest::internal(
+            self.search.context,
+            self.search.repository,
+            found.snapshot(),
+            name,
+            &Objects::All,
+            self.properties,
+        )?;
+        let at_ms = found.at_ms();
+        let request = request.for_recovery(found.archived, found.warnings);
+        let prepared = prepare::prepare(self.search.context, request.clone()).await?;
         prepared.check()?;
         let new = prepared.new;
         let size = coffer_fe_schema::text::size(new.bytes);

@@ -8,10 +8,11 @@ mod databases;
 
 use crate::context::Context;
 use crate::global::{self, Change, Content};
-use crate::repository::list_all;
+use crate::repository::points::{self, Listing};
 use crate::submit::backup::properties::{lower_keys, none_left};
 use crate::submit::restore::as_of;
 use crate::submit::restore::properties::{self, parse_bool};
+use crate::submit::restore::search::{self, Search};
 use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::within;
@@ -20,15 +21,15 @@ use coffer_fe_meta::catalog::resilience::Takeover;
 use coffer_fe_meta::command::{Command, ResilienceChange};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
-use coffer_fe_sql::ast::{Properties, RestoreAll};
+use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
-use coffer_repo::{Listed, Repository, SnapshotStatus, Stray};
+use coffer_repo::{Listed, SnapshotStatus, Stray};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
-use databases::{FAIL, Source, change};
+use databases::{FAIL, Plan, Source, change};
 use futures::FutureExt;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The properties of RESTORE that apply to every database.
 const PASSED_ON: [&str; 4] = ["replication_num", "replication_allocation", "reserve_replica", "timeout"];
@@ -66,22 +67,24 @@ impl Options {
 pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &RestoreAll) -> Result<Vec<Change>> {
     let options = Options::read(statement, zone)?;
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    let (open, (listed, strays)) = list_all(context, &record).await?;
-    let cluster = choose::cluster(read_clusters(&open, &listed, &options).boxed().await?, &record.name)?;
+    let asked = search::flush(context, record.id, None).await;
+    let listing = points::list(context, &record, None).boxed().await?;
+    let cluster = choose::cluster(read_clusters(&listing, &options).boxed().await?, &record.name)?;
 
     // Placement needs a new leader to have heard from the backends.
     context.live_backends().await;
     let (accounts, mut changes) = plan_accounts(context, who, &cluster, &options)?;
-    let source = Source {
+    let search = Search {
         context,
-        record: &record,
-        open: &open,
-        listed: &listed,
+        repository: &record,
+        listing: &listing,
+        asked: &asked,
         until_ms: options.until_ms,
-        properties: &options.for_jobs,
+        objects: &Objects::All,
     };
-    let steps = source.plan(&cluster, &mut changes).boxed().await?;
-    changes.extend(doubts(&cluster, &listed, &strays, options.until_ms));
+    let source = Source { search, properties: &options.for_jobs };
+    let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes).boxed().await?;
+    changes.extend(doubts(&cluster, &listing.snapshots, &listing.strays, oldest_ms, options.until_ms));
     changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
     if statement.explain {
         return Ok(changes);
@@ -97,9 +100,12 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     Ok(changes)
 }
 
-async fn read_clusters<'a>(open: &Repository, listed: &'a [Listed], options: &Options) -> Result<Vec<Cluster<'a>>> {
+async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Vec<Cluster<'a>>> {
     let mut clusters: BTreeMap<&str, Cluster<'a>> = BTreeMap::new();
-    for one in listed.iter().filter_map(|one| one.summary.as_ref()) {
+    let (open, points) = (&listing.open, &listing.points);
+    let misdated: BTreeSet<_> =
+        points.iter().filter(|one| one.misdated && !one.is_range()).map(|one| &one.snapshot).collect();
+    for one in listing.snapshots.iter().flat_map(|one| &one.summary).filter(|one| !misdated.contains(&one.id)) {
         let id = one.cluster_id.as_str();
         if options.until_ms.is_none_or(|until| one.backup_time_ms <= until)
             && options.cluster_id.as_ref().is_none_or(|wanted| wanted == id)
@@ -168,8 +174,14 @@ fn plan_accounts(
     Ok((command, plan.changes))
 }
 
-/// What the repository leaves uncertain about the cluster as a whole.
-fn doubts(cluster: &Cluster<'_>, listed: &[Listed], strays: &[Stray], until_ms: Option<u64>) -> Vec<Change> {
+/// What the repository leaves uncertain about the cluster as a whole. `oldest_ms` is the oldest state of a database.
+fn doubts(
+    cluster: &Cluster<'_>,
+    listed: &[Listed],
+    strays: &[Stray],
+    oldest_ms: u64,
+    until_ms: Option<u64>,
+) -> Vec<Change> {
     let unlisted = "so empty databases are not restored, and dropped ones are";
     let (action, detail) = match (&cluster.global, cluster.catalog()) {
         (Some((global, _)), Some((_, at_ms))) => (
@@ -201,12 +213,8 @@ fn doubts(cluster: &Cluster<'_>, listed: &[Listed], strays: &[Stray], until_ms: 
             format!("it may be newer than what is restored, but cannot be read: {why}"),
         ));
     };
-    let databases = cluster.databases();
-    let used = databases.iter().filter(|one| !one.was_dropped).filter_map(|one| one.snapshot);
     // Without a list of databases, a snapshot of any age may be the only one of its database.
-    let oldest = cluster
-        .catalog()
-        .map(|(_, listed_ms)| timestamp_text(used.map(|one| one.backup_time_ms).fold(listed_ms, u64::min)));
+    let oldest = cluster.catalog().map(|(_, listed_ms)| timestamp_text(oldest_ms.min(listed_ms)));
     let until = until_ms.map(timestamp_text);
     for one in listed.iter().filter(|one| one.summary.is_none() && one.entry.status != SnapshotStatus::Incomplete) {
         if oldest.as_ref() <= Some(&one.entry.timestamp)

@@ -7,6 +7,7 @@ pub mod directory;
 mod folder;
 pub mod hold;
 pub(crate) mod overlap;
+pub mod points;
 pub mod properties;
 mod protection;
 pub mod removal;
@@ -58,7 +59,7 @@ pub async fn list_all(
     Ok((open, found))
 }
 
-/// Like [`list_all`], for display only; see [`coffer_repo::Repository::cached_overview`].
+/// Like [`list_all`], but not for deciding what to delete; see [`coffer_repo::Repository::cached_overview`].
 pub async fn list_cached(context: &Context, repository: &Repository) -> Result<(Vec<Listed>, Vec<Stray>)> {
     let (open, more) = open_for_listing(context, repository).await?;
     within_more("the repository", more, open.cached_overview()).await

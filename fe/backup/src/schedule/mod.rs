@@ -1,6 +1,7 @@
-//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner` and `retention_pass` have
-//! side effects. See `docs/design/schedules.md`.
+//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner`, `retention_pass`,
+//! `row_counts` and `tally` do I/O. See `docs/design/schedules.md`.
 
+mod loss;
 pub mod manage;
 pub mod ownership;
 pub mod planner;
@@ -9,8 +10,10 @@ pub mod renames;
 pub mod retention;
 pub(crate) mod retention_pass;
 pub mod rotation;
+mod row_counts;
 pub mod runner;
 pub mod statement;
+pub(crate) mod tally;
 #[cfg(test)]
 mod tests;
 pub mod timing;

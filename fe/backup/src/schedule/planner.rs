@@ -2,6 +2,7 @@
 
 use super::rotation;
 use super::timing::next_slot;
+use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::schedule::{Schedule, Target};
 use coffer_fe_meta::job_control::Claim;
@@ -13,8 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
 /// Maximum jobs of one schedule, including stalled and paused ones. Each keeps hard links on the backends.
 const MAX_JOBS_WITH_HALTED: usize = 16;
-/// How far the clock may lag a schedule's `cursor_ms` before the cursor is moved back instead of waited for.
-const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 const FIRST_RETRY_MS: u64 = 1_000;
 const MAX_SUBMIT_RETRY_MS: u64 = 30_000;
 const MAX_RETENTION_RETRY_MS: u64 = 300_000;
@@ -194,6 +193,6 @@ fn advance(schedule: &Schedule, now_ms: u64) -> Option<Step> {
         return None;
     }
     let fire = next_slot(schedule).is_some_and(|slot| slot <= now_ms);
-    let rewind = schedule.cursor_ms.saturating_sub(now_ms) > MAX_CLOCK_SKEW_MS;
+    let rewind = schedule.cursor_ms.saturating_sub(now_ms) > MAX_SKEW_MS;
     (fire || rewind).then_some(Step::Advance { revision: schedule.revision, fire })
 }

@@ -5,8 +5,10 @@ use crate::repository::properties::space_limit;
 use crate::submit::backup::properties::timeout;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
 use coffer_fe_meta::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
-use coffer_fe_meta::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, TIME_ZONE, Target, VERIFY_EVERY};
-use coffer_fe_meta::duration::duration_ms;
+use coffer_fe_meta::catalog::schedule::{
+    CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, TIME_ZONE, Target, VERIFY_EVERY,
+};
+use coffer_fe_meta::duration::{duration_ms, duration_or_zero_ms};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_sql::ast::Properties;
 
@@ -15,7 +17,7 @@ const MAX_COUNT: u64 = 100_000;
 const MAX_VALUE_BYTES: usize = 64;
 /// A full backup is due 1% early, up to this much, so that start-time jitter does not postpone it by a whole run.
 const MAX_FULL_EARLY_MS: u64 = 600_000;
-const KEYS: [&str; 22] = [
+const KEYS: [&str; 23] = [
     TIME_ZONE,
     "type",
     "full_every",
@@ -27,6 +29,7 @@ const KEYS: [&str; 22] = [
     "keep_weekly",
     "keep_monthly",
     "keep_yearly",
+    KEEP_AFTER_LOSS,
     CONTINUOUS,
     CONTINUOUS_RETENTION,
     COPY_TO,
@@ -95,6 +98,7 @@ impl Options {
             "full_every" => self.full_every = Some(full_every(value)?),
             VERIFY_EVERY => self.verify_every_ms = Some(duration_ms(value)?),
             CONTINUOUS | CONTINUOUS_RETENTION => _ = duration_ms(value)?,
+            KEEP_AFTER_LOSS => _ = duration_or_zero_ms(value)?,
             "timeout" => self.timeout_s = Some(timeout(Some(value.to_owned()), 0)?),
             DRILL_EVERY => self.drill_every_ms = Some(duration_ms(value)?),
             DRILL_SPACE_LIMIT => self.drill_space_limit = Some(space_limit(value)?),

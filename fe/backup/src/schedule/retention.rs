@@ -3,12 +3,14 @@
 use super::ownership::{owns, taken_over};
 use super::timing::{seconds, to_local};
 use chrono::{DateTime, Datelike};
+use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::ledger::Ledger;
-use coffer_fe_meta::catalog::schedule::{Schedule, Success};
+use coffer_fe_meta::catalog::schedule::{KEEP_AFTER_LOSS, Schedule, Success};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use coffer_repo::{Listed, SnapshotId, SnapshotStatus, SnapshotSummary};
+use coffer_repo::points::RecoveryPoints;
+use coffer_repo::{Listed, SnapshotId, SnapshotSummary, Tally};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,13 +34,19 @@ pub type Policy = Vec<(Period, u64)>;
 /// A complete snapshot of the schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    id: SnapshotId,
-    sequence: u64,
+    pub(super) id: SnapshotId,
+    pub(super) sequence: u64,
     time_ms: u64,
+    /// Whether its recovery point is misdated.
+    misdated: bool,
+    /// Whether it follows a long clock jump that is in doubt, or is dated after a later run.
+    ahead: bool,
+    /// Whether a hold or a later loss keeps it.
     held: bool,
     /// Whether a verification found damage in it.
-    damaged: bool,
-    has_rows: bool,
+    pub(super) damaged: bool,
+    /// `None` if unknown. A listing cannot tell whether DELETEs left any rows, so a pass checks before it deletes.
+    pub(super) has_rows: Option<bool>,
 }
 
 /// The complete, readable snapshots that the schedule owns, grouped by their database's current name, newest first.
@@ -68,28 +76,62 @@ fn owned_series(
     let inherited = taken_over(state, schedule, &listed);
     let is_owned = |summary: &SnapshotSummary| is_own(summary) || inherited.contains(summary.id.label());
     let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
-    for one in listed {
-        let intact = one.entry.status == SnapshotStatus::Complete && one.damage.is_none();
-        let Some(summary) = one.summary.filter(|summary| intact && is_owned(summary)) else { continue };
-        let Some(tag) = summary.schedule else { continue };
+    let readable = listed.iter().filter(|one| one.damage.is_none()).filter_map(|one| one.summary.as_ref());
+    let owned: BTreeMap<_, _> =
+        readable.filter(|summary| is_owned(summary)).map(|summary| (&summary.id, summary)).collect();
+    let jump = state.history.clock().jumps.iter().find(|jump| jump.is_long());
+    for point in RecoveryPoints::of_snapshots(&listed).iter() {
+        let Some((summary, tag)) = owned.get(&point.snapshot).zip(point.schedule.as_ref()) else { continue };
         let current =
             state.databases.get(&DbId(summary.database_id)).filter(|_| summary.cluster_id == state.cluster_id);
         let current = current.map(|database| &database.name);
-        let database = schedule.spec.database.as_ref().or(current).cloned().unwrap_or(summary.database);
+        let database = schedule.spec.database.as_ref().or(current).unwrap_or(&point.database).clone();
         let all_deleted = ledger.is_some_and(|ledger| ledger.is_all_deleted(summary.id.label()));
         let has_rows = summary.new_bytes + summary.reused_bytes > 0 && !all_deleted;
         let candidate = Candidate {
-            has_rows,
-            id: summary.id,
+            has_rows: Some(has_rows),
+            id: point.snapshot.clone(),
             sequence: tag.sequence,
-            time_ms: summary.backup_time_ms,
-            held: one.held,
-            damaged: one.health.damage().is_some(),
+            time_ms: point.start_ms,
+            misdated: point.misdated,
+            ahead: jump.is_some_and(|jump| point.start_ms >= jump.to_ms),
+            held: point.held,
+            damaged: point.damage.is_some(),
         };
         all.entry(database).or_default().push(candidate);
     }
     for candidates in all.values_mut() {
         candidates.sort_by_key(|candidate| Reverse(candidate.sequence));
+        let mut next_ms = u64::MAX;
+        for one in candidates {
+            one.ahead |= one.time_ms.saturating_sub(next_ms) > MAX_SKEW_MS;
+            next_ms = next_ms.min(one.time_ms);
+        }
+    }
+    all
+}
+
+/// Holds the snapshots before the losses in `tally`. For one that is damaged or absent, also the next older intact one.
+pub(super) fn hold_before_losses(series: &mut [Candidate], tally: &Tally, keep_ms: u64) {
+    let recent = tally.losses.iter().filter(|loss| loss.age_ms < keep_ms).map(|loss| &loss.before);
+    for run in recent.chain(tally.baseline.iter().filter(|_| keep_ms > 0)) {
+        let newer = series.partition_point(|one| one.sequence > run.sequence);
+        for one in &mut series[newer..] {
+            one.held = true;
+            if !one.damaged {
+                break;
+            }
+        }
+    }
+}
+
+/// Why `keep_after_loss` keeps snapshots and their copies, by label.
+pub fn reasons(state: &State) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for (schedule, ledger) in state.schedules.values().filter_map(|one| Some((one, state.ledger(one)?))) {
+        let keep_ms = schedule.spec.keep_after_loss_ms();
+        let recent = ledger.kept().filter(|(_, kept)| kept.age_ms < keep_ms);
+        all.extend(recent.map(|(_, kept)| (kept.label.clone(), format!("{KEEP_AFTER_LOSS}: {}", kept.reason))));
     }
     all
 }
@@ -112,19 +154,32 @@ pub fn expired(
     let series = &series[newest..];
     let mut keep: Vec<bool> =
         series.iter().map(|one| policy.is_empty() || one.held || one.sequence == success.sequence).collect();
-    // Keep the newest intact snapshot with rows, in case the database was emptied.
-    if let Some(last) = series.iter().position(|one| one.has_rows && !one.damaged) {
-        keep[last] = true;
+    // Keep the newest intact snapshot with rows, in case the database was emptied, and the newer ones that may have some.
+    for (one, kept) in series.iter().zip(&mut keep).filter(|(one, _)| one.has_rows != Some(false) && !one.damaged) {
+        *kept = true;
+        if one.has_rows.is_some() {
+            break;
+        }
     }
-    for &(period, count) in policy {
-        let mut seen = BTreeSet::new();
+    // Times alone cannot prove which side of a clock step was wrong, so keep what either reading keeps.
+    let readings: [fn(&Candidate) -> bool; 2] = [|one| one.misdated, |one| one.ahead];
+    for (&(period, count), is_misdated) in policy.iter().flat_map(|rule| readings.map(|reading| (rule, reading))) {
+        let (mut seen, mut misdated) = (BTreeSet::new(), BTreeSet::new());
         for (one, kept) in series.iter().zip(keep.iter_mut()) {
             if seen.len() as u64 >= count {
                 break;
             }
+            // Consecutive misdated snapshots compete only with each other.
+            let rivals = if is_misdated(one) && period != Period::Run {
+                &mut misdated
+            } else {
+                misdated.clear();
+                &mut seen
+            };
             // A damaged snapshot is kept as long as an intact one would be, but does not displace an intact one.
-            let is_first = |key| if one.damaged { !seen.contains(&key) } else { seen.insert(key) };
-            *kept |= period_of(one, period, zone).is_none_or(is_first);
+            let has_room = (rivals.len() as u64) < count;
+            let is_first = |key| if one.damaged { !rivals.contains(&key) } else { rivals.insert(key) };
+            *kept |= has_room && period_of(one, period, zone).is_none_or(is_first);
         }
     }
     Ok(series.iter().zip(keep).rev().filter(|(_, kept)| !*kept).map(|(one, _)| one.id.clone()).collect())

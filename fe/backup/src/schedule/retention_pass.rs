@@ -1,15 +1,15 @@
 //! One retention pass of a schedule: list, expire, prune and record the result. Safe to interrupt and repeat.
 
 use super::properties::Options;
-use super::retention::{copied_series, expired, series};
-use super::{ownership, statement, timing};
+use super::retention::{Candidate, Policy, copied_series, expired, hold_before_losses, series};
+use super::{ownership, row_counts, statement, tally, timing};
 use crate::context::Context;
 use crate::repository::removal;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::cluster;
 use coffer_fe_meta::catalog::copy::GLOBAL_DB;
 use coffer_fe_meta::catalog::ledger::Ledger;
-use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
+use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule, Success};
 use coffer_fe_meta::command::{Command, ResilienceChange, ScheduleChange};
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
@@ -112,7 +112,7 @@ pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool>
                 if *db == GLOBAL_DB { Some(GLOBAL) } else { state.databases.get(db).map(|found| found.name.as_str()) };
             let Some(name) = name else { continue };
             let mut found =
-                expired(&by_database.remove(name).unwrap_or_default(), newest, &policy, timing::zone_of(schedule));
+                select(&open, schedule, by_database.remove(name).unwrap_or_default(), newest, &policy).await;
             found = check_drills(&state, schedule, name).and(found);
             if found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
                 found = check_intact(&open, &newest.label).await.and(found);
@@ -195,7 +195,7 @@ async fn choose(
     let mut ids = Vec::new();
     for (database, success) in schedule.pending_retention() {
         let candidates = by_database.remove(database).unwrap_or_default();
-        let mut found = expired(&candidates, success, &policy, timing::zone_of(schedule));
+        let mut found = select(open, schedule, candidates, success, &policy).await;
         found = check_drills(state, schedule, database).and(found);
         if is_late && found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
             found = check_intact(open, &success.label).await.and(found);
@@ -206,6 +206,33 @@ async fn choose(
         }
     }
     Ok(ids)
+}
+
+/// The expired snapshots of one database. If the listing alone expires any, reads what it lacks: losses and row counts.
+async fn select(
+    open: &Repository,
+    schedule: &Schedule,
+    mut series: Vec<Candidate>,
+    success: &Success,
+    policy: &Policy,
+) -> Result<Vec<SnapshotId>> {
+    let zone = timing::zone_of(schedule);
+    series.retain(|one| one.sequence <= success.sequence);
+    let is_idle = expired(&series, success, policy, zone)?.is_empty();
+    let Some(newest) = series.iter().find(|one| !is_idle && one.id.label() == success.label) else {
+        return Ok(Vec::new());
+    };
+    let (_, newest) = within(REPOSITORY, open.read_tallied(&newest.id)).await?;
+    hold_before_losses(&mut series, &newest, schedule.spec.keep_after_loss_ms());
+    let mut has_found_rows = newest.rows.iter().any(|rows| *rows > Some(0));
+    for one in &mut series {
+        if !has_found_rows && !one.damaged && one.has_rows != Some(false) {
+            let reading = Box::pin(row_counts::has_rows(open, &one.id));
+            one.has_rows = tally::readable(within_more(REPOSITORY, EXPIRE_TIMEOUT, reading).await)?.flatten();
+            has_found_rows = one.has_rows == Some(true);
+        }
+    }
+    expired(&series, success, policy, zone)
 }
 
 /// Checks the snapshot that a late pass relies on. Its commit checked the packs, but that may be long ago.

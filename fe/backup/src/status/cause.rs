@@ -23,9 +23,12 @@ pub enum Cause {
     Incomplete,
     /// A job or schedule is paused.
     Paused,
+    /// The leader's clock has made a long step that may be wrong.
+    Clock,
 }
 
 impl Cause {
+    /// The causes of Coffer 0.2.0; see [`Cause::all`].
     pub const ALL: [Cause; 10] = [
         Cause::Damaged,
         Cause::Unwritable,
@@ -39,6 +42,10 @@ impl Cause {
         Cause::Paused,
     ];
 
+    pub fn all() -> impl Iterator<Item = Cause> {
+        Cause::ALL.into_iter().chain([Cause::Clock])
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Cause::Damaged => "DAMAGED",
@@ -51,6 +58,7 @@ impl Cause {
             Cause::Cancelled => "CANCELLED",
             Cause::Incomplete => "INCOMPLETE",
             Cause::Paused => "PAUSED",
+            Cause::Clock => "CLOCK",
         }
     }
 }

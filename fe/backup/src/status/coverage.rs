@@ -6,6 +6,7 @@ use super::cause::Cause;
 use super::{archive, resilience, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
+use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
@@ -213,6 +214,9 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     }));
     findings.extend(unreachable_repositories(state, database, faults));
     findings.extend(copies_and_drills(state, database, &gone, now_ms));
+    if !database.tables.is_empty() && !state.is_transient(database) {
+        findings.extend(clock_steps(state, now_ms));
+    }
     match &newest {
         None if state.attachments.contains_key(&database.id) => {
             findings.push(Finding::note(Status::Empty, "It is an attached snapshot"));
@@ -241,6 +245,25 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     }
     findings.sort();
     Health { findings, newest }
+}
+
+/// Findings for the recent steps of the leader's clock. Only a long one that has not been corrected is a warning.
+fn clock_steps(state: &State, now_ms: u64) -> impl Iterator<Item = Finding> + use<> {
+    let clock = state.history.clock().at(now_ms);
+    let span = |step: Step| format!("from {} to {} UTC", time(step.from_ms), time(step.to_ms));
+    let doubt = |step: Step, text: String| match step.is_long() {
+        true => Finding::new(Status::Warning, Cause::Clock, format!("{text}. Check the frontends' clocks")),
+        false => Finding::note(Status::Ok, text),
+    };
+    let jump = clock.jumps.iter().copied().max_by_key(Step::size_ms).map(|step| {
+        doubt(
+            step,
+            format!("The clock jumped {}, or the cluster was down; expiry ignores that time for a day", span(step)),
+        )
+    });
+    let setback = clock.setback.map(|step| doubt(step, format!("The clock jumped back {}", span(step))));
+    let corrected = |step| Finding::note(Status::Ok, format!("A clock jump was corrected {}", span(step)));
+    [jump, setback, clock.correction.map(corrected)].into_iter().flatten()
 }
 
 fn failed_recovery(state: &State, database: &Database) -> Option<Finding> {

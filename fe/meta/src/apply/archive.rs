@@ -37,7 +37,7 @@ pub(super) fn check_may_drop_columns(state: &State, db: DbId, table: &Table) -> 
 }
 
 /// Marks the journal position that a new backup of a continuous schedule has pinned.
-pub(super) fn anchor(state: &mut State, id: JobId) {
+pub(super) fn anchor(state: &mut State, id: JobId, at_ms: u64) {
     let Some(job) = state.backups.get(&id) else { return };
     let schedule = job.schedule.as_ref().and_then(|run| state.schedules.get(&run.id));
     let Some(schedule) = schedule.filter(|schedule| schedule.spec.is_continuous() && !job.partial) else { return };
@@ -47,7 +47,7 @@ pub(super) fn anchor(state: &mut State, id: JobId) {
         archive.first_job.get_or_insert(id);
         archive.anchors.push_back(Anchor {
             position: journal.next,
-            at_ms: state.history.clock_ms,
+            at_ms,
             job: id,
             database: job.db_name.clone(),
             label: job.label.clone(),

@@ -12,6 +12,7 @@ use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::Partition;
 use crate::command::{DrainChange, Outcome, ReplicaSwap};
 use crate::error::{Error, Result};
+use crate::feature_version;
 use crate::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId};
 use std::collections::BTreeSet;
@@ -157,7 +158,11 @@ fn remove(state: &mut State, backend: BackendId) -> Result<Outcome> {
     if !known.decommissioned {
         return Err(Error::conflict(format!("backend {} is not decommissioned any more", known.address())));
     }
-    if let Some(left) = state.leftovers(backend).describe() {
+    let blocker = match state.rules >= feature_version::RECOVERY_POINTS {
+        true => state.removal_blocker(backend),
+        false => state.leftovers(backend).describe(),
+    };
+    if let Some(left) = blocker {
         return Err(Error::conflict(format!("backend {} is still needed: {left}", known.address())));
     }
     state.backends.remove(&backend);

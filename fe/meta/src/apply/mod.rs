@@ -1,7 +1,8 @@
 //! The only function that changes the state: `apply(state, command) -> outcome`. It is pure (no clock, I/O or
 //! randomness), so all frontends that apply the same log have the same state.
 //!
-//! Each command is fully validated before any change, so a rejected command leaves the state untouched.
+//! Each command is fully validated before any change, so a rejected command leaves the state untouched, apart from
+//! the clock reading in its stamp.
 
 mod account;
 mod archive;
@@ -178,6 +179,7 @@ struct BackupStep<'a> {
 
 fn advance_backup(state: &mut State, job: JobId, step: &BackupStep<'_>, now_ms: u64) -> Result<Outcome> {
     job_condition::check_may_advance(state, job)?;
+    let now_ms = state.history.clock.limit(now_ms);
     let outcome = job::advance_backup(state, job, step.from, step.to, step.counts, now_ms)?;
     if step.from != step.to.name() {
         job_condition::after_step(state, job);

@@ -189,6 +189,22 @@ pub(super) fn copy_ended(state: &mut State, job: &CopyJob, now_ms: u64) {
     publish(state, &Event::new(kind, now_ms, &text, subject));
 }
 
+/// Announces the losses that a scheduled backup has found.
+pub(super) fn shrunk(state: &mut State, id: JobId, news: &str) {
+    let Some(job) = state.backups.get(&id) else { return };
+    let subject = Subject {
+        repository: Some(job.repository_name.clone()),
+        schedule: job.schedule.as_ref().map(|run| run.name.clone()),
+        job_kind: Some(JobRef::Backup(job).kind().name().to_owned()),
+        job_id: Some(id),
+        label: Some(job.label.clone()),
+        ..of_database(&job.db_name)
+    };
+    let text = format!("Database {} has shrunk: {news}", job.db_name);
+    let event = Event::new(EventKind::Shrunk, job.times.created, &text, subject);
+    publish(state, &event);
+}
+
 /// Announces a failed retention pass, unless the previous one failed too.
 pub(super) fn retention_failed(state: &mut State, id: &str, error: &Failure) {
     let Some(schedule) = state.schedules.get(&id.to_owned()).filter(|one| one.retention_error.is_none()) else {

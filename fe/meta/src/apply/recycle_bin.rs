@@ -85,6 +85,10 @@ pub(super) fn recycle_database(state: &mut State, db: DbId, now_ms: u64) -> Resu
 
 /// Erase entries permanently, except those dropped after `upto_ms`.
 pub(super) fn erase(state: &mut State, entries: &[u64], upto_ms: Option<u64>) -> Result<Outcome> {
+    // The cutoff may have been computed just before the clock was corrected.
+    if upto_ms.is_some_and(|upto_ms| state.history.clock.limit(upto_ms) != upto_ms) {
+        return Ok(Outcome::Done);
+    }
     let old = |id: &u64| upto_ms.is_none_or(|upto| state.bin.get(id).is_some_and(|entry| entry.dropped_ms <= upto));
     let entries: Vec<u64> = entries.iter().copied().filter(old).collect();
     forget(state, &entries);

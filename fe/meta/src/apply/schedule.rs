@@ -45,7 +45,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
         }
         ScheduleChange::Ledger(change) => {
             known(state, id)?;
-            with_ledger(state, id, |ledger| change_ledger(ledger, change));
+            change_ledger(state, id, change)?;
         }
         ScheduleChange::Advance { revision, fire } => {
             if known(state, id)?.revision != *revision {
@@ -172,11 +172,17 @@ fn with_ledger(state: &mut State, id: &str, change: impl FnOnce(&mut Ledger)) {
     }
 }
 
-fn change_ledger(ledger: &mut Ledger, change: &LedgerChange) {
+fn change_ledger(state: &mut State, id: &str, change: &LedgerChange) -> Result<()> {
+    let Some(ledger) = state.ledgers.get_mut(&id.to_owned()) else { return Ok(()) };
     match change {
         LedgerChange::Adopt(snapshots) => {
             snapshots.iter().for_each(|(label, sequence)| ledger.record(label, *sequence));
             ledger.unowned = ledger.unowned.saturating_sub(snapshots.len() as u64);
+            // Later runs must count as newer, even if these were numbered by a clock that was ahead.
+            if state.rules >= feature_version::RECOVERY_POINTS {
+                let schedule = known(state, id)?;
+                schedule.sequence = snapshots.iter().map(|(_, sequence)| *sequence).fold(schedule.sequence, u64::max);
+            }
         }
         LedgerChange::Listed { gone, unowned } => {
             for label in gone {
@@ -184,7 +190,15 @@ fn change_ledger(ledger: &mut Ledger, change: &LedgerChange) {
             }
             ledger.unowned = *unowned;
         }
+        LedgerChange::Losses { job, kept, news } => {
+            let db = state.backups.get(job).ok_or_else(stale)?.db;
+            let is_repeated = ledger.kept.get(&db) == Some(kept);
+            ledger.kept.retain(|db, _| state.databases.contains_key(db));
+            ledger.kept.set(db, Some(kept.clone()).filter(|kept| !kept.is_empty()));
+            news.iter().filter(|_| !is_repeated).for_each(|news| notification::shrunk(state, *job, news));
+        }
     }
+    Ok(())
 }
 
 fn is_paused_by_recovery(state: &State, id: &str) -> bool {
@@ -274,8 +288,11 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     let Outcome::Created(job) = create_backup(state, backup)? else {
         return Err(Error::bug("a new backup job has no id"));
     };
+    let may_skip = state.rules >= feature_version::RECOVERY_POINTS;
     let schedule = known(state, id)?;
-    schedule.sequence = backup.now_ms.max(schedule.sequence + 1);
+    // A global snapshot in progress may have the next number, and retention passes tell runs apart by their numbers.
+    let skips = may_skip && schedule.targets.get(GLOBAL).is_some_and(|target| target.ticket.is_some());
+    schedule.sequence = backup.now_ms.max(schedule.sequence + 1 + u64::from(skips));
     let run = ScheduledRun { id: id.to_owned(), name: schedule.spec.name.clone(), sequence: schedule.sequence };
     let target = queued(schedule, &database, ticket)?;
     target.ticket = None;

@@ -80,6 +80,10 @@ impl BackupHistory {
         self.0.iter_mut().for_each(|past| past.same_lineage = false);
     }
 
+    pub(crate) fn redate(&mut self, corrected: impl Fn(u64) -> u64) {
+        self.0.iter_mut().for_each(|past| past.finished_ms = corrected(past.finished_ms));
+    }
+
     /// Gives `repository` the records of a dropped repository with the same folder.
     pub(crate) fn adopt(&mut self, repository: &Repository, exists: impl Fn(&RepositoryId) -> bool) {
         let folder = folder(repository);

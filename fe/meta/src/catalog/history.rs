@@ -1,6 +1,7 @@
 //! The journal of each database's recent changes, which time travel and continuous backup read.
 
 use crate::catalog::archive::Archive;
+use crate::catalog::clock::Clock;
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
 use crate::catalog::table::{Partition, Table, key_names};
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const HISTORY_RETENTION: &str = "history_retention";
 const DEFAULT_RETENTION_MS: u64 = 3_600_000;
 /// The weight of an entry without its contents. One unit is about 50 bytes.
-const ENTRY_WEIGHT: u64 = 8;
+pub(crate) const ENTRY_WEIGHT: u64 = 8;
 
 /// How long a table's history is kept. A standby has none, because each pass replaces its tables.
 pub(crate) fn retention_ms(database: &Database, table: &Table) -> u64 {
@@ -38,6 +39,8 @@ pub struct History {
     pub(crate) began_ms: u64,
     /// The time of the latest stamped command.
     pub(crate) clock_ms: u64,
+    #[serde(default, skip_serializing_if = "Clock::is_unused")]
+    pub(crate) clock: Clock,
     pub(crate) journals: Map<DbId, Journal>,
     /// The authors of loads and restores that have yet to take effect, by transaction or job id.
     pub(crate) authors: Map<u64, Author>,
@@ -51,6 +54,10 @@ pub struct History {
 impl History {
     pub(crate) fn is_empty(&self) -> bool {
         *self == History::default()
+    }
+
+    pub fn clock(&self) -> &Clock {
+        &self.clock
     }
 
     pub fn journal(&self, db: DbId) -> Option<&Journal> {
@@ -100,6 +107,16 @@ pub struct Journal {
     pub(crate) starts: Map<TableId, u64>,
     /// By schedule id.
     pub(crate) archives: BTreeMap<String, Archive>,
+    /// The time of the latest change or backup. 0 before feature version 14.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) issued_ms: u64,
+    /// The lowest weight since the limits were last enforced.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) checked_weight: u64,
+}
+
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 impl Journal {
@@ -125,6 +142,9 @@ impl Journal {
 #[non_exhaustive]
 pub struct Entry {
     pub at_ms: u64,
+    /// How far `at_ms` was ahead of the leader's clock.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) ahead_ms: u64,
     pub author: Author,
     /// The label of the load or of the restored snapshot.
     pub label: String,
@@ -205,7 +225,7 @@ impl Previous {
         }
     }
 
-    fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         1 + match self {
             Previous::Table { definition, .. } => definition.as_ref().map_or(0, |table| 4 * table.schema.columns.len()),
             Previous::Partition { definition, .. } => definition.as_ref().map_or(0, |old| 4 + old.tablets.len()),

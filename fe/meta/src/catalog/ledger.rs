@@ -3,6 +3,7 @@
 
 use crate::catalog::map::Map;
 use crate::limits;
+use coffer_proto::ids::DbId;
 use serde::{Deserialize, Serialize};
 
 /// The record of the snapshots that one schedule took or adopted.
@@ -17,6 +18,19 @@ pub struct Ledger {
     /// Whether a `keep_` property has changed, or a pass had to be repeated, since retention last completed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) late_retention: bool,
+    /// What each database's newest snapshot says about losses. Only for display: retention reads the snapshot.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) kept: Map<DbId, Vec<Kept>>,
+}
+
+/// A snapshot that `keep_after_loss` keeps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Kept {
+    pub label: String,
+    pub reason: String,
+    /// How long it had been kept at the latest run.
+    pub age_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +60,10 @@ impl Ledger {
     /// Whether retention may be running long after the newest backup.
     pub fn is_retention_late(&self) -> bool {
         self.late_retention
+    }
+
+    pub fn kept(&self) -> impl Iterator<Item = (DbId, &Kept)> {
+        self.kept.iter().flat_map(|(db, all)| all.iter().map(|kept| (*db, kept)))
     }
 
     pub fn labels(&self) -> impl Iterator<Item = &str> {

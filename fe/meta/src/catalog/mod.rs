@@ -4,6 +4,7 @@ pub mod archive;
 pub mod attachment;
 pub mod backup_history;
 pub mod broker_load;
+pub mod clock;
 pub mod cluster;
 pub mod copy;
 pub mod database;

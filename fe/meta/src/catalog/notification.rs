@@ -63,7 +63,8 @@ impl Notification {
     /// Queues an event if this notification subscribes to it. A full outbox loses its oldest `finished` event, or else
     /// its oldest event.
     pub(crate) fn offer(&mut self, event: &Event) {
-        if !self.events.contains(&event.kind) {
+        let wants_all = EventKind::ALL.iter().all(|kind| self.events.contains(kind));
+        if !wants_all && !self.events.contains(&event.kind) {
             return;
         }
         self.sequence += 1;
@@ -87,11 +88,17 @@ pub enum EventKind {
     Damaged,
     Recovered,
     Finished,
+    Shrunk,
 }
 
 impl EventKind {
+    /// The kinds of Coffer 0.2.0. A notification for all of them also gets those added since.
     pub const ALL: [EventKind; 6] =
         [Self::Failed, Self::Stalled, Self::Overdue, Self::Damaged, Self::Recovered, Self::Finished];
+
+    pub fn all() -> impl Iterator<Item = EventKind> {
+        Self::ALL.into_iter().chain([Self::Shrunk])
+    }
 
     pub fn name(self) -> &'static str {
         match self {
@@ -101,6 +108,7 @@ impl EventKind {
             Self::Damaged => "damaged",
             Self::Recovered => "recovered",
             Self::Finished => "finished",
+            Self::Shrunk => "shrunk",
         }
     }
 }

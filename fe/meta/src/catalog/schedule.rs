@@ -15,6 +15,9 @@ pub const VERIFY_EVERY: &str = "verify_every";
 pub const CONTINUOUS: &str = "continuous";
 /// The property that limits the age of the archive.
 pub const CONTINUOUS_RETENTION: &str = "continuous_retention";
+/// The property that says how long retention keeps the snapshot before a sudden loss of rows.
+pub const KEEP_AFTER_LOSS: &str = "keep_after_loss";
+const DEFAULT_KEEP_AFTER_LOSS_MS: u64 = 7 * 86_400_000;
 /// The key of the global snapshot among the [`Schedule::targets`] of a schedule for all databases. No database has this name.
 pub const GLOBAL: &str = "";
 
@@ -95,7 +98,12 @@ impl ScheduleSpec {
     }
 
     pub fn has_retention(&self) -> bool {
-        self.properties.keys().any(|key| key.starts_with("keep_"))
+        self.properties.keys().any(|key| key.starts_with("keep_") && key != KEEP_AFTER_LOSS)
+    }
+
+    pub fn keep_after_loss_ms(&self) -> u64 {
+        let given = self.properties.get(KEEP_AFTER_LOSS);
+        given.and_then(|value| crate::duration::duration_or_zero_ms(value).ok()).unwrap_or(DEFAULT_KEEP_AFTER_LOSS_MS)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Commands that reconcile backends after a metadata recovery, or change which snapshots a schedule owns.
 
+use crate::catalog::ledger::Kept;
 use crate::catalog::recovery::Lineage;
-use coffer_proto::ids::{BackendId, PartitionId, TableId, TransactionId};
+use coffer_proto::ids::{BackendId, JobId, PartitionId, TableId, TransactionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -36,4 +37,6 @@ pub enum LedgerChange {
     Adopt(Vec<(String, u64)>),
     /// The result of a retention pass: the labels that are gone, and the number of snapshots the schedule could adopt.
     Listed { gone: Vec<String>, unowned: u64 },
+    /// What the snapshot of backup `job` says about its database's losses. `news` describes those that it found itself.
+    Losses { job: JobId, kept: Vec<Kept>, news: Option<String> },
 }

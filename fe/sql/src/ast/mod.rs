@@ -1,6 +1,7 @@
 //! Every statement Coffer accepts, in one file per subject. Names are as written; nothing is resolved here.
 
 mod account;
+mod any;
 mod backup;
 mod broker_load;
 mod clauses;
@@ -18,6 +19,7 @@ mod undo;
 mod view;
 
 pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
+pub use any::AnyStatement;
 pub use backup::{
     AlterSnapshot, Backup, BackupStatement, Cancel, ControlJob, DropSnapshot, GlobalSnapshot, Objects, Restore,
     RestoreDatabase, TableRef, Verify,

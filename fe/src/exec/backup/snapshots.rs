@@ -8,6 +8,7 @@ use crate::exec::variables::CACHED_SNAPSHOTS;
 use coffer_fe_backup::repository::details::details_json;
 use coffer_fe_backup::repository::directory::Directory;
 use coffer_fe_backup::repository::{list_all, list_cached};
+use coffer_fe_backup::schedule::retention;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_sql::ast::RowCondition;
@@ -18,11 +19,31 @@ use std::collections::BTreeMap;
 const REPOSITORY: &str = "the repository";
 /// The columns after `Status`, both when listing snapshots and when showing the details of one.
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
-/// The last columns, both when listing snapshots and when showing the details of one.
+/// The columns before `KeptBecause`, both when listing snapshots and when showing the details of one.
 const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
 
 /// The SHOW SNAPSHOT rows: all snapshots, those with `label`, or the details of the one with `label` and `timestamp`.
 pub(in crate::exec) async fn rows(
+    context: &Context,
+    session: &Session,
+    repository: &str,
+    label: Option<&str>,
+    timestamp: Option<&str>,
+) -> Result<RowSet> {
+    Ok(with_reasons(context, stored_rows(context, session, repository, label, timestamp).await?))
+}
+
+/// Adds the column that says why retention keeps a snapshot beyond its policy.
+fn with_reasons(context: &Context, mut set: RowSet) -> RowSet {
+    let reasons = context.meta.view(retention::reasons);
+    set.columns.extend(RowSet::new(["KeptBecause"]).columns);
+    for row in &mut set.rows {
+        row.push(row[0].as_ref().and_then(|label| reasons.get(label)).cloned());
+    }
+    set
+}
+
+async fn stored_rows(
     context: &Context,
     session: &Session,
     repository: &str,
@@ -69,7 +90,7 @@ pub(in crate::exec) async fn find(
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     let (_, found) = list_all(&context.backup(), &repository).await?;
-    Ok(list_with_unreadable(matching(found, label, database)))
+    Ok(with_reasons(context, list_with_unreadable(matching(found, label, database))))
 }
 
 fn matching(

@@ -106,9 +106,11 @@ fn examples_are_statements_of_their_topic() {
         let topic = read(text);
         let mut own = topic.name == "STREAM LOAD";
         for (_, sql) in examples(text) {
-            let statement = coffer_fe_sql::parse(&sql).unwrap_or_else(|error| panic!("{}: {sql}: {error}", topic.name));
-            own |= topic_of(&statement) == topic.name || sql.to_uppercase().starts_with(topic.name);
-            shown.insert(topic_of(&statement));
+            let statement =
+                coffer_fe_sql::parse_to_run(&sql).unwrap_or_else(|error| panic!("{}: {sql}: {error}", topic.name));
+            let documented_in = statement.as_base().map(topic_of);
+            own |= documented_in == Some(topic.name) || sql.to_uppercase().starts_with(topic.name);
+            shown.extend(documented_in);
         }
         assert!(own, "{}: no example shows it", topic.name);
     }

@@ -388,6 +388,11 @@ fn rename_and_swap_need_privileges_on_both_names() {
             vec![on(Privilege::Alter, "db.t"), on(Privilege::Alter, "db.plain")],
             1142,
         ),
+        (
+            "RECOVER PARTITION plain FROM db.plain",
+            vec![on(Privilege::Create, "db.plain"), on(Privilege::Load, "db.plain")],
+            1142,
+        ),
         ("ALTER TABLE db.t RENAME u", renaming("db.t", "db.u"), 1142),
         ("ALTER DATABASE db RENAME e", renaming("db", "e"), 1044),
         ("RECOVER DATABASE db AS e", [vec![on(Privilege::Create, "db")], renaming("db", "e")].concat(), 1044),

@@ -143,7 +143,7 @@ pub(super) fn disks(status: &BackendStatus) -> RowSet {
 /// Describes what a backend being decommissioned still has to move, and what blocks the move.
 fn decommission_status(state: &State, backend: BackendId, alive: impl Fn(BackendId) -> bool) -> String {
     let left = state.leftovers(backend);
-    let waits = left.describe().unwrap_or_else(|| "nothing".to_owned());
+    let waits = state.removal_blocker(backend).unwrap_or_else(|| "nothing".to_owned());
     let moves = left.replicas + left.in_bin > 0;
     match decommission_blocker(state, &[backend], alive).filter(|_| moves) {
         Some(reason) => format!("decommissioned, left to move: {waits}; {reason}"),

@@ -2,10 +2,10 @@
 //! no verification takes the remains for damage.
 
 use super::report::{Reason, Tally};
-use crate::archive::expiry::{Base, expired};
 use crate::archive::segment::{Segment, Segments};
 use crate::delete::collector::Scan;
 use crate::format::layout::{ObjectKind, PackPrefix};
+use crate::points::{Base, expired};
 use crate::repository::Repository;
 use coffer_stdx::{ErrorKind, Result};
 
@@ -23,7 +23,7 @@ impl Repository {
         if segments.readable.is_empty() {
             return Ok(found);
         }
-        let health = self.health().await?;
+        let (health, holds) = (self.health().await?, self.holds().await?);
         let leases = || leases().filter_map(|found| found.content.as_ref().ok());
         let base = |segment: &Segment| {
             let id = &segment.head.snapshot;
@@ -35,6 +35,7 @@ impl Repository {
             let is_open = self.open_segments.iter().any(|(head, _)| head.id == segment.head.id);
             match (has(ObjectKind::Info), has(ObjectKind::Drop)) {
                 _ if leases().any(|lease| lease.reads.contains(id)) => Base::Leased,
+                (true, false) if !is_damaged && holds.contains(id) => Base::Held,
                 (true, false) if !is_damaged => Base::Intact,
                 _ if is_written || is_open => Base::Doubtful,
                 (false, true) => Base::Absent,
@@ -69,7 +70,7 @@ impl Repository {
             Err(error) if error.kind() == ErrorKind::NoSpace => {}
             marked => marked?,
         }
-        for path in [self.layout.segment_packs(id), self.layout.records(id), folder] {
+        for path in [self.layout.segment_packs(id), self.layout.records(id), self.layout.segment_renames(id), folder] {
             self.delete(path, true).await?;
         }
         Ok(())

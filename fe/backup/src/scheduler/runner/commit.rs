@@ -6,9 +6,11 @@ use crate::backup::commit::Commit;
 use crate::backup::snapshot;
 use crate::job::action::Key;
 use crate::job::lease;
+use crate::schedule::tally;
 use coffer_proto::ids::JobId;
 use coffer_repo::{PackPrefix, SnapshotId};
 use coffer_stdx::{Error, Result};
+use futures::FutureExt;
 use std::time::Duration;
 
 /// Timeout for one attempt to write or remove a snapshot's metadata.
@@ -25,14 +27,19 @@ impl Runner {
 
     pub(super) async fn write_info(&self, job: JobId) -> Result<()> {
         let job = self.backup(job)?;
-        let commit = self.context.meta.view(|state| Commit::new(state, &job))?;
+        let mut commit = self.context.meta.view(|state| Commit::new(state, &job))?;
         let (repository, none) = (self.open(job.id, Key::Info, job.repository).await?, Bases::default());
+        let tallied = tally::take(&self.context, &repository, &job).boxed().await?;
+        commit.tally = tallied.as_ref().map(|tallied| tallied.tally.clone());
         let published = commit.publish(&repository, self.bases(job.id).await?.unwrap_or(&none)).await?;
         // The info now protects the snapshot's objects. Locking takes long, and the lease keeps drops away until it ends.
         if self.uses_object_lock(job.id) {
-            return repository.confirm(published).await;
+            repository.confirm(published).await?;
+        } else {
+            futures::join!(repository.confirm(published), self.release_lease(job.id)).0?;
         }
-        futures::join!(repository.confirm(published), self.release_lease(job.id)).0
+        let Some(tallied) = tallied else { return Ok(()) };
+        tally::announce(&self.context, &repository, &job, &tallied).boxed().await
     }
 
     /// The extra time that a commit gets for rewriting the manifests: a millisecond per file, or about 300 kB/s.

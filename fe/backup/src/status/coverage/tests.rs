@@ -167,3 +167,15 @@ fn an_active_schedule_sets_the_deadline() {
     assert_eq!(status(&scheduled("HOUR", true), &newest, 2 * HOUR), Status::Ok);
     assert_eq!(status(&scheduled("WEEK", false), &newest, 100 * HOUR), Status::Ok);
 }
+
+#[test]
+fn a_long_clock_jump_is_a_warning_until_it_is_corrected() {
+    use coffer_fe_meta::command::{Command, UndoChange};
+    let (mut state, _) = backed_up();
+    let warning = vec![(Status::Warning, Some(Cause::Clock))];
+    for (now_ms, expected) in [(HOUR, vec![]), (2_000 * HOUR, warning), (HOUR + 9, vec![(Status::Ok, None)])] {
+        let command = Box::new(Command::Undo(UndoChange::Expire));
+        coffer_fe_meta::apply::apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command });
+        assert_eq!(Vec::from_iter(clock_steps(&state, now_ms).map(|found| (found.status, found.cause))), expected);
+    }
+}

@@ -1,8 +1,10 @@
-//! Chooses the snapshot for a RESTORE that gives no timestamp. Pure.
+//! Finds the snapshot of a label or the points of a name, and checks that nothing unreadable might be better. Pure.
 
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::history::exact_time;
 use coffer_repo::layout::timestamp_text;
-use coffer_repo::{Content, Listed, SnapshotEntry, SnapshotId, SnapshotStatus, SnapshotSummary};
+use coffer_repo::points::{RecoveryPoint, RecoveryPoints};
+use coffer_repo::{Listed, SnapshotEntry, SnapshotId, SnapshotStatus};
 use std::collections::BTreeSet;
 
 /// Maximum timestamps listed in an error.
@@ -42,83 +44,110 @@ pub fn only(entries: &[SnapshotEntry], label: &str, repository: &str) -> Result<
 /// The newest complete snapshot of `database` that has data and was taken at or before `until_ms`. Fails if an
 /// unreadable snapshot might be the right one, since only its `__info` names its database.
 pub fn newest(all: &[Listed], database: &str, until_ms: Option<u64>, repository: &str) -> Result<Choice> {
-    let until = until_ms.map(timestamp_text);
-    let in_time = |timestamp: &str| until.as_deref().is_none_or(|until| timestamp <= until);
-    let readable = all.iter().filter_map(|one| one.summary.as_ref());
-    let own: Vec<&SnapshotSummary> = readable.filter(|one| one.database == database).collect();
-    let mut with_data: Vec<&SnapshotSummary> = own.iter().copied().filter(|one| one.content == Content::All).collect();
-    with_data.sort_by(|a, b| order(a).cmp(&order(b)));
-    let best = with_data
-        .iter()
-        .copied()
-        .rfind(|one| in_time(one.id.timestamp()) && until_ms.is_none_or(|until| one.backup_time_ms <= until));
-    let since = best.map_or("", |best| best.id.timestamp());
-    let (incomplete, unreadable): (Vec<&Listed>, Vec<&Listed>) = all
-        .iter()
-        .filter(|one| one.summary.is_none() && in_time(&one.entry.timestamp) && one.entry.timestamp.as_str() >= since)
-        .partition(|one| one.entry.status == SnapshotStatus::Incomplete);
-    if let Some(unreadable) = unreadable.first() {
-        return Err(undecidable(unreadable, best, database));
-    }
-    let Some(best) = best else {
-        let when = until.as_ref().map(|until| format!(" at or before {until} UTC")).unwrap_or_default();
-        let hint = match with_data.first() {
-            Some(oldest) => format!("the oldest is {}", oldest.id),
-            None if own.is_empty() => "SHOW SNAPSHOT lists the snapshots and their databases".to_owned(),
-            None => "metadata_only snapshots do not count, restore them with RESTORE SNAPSHOT".to_owned(),
-        };
-        return Err(Error::not_found(format!(
-            "Repository {repository} has no snapshot of database '{database}'{when}; {hint}"
-        )));
-    };
-    let mut warnings = Vec::new();
-    if best.partial {
-        let whole = with_data.iter().rfind(|one| !one.partial && order(one) < order(best));
-        let hint = whole
-            .map(|whole| format!("; for all of it, use RESTORE SNAPSHOT with the earlier {}", whole.id))
-            .unwrap_or_default();
-        warnings
-            .push(format!("snapshot {} was taken with ON or EXCLUDE and has only part of the database{hint}", best.id));
-    }
-    let clusters: BTreeSet<&str> = with_data.iter().map(|one| one.cluster_id.as_str()).collect();
+    let points = RecoveryPoints::of_snapshots(all);
+    let candidates = named(&points, database, until_ms);
+    let Some(best) = candidates.first() else { return Err(none_found(all, &points, database, until_ms, repository)) };
+    let mut warnings = Vec::from_iter(partial_warning(best, candidates.iter().copied().find(|one| !one.partial)));
+    let clusters: BTreeSet<&str> = named(&points, database, None).iter().map(|one| one.cluster_id.as_str()).collect();
     if clusters.len() > 1 {
         warnings.push(format!(
             "repository {repository} has snapshots of a database '{database}' from {} clusters. The chosen one, {}, is from \
              cluster {}; use RESTORE SNAPSHOT to choose another",
-            clusters.len(), best.id, best.cluster_id
+            clusters.len(), best.snapshot, best.cluster_id
         ));
     }
-    if let Some(first) = incomplete.first() {
-        warnings.push(format!(
+    warnings.extend(check_unreadable(all, Some(best), database, until_ms)?);
+    Ok(Choice { id: best.snapshot.clone(), warnings })
+}
+
+/// The points under the name `database` up to the time, best first.
+pub(super) fn named<'a>(points: &'a RecoveryPoints, database: &str, until_ms: Option<u64>) -> Vec<&'a RecoveryPoint> {
+    RecoveryPoint::ranked(points.iter().filter(|one| one.database == database), until_ms.unwrap_or(u64::MAX))
+}
+
+/// The error for a name that has no point up to the time.
+pub(super) fn none_found(
+    all: &[Listed],
+    points: &RecoveryPoints,
+    database: &str,
+    until_ms: Option<u64>,
+    repository: &str,
+) -> Error {
+    if let Err(error) = check_unreadable(all, None, database, until_ms) {
+        return error;
+    }
+    let when = until_ms.map(|until| format!(" at or before {} UTC", timestamp_text(until))).unwrap_or_default();
+    let hint = match named(points, database, None).into_iter().min_by_key(|one| (one.start_ms, one.is_range())) {
+        Some(oldest) if oldest.is_range() => format!("it has had that name since {}", exact_time(oldest.start_ms)),
+        Some(oldest) => format!("the oldest is {}", oldest.snapshot),
+        None if all.iter().flat_map(|one| &one.summary).any(|one| one.database == database) => {
+            "metadata_only snapshots do not count, restore them with RESTORE SNAPSHOT".to_owned()
+        }
+        None => "SHOW SNAPSHOT lists the snapshots and their databases".to_owned(),
+    };
+    Error::not_found(format!("Repository {repository} has no snapshot of database '{database}'{when}; {hint}"))
+}
+
+/// Fails if an unreadable snapshot is closer to the time than `best`, and warns if an incomplete one is.
+pub(super) fn check_unreadable(
+    all: &[Listed],
+    best: Option<&RecoveryPoint>,
+    database: &str,
+    until_ms: Option<u64>,
+) -> Result<Option<String>> {
+    let (since, until) =
+        (best.map(|best| timestamp_text(best.end_ms)).unwrap_or_default(), until_ms.map(timestamp_text));
+    let is_between = |timestamp: &String| *timestamp >= since && until.as_ref().is_none_or(|until| timestamp <= until);
+    let (incomplete, unreadable): (Vec<&Listed>, Vec<&Listed>) = all
+        .iter()
+        .filter(|one| one.summary.is_none() && is_between(&one.entry.timestamp))
+        .partition(|one| one.entry.status == SnapshotStatus::Incomplete);
+    if let Some(unreadable) = unreadable.first() {
+        return Err(undecidable(unreadable, best, database));
+    }
+    Ok(incomplete.first().map(|first| {
+        format!(
             "skipped {} newer incomplete snapshot(s) whose database is unknown, such as '{}' of {}",
             incomplete.len(),
             first.entry.label,
             first.entry.timestamp
-        ));
-    }
-    Ok(Choice { id: best.id.clone(), warnings })
+        )
+    }))
+}
+
+/// The warning for a chosen point that has only part of the database. `whole` is the best one that has all.
+pub(super) fn partial_warning(chosen: &RecoveryPoint, whole: Option<&RecoveryPoint>) -> Option<String> {
+    let hint = match whole.filter(|whole| !whole.partial) {
+        Some(whole) if whole.is_range() => format!("; for all of it, use AS OF \"{}\"", exact_time(whole.end_ms)),
+        Some(whole) => format!("; for all of it, use RESTORE SNAPSHOT with the earlier {}", whole.snapshot),
+        None => String::new(),
+    };
+    let id = &chosen.snapshot;
+    chosen
+        .partial
+        .then(|| format!("snapshot {id} was taken with ON or EXCLUDE and has only part of the database{hint}"))
 }
 
 /// Fails if a snapshot of `database` is dated in the future, because the dates then cannot identify the newest one.
 pub fn check_dates(all: &[Listed], database: &str, now_ms: u64) -> Result<()> {
-    let mut own = all.iter().filter_map(|one| one.summary.as_ref()).filter(|one| one.database == database);
-    match own.find(|one| one.content == Content::All && one.backup_time_ms > now_ms + MAX_CLOCK_SKEW_MS) {
+    check_not_future(named(&RecoveryPoints::of_snapshots(all), database, None), now_ms)
+}
+
+/// Like [`check_dates`]. A point that is known to be misdated leaves no doubt.
+pub(super) fn check_not_future<'a>(points: impl IntoIterator<Item = &'a RecoveryPoint>, now_ms: u64) -> Result<()> {
+    match points.into_iter().find(|one| !one.misdated && one.start_ms > now_ms + MAX_CLOCK_SKEW_MS) {
         None => Ok(()),
         Some(future) => Err(Error::conflict(format!(
-            "Cannot tell the newest snapshot of database '{database}': {} is dated in the future, so a clock is or was wrong. \
+            "Cannot tell the newest snapshot of database '{}': {} is dated in the future, so a clock is or was wrong. \
              Give an AS OF time, or name a snapshot with RESTORE SNAPSHOT",
-            future.id
+            future.database, future.snapshot
         ))),
     }
 }
 
-fn order(summary: &SnapshotSummary) -> (&str, u64, &str) {
-    (summary.id.timestamp(), summary.backup_time_ms, summary.id.label())
-}
-
-fn undecidable(unreadable: &Listed, best: Option<&SnapshotSummary>, database: &str) -> Error {
+fn undecidable(unreadable: &Listed, best: Option<&RecoveryPoint>, database: &str) -> Error {
     let cause = unreadable.damage.as_ref().map_or("it has more than one info file", Error::message);
-    let hint = best.map(|best| format!("; the newest readable match is {}", best.id)).unwrap_or_default();
+    let hint = best.map(|best| format!("; the newest readable match is {}", best.snapshot)).unwrap_or_default();
     Error::conflict(format!(
         "Cannot choose a snapshot of database '{database}': '{}' of {} might be the right one, but is unreadable ({cause}). \
          Name a snapshot with RESTORE SNAPSHOT, or give an earlier AS OF time{hint}",
@@ -131,6 +160,7 @@ mod tests {
     use super::super::fixtures::{good, unread, with};
     use super::*;
     use SnapshotStatus::{Complete, Contested, Incomplete};
+    use coffer_repo::Content;
 
     /// The chosen label, or the error.
     fn chosen(all: &[Listed], until_ms: Option<u64>) -> String {

@@ -1,12 +1,13 @@
 //! Turns a snapshot and a RESTORE statement into the tables to create or replace, with their placement and sizes.
 
-pub(crate) mod archived;
+mod by_name;
 pub mod changes;
 pub mod choose;
 pub(crate) mod compare;
 pub mod donors;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod leftovers;
 pub mod own_history;
 pub mod plan;
 pub mod prepare;
@@ -14,7 +15,9 @@ pub mod properties;
 pub mod propose;
 pub mod readers;
 pub mod request;
+pub(crate) mod search;
 pub mod select;
+mod shortfall;
 pub mod sizes;
 pub mod warnings;
 

@@ -1,4 +1,4 @@
-//! Decides which cluster's snapshots RESTORE DATABASE considers when several back up a database of that name. Pure.
+//! Decides which database RESTORE DATABASE means when several, of this cluster or of others, have had the name. Pure.
 
 use super::choose::{self, Choice};
 use coffer_fe_meta::catalog::cluster::Repository;
@@ -6,9 +6,10 @@ use coffer_fe_meta::catalog::database::STANDBY_TIMESTAMP;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use coffer_repo::{Content, Listed, SnapshotSummary, Stray};
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use coffer_repo::layout::timestamp_text;
+use coffer_repo::points::{RecoveryPoint, RecoveryPoints};
+use coffer_repo::{Listed, Stray};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum snapshots listed in an error.
 const MAX_LISTED: usize = 10;
@@ -22,25 +23,19 @@ pub struct Wanted<'a> {
     pub until_ms: Option<u64>,
 }
 
+impl Wanted<'_> {
+    /// Whether `point` has the very time that is wanted.
+    pub(super) fn is_in(&self, point: &RecoveryPoint) -> bool {
+        self.until_ms.is_some_and(|until| point.contains(until))
+    }
+}
+
 /// Chooses this cluster's newest snapshot or, if it has none, that of the only other cluster. Fails if the choice is
 /// ambiguous.
 pub fn choose(state: &State, mut all: Vec<Listed>, wanted: Wanted<'_>, now_ms: u64) -> Result<Choice> {
-    let is_usable = |one: &&SnapshotSummary| {
-        one.content == Content::All && wanted.until_ms.is_none_or(|until| one.backup_time_ms <= until)
-    };
-    let mut usable: Vec<_> = all.iter().filter_map(|one| one.summary.as_ref()).filter(is_usable).collect();
-    usable.sort_by_key(|one| Reverse((one.id.timestamp(), one.backup_time_ms, one.id.label())));
-    let mut candidates: Vec<_> = usable.iter().copied().filter(|one| one.database == wanted.database).collect();
-    let mut warnings = Vec::new();
-    if let Some(cluster) = cluster(state, &candidates, wanted, &mut warnings)? {
-        candidates.retain(|one| one.cluster_id == cluster);
-        if cluster == state.cluster_id {
-            warnings.extend(check_recorded(state, &candidates, wanted)?);
-        }
-        if let Some(best) = candidates.first() {
-            warnings.extend(check_identity(state, &usable, best, wanted)?);
-        }
-        all.retain(|one| one.summary.as_ref().is_none_or(|summary| summary.cluster_id == cluster));
+    let (points, mut warnings) = (RecoveryPoints::of_snapshots(&all), Vec::new());
+    if let Some(best) = identify(state, &points, wanted, &BTreeMap::new(), &mut warnings)? {
+        all.retain(|one| one.summary.as_ref().is_none_or(|summary| summary.cluster_id == best.cluster_id));
     }
     if wanted.until_ms.is_none() {
         choose::check_dates(&all, wanted.database, now_ms)?;
@@ -48,6 +43,25 @@ pub fn choose(state: &State, mut all: Vec<Listed>, wanted: Wanted<'_>, now_ms: u
     let mut choice = choose::newest(&all, wanted.database, wanted.until_ms, &wanted.repository.name)?;
     choice.warnings.extend(warnings);
     Ok(choice)
+}
+
+/// The best point under the name, which tells the database that is meant. `replaced` has the clusters that others were
+/// recovered from, each with the time of that recovery.
+pub(super) fn identify<'a>(
+    state: &State,
+    points: &'a RecoveryPoints,
+    wanted: Wanted<'_>,
+    replaced: &BTreeMap<String, u64>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<&'a RecoveryPoint>> {
+    let mut candidates = choose::named(points, wanted.database, wanted.until_ms);
+    let Some(best) = cluster(state, &candidates, wanted, replaced, warnings)? else { return Ok(None) };
+    if best.cluster_id == state.cluster_id {
+        candidates.retain(|one| one.cluster_id == best.cluster_id && !one.is_range());
+        warnings.extend(check_recorded(state, &candidates, wanted)?);
+    }
+    warnings.extend(check_identity(state, points, best, wanted)?);
+    Ok(Some(best))
 }
 
 /// Fails if there are `strays`: repository entries with an unreadable date, which may be newer than `choice`.
@@ -61,15 +75,16 @@ pub fn check_strays(strays: &[Stray], choice: &Choice, wanted: Wanted<'_>) -> Re
     })
 }
 
-/// The cluster to restore from; `None` if there are no candidates. `candidates` must be sorted newest first.
-fn cluster(
+/// The best point of the cluster to restore from; `None` if there are no candidates. `candidates` are best first.
+fn cluster<'a>(
     state: &State,
-    candidates: &[&SnapshotSummary],
+    candidates: &[&'a RecoveryPoint],
     wanted: Wanted<'_>,
+    replaced: &BTreeMap<String, u64>,
     warnings: &mut Vec<String>,
-) -> Result<Option<String>> {
+) -> Result<Option<&'a RecoveryPoint>> {
     let mut seen = BTreeSet::new();
-    let newest: Vec<&SnapshotSummary> = candidates.iter().copied().filter(|one| seen.insert(&one.cluster_id)).collect();
+    let newest: Vec<&RecoveryPoint> = candidates.iter().copied().filter(|one| seen.insert(&one.cluster_id)).collect();
     let database = state.find_database(wanted.database);
     let has_moved = database.is_some_and(|database| database.has_moved());
     if newest.len() <= 1 {
@@ -79,39 +94,51 @@ fn cluster(
                 wanted.database
             ));
         }
-        return Ok(newest.first().map(|only| only.cluster_id.clone()));
+        return Ok(newest.first().copied());
     }
     let refuse = |why: &str| Err(ambiguous(state, wanted, why, &newest));
     let Some(own) = newest.iter().find(|one| one.cluster_id == state.cluster_id) else {
-        return refuse("several other clusters have backed up a database of that name");
+        let (best, others) = (newest[0], &newest[1..]);
+        if others.iter().all(|other| replaced.get(&other.cluster_id).is_some_and(|at_ms| other.end_ms < *at_ms)) {
+            return Ok(Some(best));
+        }
+        if !wanted.is_in(best) || others.iter().any(|other| wanted.is_in(other)) {
+            return refuse("several other clusters have backed up a database of that name");
+        }
+        warnings.push(format!(
+            "several clusters have backed up a database '{}'; only cluster {} has that time",
+            best.database, best.cluster_id
+        ));
+        return Ok(Some(best));
     };
-    let newer = Some(newest[0]).filter(|first| first.cluster_id != state.cluster_id);
+    let newer = Some(newest[0]).filter(|first| first.cluster_id != state.cluster_id && !wanted.is_in(own));
     if has_moved {
         return refuse("it was cut over to another cluster, so this cluster's snapshots hold a frozen copy");
     }
     let mirrored = database.and_then(|database| database.properties.get(STANDBY_TIMESTAMP));
-    if newer.is_some() && mirrored.is_some_and(|mirrored| mirrored.as_str() > own.id.timestamp()) {
+    if newer.is_some() && mirrored.is_some_and(|mirrored| *mirrored > timestamp_text(own.end_ms)) {
         return refuse("it was copied from another cluster after this cluster last backed it up");
     }
     warnings.extend(newer.map(|newer| {
         format!(
             "chose this cluster's snapshot {}, although cluster {} has the newer {}; use RESTORE SNAPSHOT to restore that one",
-            own.id, newer.cluster_id, newer.id
+            own.snapshot, newer.cluster_id, newer.snapshot
         )
     }));
-    Ok(Some(own.cluster_id.clone()))
+    Ok(Some(own))
 }
 
 /// Checks that `best` is a snapshot of the database that now has this name. If not, fails or returns a warning.
 fn check_identity(
     state: &State,
-    usable: &[&SnapshotSummary],
-    best: &SnapshotSummary,
+    points: &RecoveryPoints,
+    best: &RecoveryPoint,
     wanted: Wanted<'_>,
 ) -> Result<Option<String>> {
     let Some(database) = state.find_database(wanted.database) else { return Ok(None) };
-    let own = usable.iter().find(|one| one.cluster_id == state.cluster_id && one.database_id == database.id.0);
-    if let Some(own) = own.filter(|own| own.id != best.id) {
+    let own = points.database(&state.cluster_id, database.id.0).into_iter().flat_map(|own| own.points());
+    let own = RecoveryPoint::ranked(own, wanted.until_ms.unwrap_or(u64::MAX)).first().copied();
+    if let Some(own) = own.filter(|own| *own != best && !wanted.is_in(best)) {
         let why = format!("it was renamed or replaced, and its own newest snapshot has the name '{}'", own.database);
         return Err(ambiguous(state, wanted, &why, &[own, best]));
     }
@@ -124,23 +151,24 @@ fn check_identity(
     Ok(other.map(|other| {
         format!(
             "database '{}' has no such snapshot of its own; the chosen one, {}, is from {other}",
-            database.name, best.id
+            database.name, best.snapshot
         )
     }))
 }
 
 /// Checks for snapshots in `own` (those with this cluster's id) that the backup history lacks. A copy of this cluster
 /// may have taken them, or they may predate a metadata recovery. Fails if that makes the choice ambiguous.
-fn check_recorded(state: &State, own: &[&SnapshotSummary], wanted: Wanted<'_>) -> Result<Option<String>> {
-    let is_unrecorded = |one: &&&SnapshotSummary| {
-        state.lacks_backup(wanted.repository, DbId(one.database_id), one.id.label(), one.id.timestamp())
+fn check_recorded(state: &State, own: &[&RecoveryPoint], wanted: Wanted<'_>) -> Result<Option<String>> {
+    let is_unrecorded = |one: &&&RecoveryPoint| {
+        state.lacks_backup(wanted.repository, DbId(one.database_id), one.snapshot.label(), one.snapshot.timestamp())
     };
     let Some(unrecorded) = own.iter().find(is_unrecorded) else { return Ok(None) };
-    let (is_newest, is_lost) = (unrecorded.id == own[0].id, unrecorded.backup_time_ms < state.recovery.started_ms());
+    let (is_newest, is_lost) =
+        (unrecorded.snapshot == own[0].snapshot, unrecorded.start_ms < state.recovery.started_ms());
     if is_lost && !is_newest {
         return Ok(Some(format!(
             "snapshot {} was taken before the metadata was recovered, and may have rows that the chosen one lacks",
-            unrecorded.id
+            unrecorded.snapshot
         )));
     }
     match own.iter().find(|one| !is_unrecorded(one)) {
@@ -152,15 +180,15 @@ fn check_recorded(state: &State, own: &[&SnapshotSummary], wanted: Wanted<'_>) -
     }
 }
 
-fn ambiguous(state: &State, wanted: Wanted<'_>, why: &str, candidates: &[&SnapshotSummary]) -> Error {
-    let describe = |one: &&SnapshotSummary| {
+fn ambiguous(state: &State, wanted: Wanted<'_>, why: &str, candidates: &[&RecoveryPoint]) -> Error {
+    let describe = |one: &&RecoveryPoint| {
         let own = if one.cluster_id == state.cluster_id { " (this cluster's id)" } else { "" };
-        format!("{} from cluster {}{own}", one.id, one.cluster_id)
+        format!("{} from cluster {}{own}", one.snapshot, one.cluster_id)
     };
     let listed: Vec<String> = candidates.iter().take(MAX_LISTED).map(describe).collect();
     let more = if candidates.len() > MAX_LISTED { "; and more, see SHOW SNAPSHOT" } else { "" };
     Error::conflict(format!(
-        "Cannot choose a snapshot of database '{}' in repository {}: {why}. Name one with RESTORE SNAPSHOT: {}{more}",
+        "Cannot choose a snapshot of database '{}' in repository {}: {why}. Name one with RESTORE SNAPSHOT or the property from_snapshot: {}{more}",
         wanted.database,
         wanted.repository.name,
         listed.join("; ")

@@ -4,7 +4,7 @@ use super::donors::{Donors, cluster_hash};
 use super::properties::Options;
 use super::request::{RestoreRequest, Target, no_info};
 use super::select::{Selected, SelectedView};
-use super::{plan, readers, select, sizes, warnings};
+use super::{leftovers, plan, readers, select, sizes, warnings};
 use crate::context::Context;
 use crate::repository::details;
 use crate::submit::simulate;
@@ -74,11 +74,11 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let saved = listed.and_then(|listed| listed.summary).map(|found| portable(&found.database_properties));
     let saved = saved.unwrap_or_default();
     warnings.extend(select::nothing_excluded(&meta, objects, label));
+    let past = request.is_whole_past.then(|| meta.clone());
     let (mut selected, selected_views) = select::select(meta, objects, label)?;
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
     let partitions = selected.iter().flat_map(|one| &one.table.partitions);
     context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
-    let objects = describe(&info, &selected, &selected_views)?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
     let listing = sizes::list(&open, &info, &selected, timeout).await;
     let listing = if is_archived { listing } else { record_if_damaged(&repository, &open, &snapshot, listing).await };
@@ -88,6 +88,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
     let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
     warnings.extend(yielding_backup(&catalog, db, label)?);
+    warnings.extend(past.iter().flat_map(|past| leftovers::warnings(past, objects, &selected, database, &options)));
     let reported = |tablet, backend| context.backends.tablet_stat(tablet, backend);
     let transfer = (catalog.rules >= feature_version::STANDBY).then(|| TransferPlan {
         pack_prefix: info.pack_prefix.clone(),
@@ -126,7 +127,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
         label: label.to_owned(),
         timestamp: snapshot.timestamp().to_owned(),
         repository: repository.id,
-        objects,
+        objects: describe(&info, &selected, &selected_views)?,
         properties: with_replicas(with_provenance(request.properties, is_recovery.then_some(&info)), &targets),
         timeout_s: options.timeout_s,
         targets,

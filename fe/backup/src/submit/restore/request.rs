@@ -1,10 +1,10 @@
 //! Resolves both forms of RESTORE to a repository, a snapshot and a target database.
 
 use super::properties::{self, Options};
-use super::{archived, as_of, choose, own_history};
+use super::{as_of, by_name, choose, own_history};
 use crate::context::Context;
-use crate::repository::list_all;
 use crate::submit::KEEP_ON_LOCAL;
+use crate::submit::backup::properties::lower_keys;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -14,6 +14,7 @@ use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
 use coffer_proto::ids::DbId;
 use coffer_repo::SnapshotId;
 use coffer_repo::archive::Located;
+use futures::FutureExt;
 
 /// A RESTORE whose names are resolved.
 #[derive(Clone)]
@@ -33,6 +34,8 @@ pub struct RestoreRequest<'a> {
     pub(super) warnings: Vec<String>,
     /// Set by RESTORE ALL DATABASES, which pauses partition drops and brings the databases that views read.
     pub(super) is_recovery: bool,
+    /// Whether the statement asks for a time, and the chosen point has the whole database.
+    pub(super) is_whole_past: bool,
 }
 
 impl<'a> RestoreRequest<'a> {
@@ -58,12 +61,12 @@ impl<'a> RestoreRequest<'a> {
             options: properties::read(properties, context.config.job_timeout_s.get())?,
             warnings: Vec::new(),
             is_recovery: false,
+            is_whole_past: false,
         })
     }
 
     pub(crate) fn for_recovery(self, archived: Option<Located>, warnings: Vec<String>) -> RestoreRequest<'a> {
-        let snapshot = archived.as_ref().map_or(self.snapshot, |located| located.base.clone());
-        RestoreRequest { snapshot, archived, warnings, is_recovery: true, ..self }
+        RestoreRequest { archived, warnings, is_recovery: true, ..self }
     }
 }
 
@@ -108,36 +111,34 @@ pub async fn by_label<'a>(
         options,
         warnings: Vec::new(),
         is_recovery: false,
+        is_whole_past: false,
     })
 }
 
 /// Resolves RESTORE DATABASE. AS OF is read in the time zone `zone`.
 pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDatabase) -> Result<RestoreRequest<'a>> {
-    let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
+    let mut given = lower_keys(&statement.properties);
+    let from_snapshot = given.remove("from_snapshot");
+    let (repository, options) = repository_and_options(context, &statement.repository, &given)?;
     if !options.timestamp.is_empty() {
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
-    archived::flush(context, repository.id, &statement.source).await;
-    let (open, (all, strays)) = list_all(context, &repository).await?;
     let wanted = own_history::Wanted { repository: &repository, database: &statement.source, until_ms };
-    let mut choice =
-        own_history::choose(&context.meta.view(State::clone), all.clone(), wanted, coffer_stdx::time::now_ms())?;
-    own_history::check_strays(&strays, &choice, wanted)?;
-    let archived = archived::find(context, repository.id, &open, &all, &mut choice, until_ms).await?;
-    let target = context.meta.view(|state| target(state, &statement.target, choice.id.label()))?;
+    let (open, found) = by_name::find(context, wanted, &statement.objects, from_snapshot.as_deref()).boxed().await?;
+    let target = context.meta.view(|state| target(state, &statement.target, found.snapshot().label()))?;
     Ok(RestoreRequest {
         repository,
         open: Some(open),
-        snapshot: archived.as_ref().map_or(choice.id, |located| located.base.clone()),
-        // The base may have an earlier name of the database.
-        source: archived.is_none().then_some(statement.source.as_str()),
-        archived,
+        snapshot: found.snapshot(),
+        source: None,
+        is_whole_past: (until_ms.is_some() || found.archived.is_some()) && !found.point.partial,
+        archived: found.archived,
         target,
         objects: &statement.objects,
         properties: &statement.properties,
         options,
-        warnings: choice.warnings,
+        warnings: found.warnings,
         is_recovery: false,
     })
 }

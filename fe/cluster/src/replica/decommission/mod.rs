@@ -5,7 +5,7 @@
 //! them into the catalog in one log entry, which skips tablets that were loaded into meanwhile. For those, the round
 //! copies the new data, briefly blocks new loads into their tables, waits for open loads, copies the small remainder
 //! and tries again. A round that still fails is retried later. Nothing is deleted from a decommissioned backend: it is
-//! removed with its data once neither the catalog, the recycle bin nor a job refers to it.
+//! removed with its data once neither the catalog, the recycle bin, an archive nor a job refers to it.
 //! `backends::redundant_replicas` removes the surplus on a backend that returns or stays.
 //!
 //! Nothing here is durable. A crash before the log entry leaves an unused copy, which the next round to that backend
@@ -138,7 +138,7 @@ impl Drain {
         }
         self.replicas.draining.store(!self.keys.is_empty(), Ordering::Relaxed);
         for backend in leaving {
-            if self.replicas.meta.view(State::clone).leftovers(backend).describe().is_some() {
+            if self.replicas.meta.view(State::clone).removal_blocker(backend).is_some() {
                 self.free.remove(&backend);
                 continue;
             }

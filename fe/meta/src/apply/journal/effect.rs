@@ -3,6 +3,7 @@
 use crate::command::write::Write;
 use crate::command::{Command, RestoreStep, ScheduleChange, UndoChange};
 use crate::definition::Definition;
+use crate::feature_version::RECOVERY_POINTS;
 use crate::state::State;
 use coffer_proto::ids::{DbId, TransactionId};
 
@@ -15,7 +16,7 @@ pub(super) enum Effect {
     Catalog(&'static str),
     /// May change definitions on behalf of the load or restore with this id.
     CatalogBy(u64),
-    /// Starts a scheduled backup.
+    /// Starts a backup.
     Backup,
     /// Advances or ends an archive of this database.
     Progress(DbId),
@@ -43,6 +44,7 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         Command::SetProperties { .. } => Effect::Catalog("ALTER"),
         Command::Define(definition) => Effect::Catalog(kind(definition)),
         Command::Schedule { change: ScheduleChange::Start { .. }, .. } => Effect::Backup,
+        Command::CreateBackup(_) if state.rules >= RECOVERY_POINTS => Effect::Backup,
         Command::Undo(UndoChange::Archive { db, .. }) => Effect::Progress(*db),
         Command::Schedule { change: ScheduleChange::Alter { .. } | ScheduleChange::Drop, .. }
         | Command::PurgeTransactions { .. }

@@ -2,22 +2,24 @@
 
 mod diff;
 mod effect;
+mod overflow;
+mod time;
 
 use super::archive;
 use crate::catalog::database::Database;
-use crate::catalog::history::{Author, Entry, Journal, Previous, retention_ms};
+use crate::catalog::history::{Author, Entry, History, Journal, Previous, retention_ms};
 use crate::catalog::map::Map;
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::command::{Command, Outcome};
 use crate::error::Result;
+use crate::feature_version::RECOVERY_POINTS;
 use crate::limits::MAX_JOURNAL_WEIGHT;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId, TableId, TransactionId};
 use effect::Effect;
 use std::collections::BTreeSet;
 
-/// A leader whose clock is up to this much behind reuses the latest time. Beyond it, the journals restart.
-const MAX_CLOCK_SKEW_MS: u64 = 600_000;
+pub(super) use time::restart;
 
 /// Whether the leader must wrap `command` in [`Command::Stamped`].
 pub fn needs_stamp(state: &State, command: &Command) -> bool {
@@ -35,27 +37,35 @@ pub(super) fn observe(
     let Some(effect) = effect else { return change(state, command) };
     let databases = matches!(effect, Effect::Catalog(_) | Effect::CatalogBy(_)).then(|| visible_databases(state));
     let commit = if let Effect::Publish(id) = effect { pending_commit(state, id) } else { None };
+    // The reading comes first, so that a correction does not move the times that this command records.
+    let (reading, reads_first) = (stamp.map(|(now_ms, _)| now_ms), state.rules >= RECOVERY_POINTS);
+    reading.filter(|_| reads_first).into_iter().for_each(|now_ms| time::advance(state, now_ms));
     let outcome = change(state, command)?;
+    reading.filter(|_| !reads_first).into_iter().for_each(|now_ms| time::advance(state, now_ms));
+    let reading = reading.filter(|_| reads_first);
 
     let author = stamp.map(|(_, author)| author.clone()).unwrap_or_default();
-    stamp.into_iter().for_each(|(now_ms, _)| advance_clock(state, now_ms));
     match (effect, &outcome) {
         (Effect::Begin, Outcome::Created(id)) => drop(state.history.authors.insert(*id, author)),
-        (Effect::Backup, Outcome::Created(job)) => archive::anchor(state, JobId(*job)),
+        (Effect::Backup, Outcome::Created(job)) => {
+            let at_ms = time::date_backup(state, JobId(*job));
+            archive::anchor(state, JobId(*job), at_ms);
+        }
         (Effect::Begin | Effect::Backup, _) => {}
         (Effect::Publish(id), _) => {
             let entry = entry_of_work(state, id.0);
             if let Some(Commit { db, tablets, previous }) = commit {
-                append(state, db, Entry { tablets, previous, ..entry });
+                let entry = dated(state, db, Entry { tablets, previous, ..entry }, reading);
+                append(state, db, entry);
             }
         }
         (Effect::Catalog(kind), _) => {
-            let entry = new_entry(state, Author { kind: kind.to_owned(), ..author });
-            record_catalog(state, &databases.unwrap_or_default(), &entry);
+            let entry = new_entry(Author { kind: kind.to_owned(), ..author });
+            record_catalog(state, &databases.unwrap_or_default(), &entry, reading);
         }
         (Effect::CatalogBy(id), _) => {
             let entry = entry_of_work(state, id);
-            record_catalog(state, &databases.unwrap_or_default(), &entry);
+            record_catalog(state, &databases.unwrap_or_default(), &entry, reading);
         }
         (Effect::Progress(db), _) => trim(state, db),
         (Effect::Expire, _) => trim_all(state),
@@ -65,23 +75,6 @@ pub(super) fn observe(
 }
 
 pub(super) const RECOVERED: &str = "the metadata was recovered";
-
-fn advance_clock(state: &mut State, now_ms: u64) {
-    if state.history.began_ms == 0 || now_ms.saturating_add(MAX_CLOCK_SKEW_MS) < state.history.clock_ms {
-        restart(state, now_ms, "the leader's clock went back by over 10 minutes");
-    }
-    state.history.clock_ms = state.history.clock_ms.max(now_ms);
-}
-
-/// Forgets all history before `now_ms`, and ends every timeline.
-pub(super) fn restart(state: &mut State, now_ms: u64, reason: &str) {
-    (state.history.began_ms, state.history.clock_ms) = (now_ms, now_ms);
-    for journal in state.history.journals.values_mut() {
-        journal.archives.values_mut().for_each(|archive| archive.end_timeline(reason, now_ms));
-        *journal =
-            Journal { next: journal.next, archives: std::mem::take(&mut journal.archives), ..Journal::default() };
-    }
-}
 
 /// The databases as queries and backups see them.
 fn visible_databases(state: &State) -> Map<DbId, Database> {
@@ -114,13 +107,18 @@ fn pending_commit(state: &State, id: TransactionId) -> Option<Commit> {
     Some(commit).filter(|commit| !commit.previous.is_empty())
 }
 
-fn new_entry(state: &State, author: Author) -> Entry {
-    Entry { at_ms: state.history.clock_ms, author, label: String::new(), rows: 0, tablets: 0, previous: Vec::new() }
+fn new_entry(author: Author) -> Entry {
+    Entry { at_ms: 0, ahead_ms: 0, author, label: String::new(), rows: 0, tablets: 0, previous: Vec::new() }
+}
+
+fn dated(state: &mut State, db: DbId, entry: Entry, reading: Option<u64>) -> Entry {
+    let at_ms = time::issue(state, db);
+    Entry { at_ms, ahead_ms: reading.map_or(0, |now_ms| at_ms.saturating_sub(now_ms)), ..entry }
 }
 
 /// An entry for the load or restore with this id.
 fn entry_of_work(state: &mut State, id: u64) -> Entry {
-    let mut entry = new_entry(state, state.history.authors.get(&id).cloned().unwrap_or_default());
+    let mut entry = new_entry(state.history.authors.get(&id).cloned().unwrap_or_default());
     if let Some(job) = state.restores.get(&JobId(id)) {
         (entry.label, entry.author.kind) = (job.label.clone(), "RESTORE".to_owned());
     } else if let Some(Transaction { label, state: TransactionState::Visible { rows, .. }, .. }) =
@@ -134,7 +132,7 @@ fn entry_of_work(state: &mut State, id: u64) -> Entry {
     entry
 }
 
-fn record_catalog(state: &mut State, before: &Map<DbId, Database>, entry: &Entry) {
+fn record_catalog(state: &mut State, before: &Map<DbId, Database>, entry: &Entry, reading: Option<u64>) {
     let after = visible_databases(state);
     for (db, old, new) in before.differences(&after) {
         if old.or(new).is_some_and(|database| state.is_transient(database)) {
@@ -146,14 +144,16 @@ fn record_catalog(state: &mut State, before: &Map<DbId, Database>, entry: &Entry
         let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
         diff::describe(old, new, &mut entry);
         if !entry.previous.is_empty() {
-            update_starts(state.history.journals.get_or_default(*db), old, new, &entry);
+            let entry = dated(state, *db, entry, reading);
+            update_starts(&mut state.history, old, new, &entry);
             append(state, *db, entry);
         }
     }
 }
 
 /// A table's history starts when it appears. A longer retention does not bring back what has already expired.
-fn update_starts(journal: &mut Journal, old: &Database, new: &Database, entry: &Entry) {
+fn update_starts(history: &mut History, old: &Database, new: &Database, entry: &Entry) {
+    let journal = history.journals.get_or_default(new.id);
     let mut tables = entry.tables();
     if old.properties != new.properties {
         tables.extend(new.tables.keys());
@@ -163,7 +163,7 @@ fn update_starts(journal: &mut Journal, old: &Database, new: &Database, entry: &
         match (retention(old), retention(new)) {
             (_, None) => journal.starts.set(id, None),
             (before, after) if before < after => {
-                journal.start_no_earlier(id, entry.at_ms.saturating_sub(before.unwrap_or(0)))
+                journal.start_no_earlier(id, history.clock.cutoff_ms(entry.at_ms, before.unwrap_or(0)))
             }
             _ => {}
         }
@@ -178,23 +178,27 @@ fn append(state: &mut State, db: DbId, entry: Entry) {
     trim(state, db);
 }
 
-/// Removes a journal's expired entries, and the oldest ones while it is too large.
+/// Removes a journal's expired entries, and enforces its limits. Before feature version 14, the oldest entries give way.
 fn trim(state: &mut State, db: DbId) {
     let now_ms = state.history.clock_ms;
     archive::forget_ended(state, db);
     let must_shrink = |state: &State, journal: &Journal| {
-        journal.weight > MAX_JOURNAL_WEIGHT || state.is_oldest_expired(db, journal, now_ms)
+        (state.rules < RECOVERY_POINTS && journal.weight > MAX_JOURNAL_WEIGHT)
+            || state.is_oldest_expired(db, journal, now_ms)
     };
     while state.history.journal(db).is_some_and(|journal| must_shrink(state, journal)) {
         let journal = state.history.journals.get_or_default(db);
-        let position = journal.next - journal.entries.len() as u64;
+        let position = journal.entries.keys().next().copied().unwrap_or(journal.next);
         let Some(entry) = journal.entries.remove(&position) else { break };
         journal.weight -= entry.weight();
         let exists = |table: &TableId| state.databases.get(&db).is_some_and(|found| found.tables.contains_key(table));
         entry.tables().into_iter().filter(exists).for_each(|table| journal.start_no_earlier(table, entry.at_ms));
         for archive in journal.archives.values_mut().filter(|archive| archive.next_position() == Some(position)) {
-            archive.end_timeline("it fell further behind than the journal of changes reaches", now_ms);
+            archive.end_timeline(overflow::FELL_BEHIND, now_ms);
         }
+    }
+    if state.rules >= RECOVERY_POINTS {
+        overflow::enforce(state, db, MAX_JOURNAL_WEIGHT);
     }
     if !state.databases.contains_key(&db)
         && state.history.journal(db).is_some_and(|journal| journal.archives.is_empty())

@@ -1,5 +1,7 @@
 //! Past states, floors and archive progress, against states remembered along the way.
 
+mod clock_steps;
+
 use super::*;
 use crate::apply::fixtures::Sample;
 use crate::catalog::archive::Archive;
@@ -28,8 +30,16 @@ fn expire(sample: &mut Sample, now_ms: u64) {
     sample.ok(&stamped(now_ms, Command::Undo(UndoChange::Expire)));
 }
 
+/// Lets the time pass as it does under an idle leader.
+fn idle(sample: &mut Sample, until_ms: u64) {
+    for now_ms in (sample.state.history.clock_ms..until_ms).step_by(300_000) {
+        expire(sample, now_ms);
+    }
+}
+
 fn load(sample: &mut Sample, partition: &str, now_ms: u64) {
-    let transaction = TransactionId(sample.create(&stamped(now_ms, sample.begin_command(&format!("l{now_ms}")))));
+    let transaction =
+        TransactionId(sample.create(&stamped(now_ms, sample.begin_command(&format!("l{}", sample.state.next_id)))));
     let (partitions, tablets, missed) = (vec![sample.partition(partition)], Vec::new(), Vec::new());
     sample.ok(&Command::CommitTransaction { transaction, partitions, rows: 3, tablets, missed, now_ms: 20 });
     sample.ok(&stamped(now_ms, Command::MakeVisible { transaction, now_ms }));
@@ -126,11 +136,12 @@ fn history_lasts_an_hour_and_the_error_names_the_earliest_time() {
     load(&mut sample, "p1", START + 10);
     let entry = sample.state.changes_of(sample.db, sample.table).next().unwrap();
     assert_eq!((&*entry.author.user, &*entry.author.kind, entry.rows), ("ann", "INSERT", 3));
+    idle(&mut sample, START + HOUR);
     assert_eq!((floor(&sample, START + HOUR), floor(&sample, START + HOUR + 10)), (1, 2));
+    assert!(sample.state.needs_expiry(START + HOUR + 11));
+    idle(&mut sample, START + 2 * HOUR);
     let error = past(&sample, START, START + 2 * HOUR).unwrap_err();
     assert!(error.message().contains("history is 1970-01-05 05:00:00.000 UTC"), "{error}");
-    assert!(sample.state.needs_expiry(START + 2 * HOUR));
-    expire(&mut sample, START + 2 * HOUR);
     assert_eq!(sample.state.history.journal(sample.db).unwrap().weight, 0);
 }
 
@@ -150,7 +161,7 @@ fn a_slow_clock_keeps_the_order_and_a_clock_that_jumps_back_ends_the_timeline() 
     load(&mut sample, "p1", START + 5_000);
     load(&mut sample, "p1", START + 1_000);
     let times = sample.state.changes_of(sample.db, sample.table).map(|entry| entry.at_ms);
-    assert_eq!(times.collect::<Vec<_>>(), [START + 5_000; 2]);
+    assert_eq!(times.collect::<Vec<_>>(), [START + 5_001, START + 5_000]);
     load(&mut sample, "p1", START - HOUR);
     assert_eq!(earliest(&sample, START - HOUR), START - HOUR);
     assert!(archive(&sample).unwrap().gap.is_some());
@@ -162,7 +173,7 @@ fn an_archive_holds_the_floor_until_it_has_stored_the_commit() {
     load(&mut sample, "p1", START + 10);
     load(&mut sample, "p1", START + 20);
     let later = START + 5 * HOUR;
-    expire(&mut sample, later);
+    idle(&mut sample, later);
     assert_eq!(floor(&sample, later), 1);
     sample.ok(&stored(&sample, 1, 1));
     assert_eq!(floor(&sample, later), 2);
@@ -175,12 +186,34 @@ fn an_archive_holds_the_floor_until_it_has_stored_the_commit() {
 }
 
 #[test]
-fn a_full_journal_ends_the_timeline_instead_of_skipping_changes() {
+fn before_version_14_a_full_journal_drops_its_oldest_entry_and_ends_the_timeline() {
     let mut sample = archiving();
+    sample.state.rules = RECOVERY_POINTS - 1;
     load(&mut sample, "p1", START + 10);
     sample.state.history.journals.get_or_default(sample.db).weight = MAX_JOURNAL_WEIGHT;
     load(&mut sample, "p1", START + 20);
     let archive = archive(&sample).unwrap();
     assert_eq!((archive.next_position(), archive.gap.is_some()), (None, true));
     assert_eq!(earliest(&sample, START + 20), START + 10);
+}
+
+#[test]
+fn a_table_that_fills_the_journal_loses_only_its_own_history() {
+    for (mut sample, loads, truncates) in [(started(), 0, 1), (started(), 1, 1), (started(), 3, 0), (archiving(), 1, 1)]
+    {
+        let (quiet, before) = (sample.table, versions(sample.table()));
+        load(&mut sample, "p1", START + 10);
+        truncate(&mut sample, START + 20);
+        sample.table = TableId(sample.create(&stamped(START + 30, Command::CreateTable(sample.new_table("busy")))));
+        for now_ms in (START + 100..START + 1_000).step_by(10) {
+            (0..loads).for_each(|_| load(&mut sample, "p1", now_ms));
+            (0..truncates).for_each(|_| truncate(&mut sample, now_ms));
+            overflow::enforce(&mut sample.state, sample.db, 200);
+            assert!(sample.state.history.journal(sample.db).unwrap().weight <= 420);
+        }
+        assert!((START + 500..START + 980).contains(&earliest(&sample, START + 1_000)));
+        assert!(archive(&sample).is_none_or(|archive| archive.gap.is_some()));
+        sample.table = quiet;
+        assert_eq!(past(&sample, START + 9, START + 1_000).unwrap(), before);
+    }
 }

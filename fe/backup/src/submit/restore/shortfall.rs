@@ -1,0 +1,238 @@
+//! Decides whether a point that ends before the requested time is refused, or restored with a warning. Pure.
+
+use coffer_fe_meta::catalog::archive::Archive;
+use coffer_fe_meta::catalog::history::{Entry, Previous};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::history::exact_time;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::Objects;
+use coffer_proto::ids::{DbId, RepositoryId, TableId};
+use coffer_repo::archive::{Ending, Located};
+use coffer_repo::points::{DatabasePoints, RecoveryPoint};
+use std::collections::BTreeSet;
+
+/// A commit that is dated further ahead of the clock shows that the clock went back.
+const MAX_AHEAD_MS: u64 = 2_000;
+
+pub(super) struct Shortfall<'a> {
+    /// The metadata when the statement began. Later commits are not owed to it.
+    pub(super) asked: &'a State,
+    pub(super) repository: RepositoryId,
+    pub(super) database: &'a DatabasePoints,
+    pub(super) point: &'a RecoveryPoint,
+    pub(super) archived: Option<&'a Located>,
+    pub(super) objects: &'a Objects,
+    pub(super) until_ms: Option<u64>,
+    pub(super) now_ms: u64,
+}
+
+impl Shortfall<'_> {
+    /// The job's warnings.
+    pub(super) fn judge(&self) -> Result<Vec<String>> {
+        let damage = self.archived.and_then(|located| located.known_damage.as_ref());
+        let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
+        warnings.extend(self.clock_warning());
+        match self.archived {
+            _ if self.until_ms == Some(self.at_ms()) => {}
+            Some(located) => warnings.extend(self.judge_range(located)?),
+            None => warnings.extend(self.judge_snapshot()?),
+        }
+        Ok(warnings)
+    }
+
+    /// Fails if the state has records that this cluster did not write. `state` must be newer than the listing.
+    pub(super) fn check_not_foreign(&self, state: &State) -> Result<()> {
+        let Some((db, point)) = self.own().zip(self.archived.and_then(|located| located.point)) else { return Ok(()) };
+        let is_foreign = |archive: &Archive| {
+            // With pending changes, one more record may be stored but not yet logged.
+            let unlogged = u64::from(state.history.unarchived_since(db, archive).is_some());
+            archive.segment.as_ref().is_some_and(|open| {
+                point.record.segment.to_string() == open.anchor.pack_prefix
+                    && point.record.number > open.number + unlogged
+            })
+        };
+        if !self.archives(state).any(is_foreign) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "Cannot restore database '{}': its archive has changes that this cluster did not make, so a copy of it wrote \
+             them, or its disks were rolled back. Use an earlier time, RESTORE SNAPSHOT, or another cluster",
+            self.point.database
+        )))
+    }
+
+    fn judge_range(&self, located: &Located) -> Result<Option<String>> {
+        let at = exact_time(located.at_ms);
+        match self.gap(located.at_ms, &located.ending) {
+            Some(gap) if self.until_ms.is_some() || matches!(located.ending, Ending::Damage(_)) => {
+                Err(Error::conflict(format!(
+                    "Cannot restore database '{}' to that time: its archive {gap}. Use AS OF \"{at}\" for the last state before \
+                 the gap; SHOW RECOVERY POINTS lists what can be restored",
+                    self.point.database
+                )))
+            }
+            Some(gap) => Ok(Some(format!("restores up to {at}: the archive {gap}"))),
+            None if located.ending == Ending::Exact => Ok(None),
+            None => {
+                self.check_unchanged()?;
+                let more = if self.has_changed() { "; later changes are not archived yet" } else { "" };
+                Ok(Some(format!("restores up to {at}, the archive's last record{more}")))
+            }
+        }
+    }
+
+    fn judge_snapshot(&self) -> Result<Option<String>> {
+        let (id, until_ms) = (&self.point.snapshot, self.until_ms.unwrap_or(u64::MAX));
+        let Some((end_ms, ending)) = self.database.archive_end(until_ms) else {
+            let is_archived = self.asked.history.archives().any(|(db, ..)| Some(db) == self.own());
+            return Ok((self.until_ms.is_some() && is_archived).then(|| {
+                format!(
+                    "this repository has no archive of that time, so snapshot {id} is restored without later changes"
+                )
+            }));
+        };
+        let resumes =
+            self.database.points().iter().any(|one| one.is_range() && !one.misdated && one.start_ms > until_ms);
+        if !resumes && self.archives(self.asked).next().is_some() {
+            self.check_unchanged()?;
+        }
+        let ended =
+            || (self.until_ms.is_some() && ending != Ending::Exact).then(|| format!("ends at {}", exact_time(end_ms)));
+        Ok(self
+            .gap(end_ms, &ending)
+            .or_else(ended)
+            .map(|gap| format!("the archive {gap}, so snapshot {id} is restored without later changes")))
+    }
+
+    /// Describes the gap, if any, after a range that has reached `at_ms`.
+    fn gap(&self, at_ms: u64, ending: &Ending) -> Option<String> {
+        let at = exact_time(at_ms);
+        // An archive keeps its gap until the next snapshot, even if the damage was undone.
+        let last = self.point.segments().next_back().map(|id| id.to_string());
+        let goes_on = |archive: &Archive| {
+            archive.segment.as_ref().is_some_and(|open| Some(&open.anchor.pack_prefix) == last.as_ref())
+        };
+        let why = match ending {
+            Ending::Gap(next_ms) => return Some(format!("has a gap from {at} to {}", exact_time(*next_ms))),
+            Ending::Damage(why) => why,
+            _ if self.archives(self.asked).any(|archive| archive.gap.is_none() || goes_on(archive)) => return None,
+            Ending::LastRecord => &self.archives(self.asked).next()?.gap.as_ref()?.message,
+            // A range that was written while the clock was ahead seems to go on after its timeline has ended.
+            _ => {
+                let ended = self.archives(self.asked).find(|archive| archive.segment.is_none())?.gap.as_ref()?;
+                &Some(ended).filter(|gap| at_ms < gap.at_ms && Some(gap.at_ms) <= self.until_ms)?.message
+            }
+        };
+        Some(format!("has a gap after {at} ({why})"))
+    }
+
+    fn check_unchanged(&self) -> Result<()> {
+        if self.until_ms.is_none() || !self.has_changed() {
+            return Ok(());
+        }
+        let schedules = self.asked.archives_in(self.repository).filter(|(db, ..)| Some(*db) == self.own());
+        let remedy = match schedules.map(|(_, schedule, _)| schedule).min_by_key(|schedule| schedule.paused) {
+            Some(schedule) if schedule.paused => {
+                format!(", or run RESUME BACKUP SCHEDULE `{}` and try again", schedule.spec.name)
+            }
+            Some(_) => ", or try again when SHOW BACKUP SCHEDULES shows no ArchiveLag".to_owned(),
+            None => String::new(),
+        };
+        Err(Error::conflict(format!(
+            "Cannot restore database '{}' to that time: it had changes by then that are not archived. Use AS OF \"{}\" for \
+             the latest state that the repository has{remedy}",
+            self.point.database,
+            exact_time(self.at_ms())
+        )))
+    }
+
+    /// Whether this cluster knows that a requested object changed between the restored state and the requested time.
+    fn has_changed(&self) -> bool {
+        let Some(db) = self.own() else { return false };
+        let (current, until_ms) = (self.asked.databases.get(&db), self.until_ms.unwrap_or(u64::MAX));
+        let later = || self.entries().rev().take_while(|entry| entry.at_ms > self.at_ms());
+        // An object counts under every name that it has had since.
+        let mut names: Vec<(TableId, &str)> = Vec::new();
+        if let Some(current) = current {
+            names.extend(current.tables.values().map(|table| (table.id, table.name.as_str())));
+            names.extend(current.views.values().map(|view| (view.id, view.name.as_str())));
+        }
+        names.extend(later().flat_map(|entry| &entry.previous).filter_map(|previous| match previous {
+            Previous::Table { table, definition } => Some((*table, definition.as_ref()?.name.as_str())),
+            Previous::View { view, definition } => Some((*view, definition.as_ref()?.name.as_str())),
+            _ => None,
+        }));
+        let requested: BTreeSet<TableId> =
+            names.into_iter().filter(|(_, name)| self.requests(name)).map(|(id, _)| id).collect();
+        let changes = later().filter(|entry| entry.at_ms <= until_ms && !entry.drops_database());
+        let is_journaled = changes.flat_map(|entry| &entry.previous).any(|previous| match previous {
+            Previous::Version { table, .. }
+            | Previous::Table { table, .. }
+            | Previous::Partition { table, .. }
+            | Previous::View { view: table, .. } => requested.contains(table),
+            _ => false,
+        });
+        // The journal forgets what no archive waits for, but the versions still tell.
+        let differs = |table: &Table| {
+            let stored = self.archived?.meta.tables.iter().find(|stored| stored.id == table.id.0);
+            let stored =
+                stored.into_iter().flat_map(|stored| &stored.partitions).map(|one| (one.id, one.visible_version));
+            let then = self.asked.table_at(current?, table, until_ms.min(self.now_ms), self.now_ms).ok()?;
+            Some(!then.partitions.values().map(|one| (one.id.0, one.visible_version)).eq(stored))
+        };
+        let mut tables =
+            current.into_iter().flat_map(|found| found.tables.values()).filter(|table| requested.contains(&table.id));
+        is_journaled || self.archives(self.asked).next().is_none() && tables.any(|table| differs(table) == Some(true))
+    }
+
+    fn requests(&self, name: &str) -> bool {
+        match self.objects {
+            Objects::All | Objects::OnKinds { .. } => true,
+            Objects::On(named) => named.iter().any(|one| one.table == name),
+            Objects::Exclude(named) => !named.iter().any(|one| one.table == name && one.partitions.is_empty()),
+        }
+    }
+
+    /// A warning if a wrong clock makes it uncertain that this state is the one that was meant.
+    fn clock_warning(&self) -> Option<String> {
+        if self.point.misdated {
+            return Some(format!("a wrong clock gave the restored state its time, {}", exact_time(self.at_ms())));
+        }
+        let misdated = self.database.points().iter().filter(|one| one.misdated && one.end_ms > self.at_ms());
+        if let Some(rival) = RecoveryPoint::ranked(misdated, self.until_ms.unwrap_or(u64::MAX)).first() {
+            return Some(format!(
+                "skipped the point from {} to {}, because a wrong clock gave its times; \"from_snapshot\" = \"{}\" restores it",
+                exact_time(rival.start_ms),
+                exact_time(rival.end_ms),
+                rival.snapshot.label()
+            ));
+        }
+        let newest_ms = self.entries().next_back()?.at_ms;
+        (newest_ms > self.until_ms?.max(self.now_ms + MAX_AHEAD_MS)).then(|| {
+            format!(
+                "the clock went back, so recent commits are dated up to {}; SHOW HISTORY has their times",
+                exact_time(newest_ms)
+            )
+        })
+    }
+
+    fn at_ms(&self) -> u64 {
+        self.archived.map_or(self.point.start_ms, |located| located.at_ms)
+    }
+
+    /// The database's id, if it is this cluster's.
+    fn own(&self) -> Option<DbId> {
+        (self.point.cluster_id == self.asked.cluster_id).then_some(DbId(self.point.database_id))
+    }
+
+    fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        let journal = self.own().and_then(|db| self.asked.history.journal(db));
+        journal.into_iter().flat_map(|journal| journal.entries_from(0)).map(|(_, entry)| entry)
+    }
+
+    fn archives<'s>(&self, state: &'s State) -> impl Iterator<Item = &'s Archive> + use<'s> {
+        let own = self.own();
+        state.archives_in(self.repository).filter(move |(db, ..)| Some(*db) == own).map(|(.., archive)| archive)
+    }
+}

@@ -1,0 +1,96 @@
+//! The times of changes and backups, and what expires, under bursts and wrong clocks.
+
+use super::*;
+
+const DAY: u64 = 24 * HOUR;
+const FUTURE: u64 = START + 90 * DAY;
+
+fn times(sample: &Sample) -> Vec<u64> {
+    sample.state.changes_of(sample.db, sample.table).map(|entry| entry.at_ms).collect()
+}
+
+#[test]
+fn each_commit_is_selected_by_its_time_whatever_the_clock_does() {
+    for seed in 0..60_u64 {
+        let (mut sample, mut true_ms, mut ahead_ms, mut random) = (started(), START + 1_000, 0, seed);
+        let mut states = vec![versions(sample.table())];
+        for _ in 0..30 {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            true_ms += [0, 0, 1, 20_000][(random >> 40) as usize % 4];
+            ahead_ms = *[0, 0, 30_000, 8 * HOUR, 90 * DAY, 400 * DAY].get((random >> 60) as usize).unwrap_or(&ahead_ms);
+            let now_ms = true_ms + ahead_ms;
+            assert_eq!(floor(&sample, now_ms), 1, "seed {seed}");
+            load(&mut sample, "p1", now_ms);
+            states.insert(0, versions(sample.table()));
+            assert_eq!(times(&sample).len() + 1, states.len(), "seed {seed}");
+            assert!((now_ms..now_ms + 120_000).contains(&times(&sample)[0]), "seed {seed}");
+            for (at_ms, expected) in times(&sample).into_iter().zip(states.windows(2)) {
+                assert_eq!([at_ms, at_ms - 1].map(|ms| past(&sample, ms, now_ms).unwrap()), expected, "seed {seed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_present_includes_commits_while_the_clock_is_behind_the_log() {
+    let mut sample = started();
+    load(&mut sample, "p1", START + 300_000);
+    load(&mut sample, "p1", START + 1_000);
+    assert_eq!(past(&sample, START + 2_000, START + 2_000).unwrap(), versions(sample.table()));
+}
+
+#[test]
+fn a_backup_lies_strictly_between_the_commits_of_its_millisecond() {
+    let mut sample = started();
+    load(&mut sample, "p1", START);
+    let job = JobId(sample.create(&stamped(START, Command::CreateBackup(sample.new_backup()))));
+    load(&mut sample, "p1", START);
+    assert_eq!((times(&sample), sample.state.backups[&job].times.created), (vec![START + 2, START], START + 1));
+    let sample = archiving();
+    let anchor = archive(&sample).unwrap().newest_anchor().unwrap();
+    assert_eq!(sample.state.backups[&anchor.job].times.created, anchor.at_ms);
+}
+
+#[test]
+fn a_correction_redates_the_journal_and_the_recycle_bin_and_ends_the_timeline() {
+    let mut sample = archiving();
+    load(&mut sample, "p1", START + 10);
+    truncate(&mut sample, FUTURE);
+    load(&mut sample, "p1", FUTURE + 1_000);
+    truncate(&mut sample, START + 9_000);
+    assert_eq!(times(&sample), [9_000, 8_999, 7_999, 10].map(|ms| START + ms));
+    assert!(sample.state.bin.values().map(|entry| entry.dropped_ms).eq([START + 7_999, START + 9_000]));
+    assert!(archive(&sample).unwrap().gap.is_some() && sample.state.history.clock.jumps.is_empty());
+}
+
+#[test]
+fn a_long_shutdown_counts_after_a_day() {
+    let mut sample = started();
+    retain(&mut sample, "30 DAY", START);
+    load(&mut sample, "p1", START + 10);
+    assert_eq!(sample.state.history.clock.undisturbed_ms(FUTURE), START + 10);
+    expire(&mut sample, FUTURE);
+    for (now_ms, expected) in [(FUTURE + 23 * HOUR, 1), (FUTURE + 25 * HOUR, 2)] {
+        idle(&mut sample, now_ms);
+        assert_eq!(floor(&sample, now_ms), expected);
+    }
+}
+
+#[test]
+fn times_that_a_slow_clock_skipped_are_refused() {
+    let mut sample = started();
+    load(&mut sample, "p1", START - DAY);
+    expire(&mut sample, START + 5_000);
+    assert!(past(&sample, START, START + 5_000).is_err());
+}
+
+#[test]
+fn after_a_future_run_a_backup_leaves_the_next_number_to_the_global_snapshot() {
+    let mut sample = archiving();
+    sample.state.backups.clear();
+    sample.state.schedules.values_mut().for_each(|one| (one.sequence, one.spec.database) = (FUTURE, None));
+    for change in [ScheduleChange::Run, ScheduleChange::Start { ticket: 2, backup: Box::new(sample.new_backup()) }] {
+        sample.ok(&Command::Schedule { id: "s".to_owned(), change, now_ms: START });
+    }
+    assert_eq!(sample.state.find_schedule("s").unwrap().sequence, FUTURE + 2);
+}

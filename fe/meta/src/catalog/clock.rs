@@ -1,0 +1,165 @@
+//! What the log knows about the leaders' clocks; see `docs/design/clock.md`.
+//!
+//! A jump forward looks like a shutdown. Either is *in doubt* for a day, during which nothing ages by it.
+
+use serde::{Deserialize, Serialize};
+
+const DAY_MS: u64 = 86_400_000;
+/// An idle leader logs its time at this interval.
+const TICK_MS: u64 = 60_000;
+/// Two consecutive readings that differ by more are a [`Step`].
+pub const MAX_SKEW_MS: u64 = 600_000;
+/// A larger step is *long*: more likely a wrong clock than a shutdown.
+pub const LONG_STEP_MS: u64 = 14 * DAY_MS;
+/// How long a step is remembered, not counting long jumps.
+const DOUBT_MS: u64 = DAY_MS;
+
+/// Two consecutive readings that are far apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Step {
+    pub from_ms: u64,
+    pub to_ms: u64,
+}
+
+impl Step {
+    pub fn size_ms(&self) -> u64 {
+        self.to_ms.abs_diff(self.from_ms)
+    }
+
+    pub fn is_long(&self) -> bool {
+        self.size_ms() > LONG_STEP_MS
+    }
+}
+
+/// Empty before feature version 14.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Clock {
+    /// The highest reading since the last step back.
+    pub(crate) read_ms: u64,
+    /// The highest time given to a change. A burst takes it beyond `read_ms`.
+    pub issued_ms: u64,
+    /// The forward steps that are in doubt, oldest first.
+    pub jumps: Vec<Step>,
+    /// The latest step back that undid such jumps.
+    pub correction: Option<Step>,
+    /// The latest step back that no jump explains.
+    pub setback: Option<Step>,
+}
+
+/// What a reading means for the times recorded before it.
+pub(crate) enum Verdict {
+    Valid,
+    /// Those since a jump were ahead.
+    Corrected(Redating),
+    /// The clock went back, and it is unknown since when it was ahead, if at all.
+    SetBack(Redating),
+    /// The clock is back where it was before a setback, so those in between were behind.
+    Returned,
+}
+
+/// Moves times from before a step back to the latest that they can have been. Keeps their order.
+pub(crate) struct Redating {
+    undone: Vec<Step>,
+    step: Step,
+}
+
+impl Redating {
+    pub(crate) fn apply(&self, at_ms: u64) -> u64 {
+        let valid_ms = self.undone.first().map_or(0, |jump| jump.from_ms);
+        // A burst just before the jump has times a little after its last reading.
+        if at_ms <= valid_ms + TICK_MS {
+            return at_ms;
+        }
+        let skipped: u64 = self.undone.iter().map(|jump| jump.to_ms.saturating_sub(at_ms.max(jump.from_ms))).sum();
+        let age_ms = self.step.from_ms.saturating_sub(at_ms + skipped);
+        self.step.to_ms.saturating_sub(age_ms + 1).clamp(valid_ms + 1, at_ms)
+    }
+}
+
+impl Clock {
+    pub(crate) fn is_unused(&self) -> bool {
+        self.read_ms == 0
+    }
+
+    /// Whether the leader should log its time.
+    pub fn needs_tick(&self, now_ms: u64) -> bool {
+        now_ms >= self.read_ms + TICK_MS || now_ms + MAX_SKEW_MS < self.read_ms
+    }
+
+    /// The clock as it will be once `now_ms` is logged.
+    pub fn at(&self, now_ms: u64) -> Clock {
+        let mut clock = self.clone();
+        clock.read(now_ms);
+        clock
+    }
+
+    /// The time that lies `age_ms` before `now_ms`, not counting the jumps in doubt. Every expiry must use this.
+    pub fn cutoff_ms(&self, now_ms: u64, age_ms: u64) -> u64 {
+        let (mut end_ms, mut left_ms) = (now_ms, age_ms);
+        for jump in self.jumps.iter().copied().chain(self.jump_to(now_ms)).rev() {
+            // A reading may be slightly behind the one that revealed the jump.
+            let since_ms = end_ms.saturating_sub(jump.to_ms);
+            if jump.from_ms < end_ms && since_ms < left_ms {
+                (end_ms, left_ms) = (jump.from_ms, left_ms - since_ms);
+            }
+        }
+        end_ms.saturating_sub(left_ms)
+    }
+
+    /// What the time would be without the steps in doubt.
+    pub fn undisturbed_ms(&self, now_ms: u64) -> u64 {
+        let Clock { jumps, setback, .. } = self.at(now_ms);
+        (now_ms + setback.map_or(0, |step| step.size_ms())).saturating_sub(jumps.iter().map(Step::size_ms).sum())
+    }
+
+    /// Replaces a time that stems from before a step back with the current one.
+    pub(crate) fn limit(&self, at_ms: u64) -> u64 {
+        let has_stepped_back = self.correction.or(self.setback).is_some();
+        if has_stepped_back && at_ms > self.read_ms + MAX_SKEW_MS { self.read_ms } else { at_ms }
+    }
+
+    fn jump_to(&self, now_ms: u64) -> Option<Step> {
+        (!self.is_unused() && now_ms > self.read_ms + MAX_SKEW_MS)
+            .then_some(Step { from_ms: self.read_ms, to_ms: now_ms })
+    }
+
+    pub(crate) fn read(&mut self, now_ms: u64) -> Verdict {
+        if now_ms.saturating_add(MAX_SKEW_MS) < self.read_ms {
+            return self.step_back(Step { from_ms: self.read_ms, to_ms: now_ms });
+        }
+        let jump = self.jump_to(now_ms);
+        let undone =
+            self.setback.take_if(|back| jump.is_some_and(|jump| jump.size_ms() + MAX_SKEW_MS >= back.size_ms()));
+        self.jumps.extend(jump);
+        self.read_ms = self.read_ms.max(now_ms);
+        while let Some((oldest, later)) = self.jumps.split_first()
+            && now_ms
+                >= oldest.to_ms + DOUBT_MS + later.iter().filter(|one| one.is_long()).map(Step::size_ms).sum::<u64>()
+        {
+            self.jumps.remove(0);
+        }
+        for step in [&mut self.correction, &mut self.setback] {
+            step.take_if(|step| now_ms >= step.to_ms + DOUBT_MS);
+        }
+        if undone.is_some() { Verdict::Returned } else { Verdict::Valid }
+    }
+
+    fn step_back(&mut self, step: Step) -> Verdict {
+        let mut explained_ms = MAX_SKEW_MS;
+        let first = self.jumps.iter().rposition(|jump| {
+            explained_ms += jump.size_ms();
+            explained_ms >= step.size_ms()
+        });
+        let Some(first) = first else {
+            *self = Clock { read_ms: step.to_ms, setback: Some(step), ..Clock::default() };
+            return Verdict::SetBack(Redating { undone: Vec::new(), step });
+        };
+        let (jump, redating) = (self.jumps[first], Redating { undone: self.jumps.split_off(first), step });
+        let rest = Step { to_ms: redating.apply(jump.to_ms), ..jump };
+        self.jumps.extend(Some(rest).filter(|rest| rest.size_ms() > MAX_SKEW_MS));
+        (self.read_ms, self.issued_ms, self.correction) = (step.to_ms.max(jump.from_ms), 0, Some(step));
+        Verdict::Corrected(redating)
+    }
+}

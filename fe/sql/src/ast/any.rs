@@ -1,0 +1,29 @@
+//! The open statement type, to which new statements are added.
+
+use super::Statement;
+use super::clauses::RowFilter;
+
+/// Every statement that the frontend runs.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "nearly every statement is the large variant")]
+pub enum AnyStatement {
+    /// A statement that [`crate::parse`] knows too. That enum is closed.
+    Base(Statement),
+    /// SHOW RECOVERY POINTS ON repository [FOR DATABASE database]
+    #[non_exhaustive]
+    ShowRecoveryPoints { repository: String, database: Option<String>, filter: RowFilter },
+}
+
+impl AnyStatement {
+    pub fn as_base(&self) -> Option<&Statement> {
+        if let AnyStatement::Base(statement) = self { Some(statement) } else { None }
+    }
+
+    pub fn is_show(&self) -> bool {
+        match self {
+            AnyStatement::Base(statement) => statement.is_show(),
+            AnyStatement::ShowRecoveryPoints { .. } => true,
+        }
+    }
+}

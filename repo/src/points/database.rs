@@ -1,0 +1,118 @@
+//! The recovery points of a repository, by database. Pure.
+
+use super::compute;
+use super::model::{RecoveryPoint, Surveyed};
+use crate::archive::Ending;
+use crate::archive::segment::Damage;
+use crate::format::layout::PackPrefix;
+use crate::summary::Listed;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What a repository can restore.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RecoveryPoints {
+    /// By cluster id and database id.
+    databases: BTreeMap<(String, u64), DatabasePoints>,
+}
+
+/// The points of one database under all its names, or the global snapshots of one cluster.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct DatabasePoints {
+    points: Vec<RecoveryPoint>,
+    /// In the order of the log.
+    pub(super) segments: Vec<Surveyed>,
+    /// The repository's segments without a readable record. Any of them may be this database's.
+    pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
+    /// Corrupt records that only a replay has found.
+    pub(super) discovered: Vec<(PackPrefix, Damage)>,
+}
+
+impl RecoveryPoints {
+    /// The points of these snapshots, without the archive.
+    pub fn of_snapshots(listed: &[Listed]) -> RecoveryPoints {
+        RecoveryPoints::new(listed, Vec::new(), BTreeSet::new())
+    }
+
+    /// `segments` are in the order of the log.
+    pub(super) fn new<'a>(
+        listed: impl IntoIterator<Item = &'a Listed>,
+        segments: Vec<Surveyed>,
+        nameless: BTreeSet<PackPrefix>,
+    ) -> RecoveryPoints {
+        let (mut databases, nameless) = (BTreeMap::<_, DatabasePoints>::new(), Arc::new(nameless));
+        for point in listed.into_iter().filter_map(compute::instant) {
+            databases.entry((point.cluster_id.clone(), point.database_id)).or_default().points.push(point);
+        }
+        for one in segments {
+            let head = &one.segment.head;
+            databases.entry((head.cluster_id.clone(), head.database_id)).or_default().segments.push(one);
+        }
+        for database in databases.values_mut() {
+            database.nameless = Arc::clone(&nameless);
+            database.compute();
+        }
+        RecoveryPoints { databases }
+    }
+
+    /// All points, by cluster, database id and start. Global snapshots are included.
+    pub fn iter(&self) -> impl Iterator<Item = &RecoveryPoint> {
+        self.databases().flat_map(DatabasePoints::points)
+    }
+
+    /// Each database that has a snapshot or a segment.
+    pub fn databases(&self) -> impl Iterator<Item = &DatabasePoints> {
+        self.databases.values()
+    }
+
+    /// The database with this id in this cluster.
+    pub fn database(&self, cluster_id: &str, database_id: u64) -> Option<&DatabasePoints> {
+        self.databases.get(&(cluster_id.to_owned(), database_id))
+    }
+}
+
+impl DatabasePoints {
+    /// The points, by start.
+    pub fn points(&self) -> &[RecoveryPoint] {
+        &self.points
+    }
+
+    /// The cluster id and the database id, if any of its segments were read.
+    pub fn archived_source(&self) -> Option<(&str, u64)> {
+        self.segments.first().map(|one| one.segment.head.source())
+    }
+
+    /// The last time up to `until_ms` that the archive has, and what follows it. `None` if it had not begun by then.
+    pub fn archive_end(&self, until_ms: u64) -> Option<(u64, Ending)> {
+        let ranges = self.points.iter().filter(|point| point.is_range());
+        if let Some(best) = RecoveryPoint::ranked(ranges, until_ms).first() {
+            return Some((
+                best.end_ms.min(until_ms),
+                best.ending.clone().filter(|_| best.end_ms <= until_ms).unwrap_or(Ending::Exact),
+            ));
+        }
+        let orphan = self.segments.iter().map(|one| &one.segment.head).rfind(|head| head.start_ms <= until_ms)?;
+        Some((
+            orphan.start_ms,
+            Ending::Damage(format!("its snapshot {} was dropped or is unfinished", orphan.snapshot)),
+        ))
+    }
+
+    /// Why the last record of `segment` cannot be restored; `None` if it can.
+    pub fn problem_at_end_of(&self, segment: PackPrefix) -> Option<String> {
+        let Some(range) = self.points.iter().rfind(|point| point.segments().any(|id| id == segment)) else {
+            return Some("no intact snapshot leads to its latest changes".to_owned());
+        };
+        match &range.ending {
+            Some(Ending::Damage(why)) => Some(why.clone()),
+            _ => range.damage.clone(),
+        }
+    }
+
+    pub(super) fn compute(&mut self) {
+        self.points.retain(|point| !point.is_range());
+        self.points = compute::points(std::mem::take(&mut self.points), &self.segments);
+    }
+}

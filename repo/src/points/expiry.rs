@@ -1,0 +1,77 @@
+//! Decides which segments no recovery point within `continuous_retention` needs. Reads no clock. Pure.
+
+use super::bases::{self, Base};
+use crate::archive::segment::{Segment, Segments};
+use crate::format::layout::PackPrefix;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An interval between two segments that exceeds this, and twice the usual one, is a clock jump or an outage.
+const MIN_JUMP_MS: u64 = 8 * 86_400_000;
+
+/// The segments to delete, oldest first.
+pub(crate) fn expired(segments: &Segments, base: impl Fn(&Segment) -> Base) -> Vec<PackPrefix> {
+    let state = |segment: &&Segment| match base(segment) {
+        Base::Absent if segment.previous.is_some_and(|link| segments.unreadable.contains(&link.segment)) => {
+            Base::Doubtful
+        }
+        state => state,
+    };
+    let mut by_schedule: BTreeMap<_, Vec<&Segment>> = BTreeMap::new();
+    for segment in &segments.readable {
+        by_schedule.entry((segment.head.source(), &segment.head.schedule_id)).or_default().push(segment);
+    }
+    let mut kept = segments.reachable(|segment| base(segment) == Base::Leased);
+    for series in by_schedule.values() {
+        kept.extend(needed(series, &Vec::from_iter(series.iter().map(state))).into_iter().map(|at| series[at].head.id));
+    }
+    segments.readable.iter().map(|segment| segment.head.id).filter(|id| !kept.contains(id)).collect()
+}
+
+/// The indexes of the segments of one database and schedule that stay.
+fn needed(series: &[&Segment], states: &[Base]) -> BTreeSet<usize> {
+    let (links, ages) = (bases::predecessors(series.iter().copied()), ages(series));
+    let (bases, retention_ms) =
+        (bases::nearest(&links, states), series.last().map_or(0, |newest| newest.head.retention_ms));
+    let last_intact = states.iter().rposition(|state| state.is_intact());
+    let newest_start_ms = series.last().map_or(0, |newest| newest.head.start_ms);
+    // Whether a later segment needs this one, and whether an intact snapshot continues its timeline.
+    let (mut leads_on, mut is_continued) = (vec![false; series.len()], vec![false; series.len()]);
+    let mut found = BTreeSet::new();
+    for at in (0..series.len()).rev() {
+        let is_recent = ages.get(at + 1).is_none_or(|age_ms| *age_ms < retention_ms);
+        // A copy of the cluster has its own job ids, so it may still be writing a segment that seems to come early.
+        let may_be_open = !series[at].is_closed
+            && (last_intact <= Some(at) || newest_start_ms.abs_diff(series[at].head.start_ms) < retention_ms);
+        let is_outlived = |base: usize| {
+            base != at && states[base] == Base::Held && ages[base] / 2 >= retention_ms && is_continued[at]
+        };
+        if bases[at].is_some_and(|base| leads_on[at] || may_be_open || is_recent && !is_outlived(base)) {
+            found.insert(at);
+        }
+        if let Some(before) = links[at] {
+            leads_on[before] |= found.contains(&at) && !states[at].is_intact();
+            is_continued[before] |= is_continued[at] || states[at].is_intact();
+        }
+    }
+    found
+}
+
+/// The time from each segment's start to that of the newest, without jumps. No segment is older than one before it.
+fn ages(series: &[&Segment]) -> Vec<u64> {
+    let starts: Vec<u64> = series.iter().map(|segment| segment.head.start_ms).collect();
+    let mut intervals: Vec<u64> = starts.windows(2).map(|pair| pair[0].abs_diff(pair[1])).collect();
+    intervals.sort_unstable();
+    // A jump and its correction are two intervals, and must not be taken for the usual one.
+    let usual_ms = intervals.len().checked_sub(3).map_or(0, |last| intervals[last / 2]);
+    let longest_ms = MIN_JUMP_MS.max(usual_ms.saturating_mul(2));
+    let mut ages = vec![0i128; starts.len()];
+    for (at, pair) in starts.windows(2).enumerate().rev() {
+        let is_jump = pair[0].abs_diff(pair[1]) > longest_ms;
+        ages[at] = ages[at + 1] + if is_jump { 0 } else { i128::from(pair[1]) - i128::from(pair[0]) };
+    }
+    let least_so_far = |least: &mut i128, age: i128| {
+        *least = age.min(*least);
+        Some(u64::try_from(*least).unwrap_or(0))
+    };
+    ages.into_iter().scan(i128::MAX, least_so_far).collect()
+}

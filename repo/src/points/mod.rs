@@ -1,0 +1,23 @@
+//! Recovery points: what a repository can restore. `docs/design/recovery-points.md` gives the rules.
+//!
+//! Modules, bottom to top: `model`, `clock`, `bases` | `compute`, `expiry` | `database` | `survey`, `state` | `compat`.
+//! Only the last three do I/O.
+
+mod bases;
+mod clock;
+mod compat;
+mod compute;
+mod database;
+mod expiry;
+mod model;
+mod state;
+mod survey;
+
+pub(crate) use bases::Base;
+pub use database::{DatabasePoints, RecoveryPoints};
+pub(crate) use expiry::expired;
+pub use model::{Condition, RecoveryPoint};
+pub use survey::Scope;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,152 @@
+//! A recovery point, and the facts about a segment from which ranges are computed.
+
+use crate::archive::Ending;
+use crate::archive::segment::Segment;
+use crate::format::info::ScheduleTag;
+use crate::format::layout::{PackPrefix, SnapshotId};
+
+/// An instant or a period to which one database can be restored under one name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveryPoint {
+    /// The database's name at that time. Empty for a global snapshot.
+    pub database: String,
+    /// The cluster that had the database.
+    pub cluster_id: String,
+    /// The database's id in that cluster.
+    pub database_id: u64,
+    /// The first time, in milliseconds since 1970 UTC.
+    pub start_ms: u64,
+    /// The last time, which is included.
+    pub end_ms: u64,
+    /// The snapshot from which the first time is restored.
+    pub snapshot: SnapshotId,
+    /// The schedule that took that snapshot.
+    pub schedule: Option<ScheduleTag>,
+    /// Whether that snapshot is on hold.
+    pub held: bool,
+    /// Whether ON or EXCLUDE left out part of the database; see [`crate::Repository::covered_tables`].
+    pub partial: bool,
+    /// Known damage to a file that the point needs.
+    pub damage: Option<String>,
+    /// Whether the order of the log shows that a wrong clock gave these times.
+    pub misdated: bool,
+    /// What follows a range; `None` for a snapshot alone.
+    pub ending: Option<Ending>,
+    /// The segments of a range, oldest first.
+    pub(super) legs: Vec<Leg>,
+}
+
+/// Whether a [`RecoveryPoint`] can be relied on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Condition {
+    /// Nothing is known to be wrong.
+    Restorable,
+    /// A restore of some tables may fail.
+    Damaged,
+    /// It restores, but only when it is named.
+    Misdated,
+}
+
+impl Condition {
+    /// The name that listings print.
+    pub fn name(self) -> &'static str {
+        match self {
+            Condition::Restorable => "RESTORABLE",
+            Condition::Damaged => "DAMAGED",
+            Condition::Misdated => "MISDATED",
+        }
+    }
+}
+
+/// The part of a range that one segment holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Leg {
+    pub(super) start_ms: u64,
+    pub(super) segment: PackPrefix,
+    /// The segment whose snapshot it is restored from.
+    pub(super) base: PackPrefix,
+}
+
+impl RecoveryPoint {
+    /// Whether the point comes from the archive.
+    pub fn is_range(&self) -> bool {
+        self.ending.is_some()
+    }
+
+    /// Whether it has the state at exactly this time.
+    pub fn contains(&self, at_ms: u64) -> bool {
+        (self.start_ms..=self.end_ms).contains(&at_ms)
+    }
+
+    /// The segments of a range, oldest first.
+    pub fn segments(&self) -> impl DoubleEndedIterator<Item = PackPrefix> + '_ {
+        self.legs.iter().map(|leg| leg.segment)
+    }
+
+    /// Whether the point can be relied on.
+    pub fn condition(&self) -> Condition {
+        match (&self.damage, self.misdated) {
+            (Some(_), _) => Condition::Damaged,
+            (None, true) => Condition::Misdated,
+            (None, false) => Condition::Restorable,
+        }
+    }
+
+    /// Explains the condition, or the damage that ends the range. Empty if there is nothing to explain.
+    pub fn message(&self) -> String {
+        match (&self.damage, &self.ending) {
+            (Some(damage), _) => damage.clone(),
+            _ if self.misdated => {
+                "A wrong clock gave these times; restore it with the property from_snapshot".to_owned()
+            }
+            (_, Some(Ending::Damage(why))) => format!("Later changes cannot be restored: {why}"),
+            _ => String::new(),
+        }
+    }
+
+    /// The `points` that start at or before `until_ms`, best for a restore to that time first.
+    pub fn ranked<'a>(points: impl IntoIterator<Item = &'a RecoveryPoint>, until_ms: u64) -> Vec<&'a RecoveryPoint> {
+        let mut found: Vec<_> = points.into_iter().filter(|point| point.start_ms <= until_ms).collect();
+        let rank = |point: &'a RecoveryPoint| {
+            let is_intact = point.damage.is_none();
+            let is_cut = matches!(point.ending, Some(Ending::Damage(_)));
+            let preference = (is_intact, point.is_range(), !point.partial, !is_cut);
+            (!point.misdated, point.end_ms.min(until_ms), preference, point.start_ms, point.snapshot.label())
+        };
+        found.sort_by_key(|point| std::cmp::Reverse(rank(point)));
+        found
+    }
+}
+
+/// What is known about a segment without replaying it.
+#[derive(Debug, Clone)]
+pub(super) struct Surveyed {
+    pub(super) segment: Segment,
+    /// Whether this cluster is writing it.
+    pub(super) is_open: bool,
+    /// The number of readable records from record 0 on.
+    pub(super) records: u64,
+    /// Why the record after those cannot be read.
+    pub(super) unreadable: Option<String>,
+    /// The last time that needs no damaged file, and the damage.
+    pub(super) damage: Option<(u64, String)>,
+    /// When the database got each new name.
+    pub(super) renames: Vec<(u64, String)>,
+    /// In order: the start and the last readable change. Near a clock step, also all changes between them.
+    pub(super) times: Vec<u64>,
+}
+
+impl Surveyed {
+    pub(super) fn last_change_ms(&self) -> u64 {
+        self.times.last().copied().unwrap_or(self.segment.head.start_ms)
+    }
+
+    pub(super) fn name_at(&self, at_ms: u64) -> &str {
+        self.renames
+            .iter()
+            .rfind(|(since_ms, _)| *since_ms <= at_ms)
+            .map_or(&self.segment.head.database, |(_, name)| name)
+    }
+}

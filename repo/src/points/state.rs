@@ -1,0 +1,143 @@
+//! Reads the state of a database at a time, from its best recovery point.
+
+use super::database::DatabasePoints;
+use super::model::{Leg, RecoveryPoint};
+use crate::archive::replay::Replay;
+use crate::archive::segment::{Damage, unless_outage};
+use crate::archive::{Ending, Located};
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::repository::Repository;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::StreamExt;
+
+impl Repository {
+    /// The best point for `until_ms` that `accepts` takes and, if it is a range, the state at that time. A record that
+    /// proves unreadable is added to what `database` knows, and the choice is made again.
+    pub async fn best_state(
+        &self,
+        database: &mut DatabasePoints,
+        until_ms: u64,
+        accepts: &(dyn Fn(&RecoveryPoint) -> bool + Sync),
+    ) -> Result<Option<(RecoveryPoint, Option<Located>)>> {
+        loop {
+            let best = RecoveryPoint::ranked(database.points(), until_ms).into_iter().find(|point| accepts(point));
+            let Some(point) = best.cloned() else { return Ok(None) };
+            let Some(leg) = point.legs.iter().rfind(|leg| leg.start_ms <= until_ms).copied() else {
+                if !point.contains(until_ms) {
+                    self.check_segment_readable(database, &point.snapshot).await?;
+                }
+                return Ok(Some((point, None)));
+            };
+            if let Some(located) = self.replay(database, &point, leg, until_ms).await? {
+                return Ok(Some((point, Some(located))));
+            }
+        }
+    }
+
+    /// Stores the damage that [`Repository::best_state`] found, so that every listing shows it.
+    pub async fn record_discovered_damage(&self, database: &DatabasePoints) -> Result<()> {
+        for (id, found) in &database.discovered {
+            let known = self.segment_damage(*id).await?;
+            if known.as_ref().is_none_or(|known| found.record < known.record) {
+                self.set_segment_damage(*id, Some(&Damage { packs: known.unwrap_or_default().packs, ..found.clone() }))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn check_segment_readable(&self, database: &DatabasePoints, snapshot: &SnapshotId) -> Result<()> {
+        if database.nameless.is_empty() {
+            return Ok(());
+        }
+        let id = self.read_info(snapshot).await?.pack_prefix.parse()?;
+        if !database.nameless.contains(&id) || self.is_expired(id).await? {
+            return Ok(());
+        }
+        Err(Error::corrupt(format!(
+            "the changes after snapshot {snapshot} cannot be restored: no record in '{}' is readable. RESTORE SNAPSHOT \
+             restores it without them",
+            self.layout.segment(id)
+        )))
+    }
+
+    /// `None` if a record is unreadable; `database` then has new points.
+    async fn replay(
+        &self,
+        database: &mut DatabasePoints,
+        range: &RecoveryPoint,
+        leg: Leg,
+        until_ms: u64,
+    ) -> Result<Option<Located>> {
+        let (base, chain) = route(database, leg)?;
+        let info = self.read_info(&base).await?;
+        if !info.belongs_to(&leg.base) {
+            return Err(Error::conflict(format!(
+                "snapshot {base} is not the one that the archive continues; use RESTORE SNAPSHOT"
+            )));
+        }
+        let mut replay = Replay::new(self.read_meta(&info).await?);
+        let mut records = self.read_records(chain.clone());
+        'chain: for (id, last) in chain {
+            for number in 0..=last {
+                let read = records.next().await.ok_or_else(|| Error::bug("a replay ran out of records"))?;
+                match unless_outage(read)? {
+                    Ok((record, link)) => {
+                        if replay.add(record, link, until_ms.min(range.end_ms))? {
+                            break 'chain;
+                        }
+                    }
+                    Err(error) => {
+                        drop(records);
+                        self.check_there().await?;
+                        cut(database, id, number, replay.point.map_or(0, |point| point.at_ms), &error);
+                        return Ok(None);
+                    }
+                }
+            }
+        }
+        Ok(Some(Located {
+            base,
+            point: replay.point,
+            at_ms: replay.point.map_or(range.start_ms, |point| point.at_ms),
+            ending: range.ending.clone().filter(|_| range.end_ms <= until_ms).unwrap_or(Ending::Exact),
+            meta: replay.meta(),
+            database: replay.database.unwrap_or(info.database),
+            properties: replay.properties,
+            known_damage: range.damage.clone(),
+        }))
+    }
+}
+
+/// The snapshot of `leg`, and the segments from there, each with the number of its last record.
+pub(super) fn route(database: &DatabasePoints, leg: Leg) -> Result<(SnapshotId, Vec<(PackPrefix, u64)>)> {
+    let (mut chain, mut wanted, mut limit) = (Vec::new(), leg.segment, u64::MAX);
+    for one in database.segments.iter().rev() {
+        if one.segment.head.id != wanted {
+            continue;
+        }
+        chain.extend(one.records.checked_sub(1).map(|last| (wanted, last.min(limit))));
+        if wanted == leg.base {
+            chain.reverse();
+            return Ok((one.segment.head.snapshot.clone(), chain));
+        }
+        let Some(link) = one.segment.previous else { break };
+        (wanted, limit) = (link.segment, link.number);
+    }
+    Err(Error::bug("a range does not lead to its snapshot"))
+}
+
+/// Ends a segment before record `number`. The records before it reach `reached_ms`.
+fn cut(database: &mut DatabasePoints, id: PackPrefix, number: u64, reached_ms: u64, error: &Error) {
+    for one in database.segments.iter_mut().filter(|one| one.segment.head.id == id) {
+        (one.records, one.unreadable) = (number, Some(error.to_string()));
+        let end_ms = reached_ms.max(one.segment.head.start_ms);
+        one.times.retain(|ms| *ms < end_ms);
+        one.times.push(end_ms);
+    }
+    // Every listing notices a missing record, and a newer format is no damage.
+    if error.kind() == ErrorKind::Corrupt {
+        database.discovered.push((id, Damage { record: number, problem: error.to_string(), ..Damage::default() }));
+    }
+    database.compute();
+}

@@ -1,0 +1,210 @@
+//! Reads the facts from which recovery points are computed. No data file is read, and few records.
+
+use super::database::RecoveryPoints;
+use super::model::{RecoveryPoint, Surveyed};
+use super::{bases, compute};
+use crate::archive::segment::{Segment, unless_outage};
+use crate::format::layout::PackPrefix;
+use crate::format::record::{Record, SegmentHead};
+use crate::repository::Repository;
+use crate::repository::objects::{concurrently, if_present};
+use crate::summary::Listed;
+use coffer_stdx::Result;
+use futures::{FutureExt, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The databases whose points are wanted.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Scope<'a> {
+    /// All of them.
+    All,
+    /// Those that ever had this name. Of other databases, only the snapshots are included.
+    Named(&'a str),
+    /// Only the segments that start at the listed snapshots.
+    Listed,
+}
+
+type Renames = BTreeMap<PackPrefix, Vec<(u64, String)>>;
+
+impl Repository {
+    /// The recovery points of the `listed` snapshots and of the archive.
+    ///
+    /// With a [summary cache](Repository::with_summary_cache), a repeated call reads no segment outside `scope`.
+    pub async fn recovery_points(&self, listed: &[Listed], scope: Scope<'_>) -> Result<RecoveryPoints> {
+        let all = self.cached_segments().await?;
+        let mut renames = if all.has_renames { self.marked_renames().await? } else { Renames::new() };
+        let is_wanted = selection(scope, listed, &all.readable, &renames);
+        let wanted = all.readable.iter().filter(|segment| is_wanted(&segment.head)).cloned().collect();
+        let surveyed = concurrently(wanted, |segment| self.survey_segment(segment).boxed()).await?;
+        let mut surveyed: Vec<Surveyed> = surveyed.into_iter().flatten().collect();
+        for one in &mut surveyed {
+            one.renames = renames.remove(&one.segment.head.id).unwrap_or_default();
+        }
+        surveyed.sort_by(|left, right| left.segment.head.source().cmp(&right.segment.head.source()));
+        for at in self.in_need_of_scan(&surveyed) {
+            self.scan_segment(&mut surveyed[at]).await?;
+        }
+        // An unmounted file system would look like the end of the archive.
+        self.check_there().await?;
+        Ok(RecoveryPoints::new(listed, surveyed, all.unreadable.clone()))
+    }
+
+    /// For each point that has only part of its database, the names of its tables and views. One read for each.
+    pub async fn covered_tables(&self, points: &[&RecoveryPoint]) -> Result<Vec<Option<Vec<String>>>> {
+        let partial = points.iter().map(|point| point.partial.then(|| point.snapshot.clone())).collect();
+        let read = |snapshot| {
+            async move {
+                let Some(snapshot) = snapshot else { return Ok(None) };
+                let Some(info) = if_present(self.read_info(&snapshot).await)? else { return Ok(Some(Vec::new())) };
+                let views = info.views.into_iter().map(|view| view.name);
+                Ok(Some(info.tables.into_iter().map(|table| table.name).chain(views).collect()))
+            }
+            .boxed()
+        };
+        concurrently(partial, read).await
+    }
+
+    async fn marked_renames(&self) -> Result<Renames> {
+        let markers = self.list_small(&self.layout.renames()).await?;
+        let marked: BTreeSet<_> =
+            markers.iter().filter_map(|marker| self.layout.parse_rename_marker(&marker.path)).collect();
+        let read = |(id, number)| {
+            let names =
+                move |read| Ok((id, unless_outage(read)?.map(|(record, _)| renames_in(&record)).unwrap_or_default()));
+            self.read_record(id, number).map(names).boxed()
+        };
+        let mut all = Renames::new();
+        for (id, renames) in concurrently(Vec::from_iter(marked), read).await? {
+            all.entry(id).or_default().extend(renames);
+        }
+        Ok(all)
+    }
+
+    /// `None` if a PRUNE has deleted the segment.
+    async fn survey_segment(&self, segment: Segment) -> Result<Option<Surveyed>> {
+        let (id, start_ms) = (segment.head.id, segment.head.start_ms);
+        let numbers = self.record_numbers(id).await?;
+        // Records after the one that the next segment continues were written by a copy of the cluster.
+        let last = numbers.last().filter(|_| !segment.is_closed).copied().unwrap_or(0).max(segment.known_last);
+        let records = (0..=last).take_while(|number| numbers.contains(number)).count() as u64;
+        let mut one = Surveyed {
+            segment,
+            is_open: self.open_segments.iter().any(|(head, _)| head.id == id),
+            records,
+            unreadable: (records <= last).then(|| format!("'{}' is missing", self.layout.record(id, records))),
+            damage: None,
+            renames: Vec::new(),
+            times: vec![start_ms],
+        };
+        if records > 1 {
+            self.end_of_record(&mut one, 0).await?;
+        }
+        if let Some(known) = self.segment_damage(id).await?.filter(|known| known.record < one.records) {
+            self.end_of_record(&mut one, known.record).await?;
+            one.damage = Some((self.end_of_records(&mut one, known.record).await?, known.problem));
+        }
+        let end_ms = self.end_of_records(&mut one, records).await?;
+        one.times.push(end_ms);
+        let is_pruned = one.unreadable.is_some()
+            && !one.is_open
+            && (self.is_expired(id).await? || self.entries_in(&self.layout.segment(id), false).await?.is_empty());
+        Ok((!is_pruned).then_some(one))
+    }
+
+    /// The time that the readable ones among the first `count` records reach.
+    async fn end_of_records(&self, one: &mut Surveyed, count: u64) -> Result<u64> {
+        for number in (0..count.min(one.records)).rev() {
+            if let Some(end_ms) = self.end_of_record(one, number).await? {
+                return Ok(end_ms);
+            }
+        }
+        Ok(one.segment.head.start_ms)
+    }
+
+    /// The time that a record reaches. If it is unreadable, the segment ends before it.
+    async fn end_of_record(&self, one: &mut Surveyed, number: u64) -> Result<Option<u64>> {
+        let read = unless_outage(self.read_record(one.segment.head.id, number).await)?;
+        if let Err(error) = &read {
+            (one.records, one.unreadable) = (number, Some(error.to_string()));
+        }
+        Ok(read.ok().map(|(record, _)| record.until_ms()))
+    }
+
+    /// The segments with a rename that no marker names, with a clock step, or with a pack that a job could not read.
+    fn in_need_of_scan(&self, all: &[Surveyed]) -> BTreeSet<usize> {
+        let links = bases::predecessors(all.iter().map(|one| &one.segment)).into_iter().zip(all);
+        let mut found: BTreeSet<usize> = links
+            .filter_map(|(link, next)| link.filter(|at| all[*at].name_at(u64::MAX) != next.segment.head.database))
+            .collect();
+        let suspects: BTreeSet<_> =
+            self.suspect_packs.iter().filter(|pack| pack.is_archived()).map(|pack| pack.prefix()).collect();
+        let mut indexes = 0..;
+        for database in all.chunk_by(|left, right| left.segment.head.source() == right.segment.head.source()) {
+            let steps = compute::date_segments(database).steps;
+            for (one, at) in database.iter().zip(&mut indexes) {
+                let has_step = steps.iter().any(|ms| (one.segment.head.start_ms..one.last_change_ms()).contains(ms));
+                found.extend((has_step || suspects.contains(&one.segment.head.id)).then_some(at));
+            }
+        }
+        found
+    }
+
+    /// Completes the survey by reading every record.
+    async fn scan_segment(&self, one: &mut Surveyed) -> Result<()> {
+        let Some(last) = one.records.checked_sub(1) else { return Ok(()) };
+        let mut records = self.read_records(vec![(one.segment.head.id, last)]);
+        (one.records, one.renames) = (0, Vec::new());
+        one.times.truncate(1);
+        while let Some(read) = records.next().await {
+            let record = match unless_outage(read)? {
+                Ok((record, _)) => record,
+                Err(error) => {
+                    one.unreadable = Some(error.to_string());
+                    break;
+                }
+            };
+            let mut packs = record.tablets.iter().flat_map(|tablet| tablet.files()).flat_map(|file| file.pack_id());
+            if let Some(pack) = packs.find(|pack| self.suspect_packs.contains(pack)) {
+                let found = (one.last_change_ms(), format!("a job could not read '{}'", self.layout.pack(&pack)));
+                one.damage = one.damage.take().into_iter().chain([found]).min();
+            }
+            one.records += 1;
+            one.renames.extend(renames_in(&record));
+            one.times.extend(record.changes.iter().map(|change| change.at_ms));
+        }
+        Ok(())
+    }
+}
+
+fn renames_in(record: &Record) -> Vec<(u64, String)> {
+    record.changes.iter().filter_map(|change| Some((change.at_ms, change.database.clone()?))).collect()
+}
+
+/// Tells whether a segment is in `scope`.
+fn selection<'a>(
+    scope: Scope<'_>,
+    listed: &'a [Listed],
+    segments: &'a [Segment],
+    renames: &Renames,
+) -> Box<dyn Fn(&SegmentHead) -> bool + Send + Sync + 'a> {
+    let summaries = listed.iter().filter_map(|one| one.summary.as_ref());
+    match scope {
+        Scope::All => Box::new(|_| true),
+        Scope::Listed => {
+            let snapshots: BTreeSet<_> = summaries.map(|one| &one.id).collect();
+            Box::new(move |head| snapshots.contains(&head.snapshot))
+        }
+        Scope::Named(name) => {
+            let has_name = |head: &&SegmentHead| {
+                head.database == name || renames.get(&head.id).into_iter().flatten().any(|(_, new)| new == name)
+            };
+            let mut sources: BTreeSet<_> =
+                segments.iter().map(|one| &one.head).filter(has_name).map(SegmentHead::source).collect();
+            sources.extend(
+                summaries.filter(|one| one.database == name).map(|one| (one.cluster_id.as_str(), one.database_id)),
+            );
+            Box::new(move |head| sources.contains(&head.source()))
+        }
+    }
+}

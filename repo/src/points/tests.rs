@@ -1,0 +1,99 @@
+use super::Base::{self, Absent, Doubtful, Held, Intact, Leased};
+use super::model::{RecoveryPoint, Surveyed};
+use super::{compute, expired};
+use crate::archive::segment::{Segment, Segments};
+use crate::format::checksum::Checksum;
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::record::{Link, SegmentHead};
+
+const MONTHS: u64 = 90 * 86_400_000;
+
+fn segment(job: u64, start_ms: u64, previous: Option<&Segment>) -> Segment {
+    let head =
+        SegmentHead::new(PackPrefix::random(), SnapshotId::new(&format!("s{job}"), "2022-04-08-15-52-29").unwrap());
+    let head = SegmentHead { job, start_ms, retention_ms: 15, database: "d".to_owned(), ..head };
+    let previous = previous.map(|last| Link::new(last.head.id, 0, Checksum::of(b"")));
+    Segment { head, previous, known_last: 0, is_closed: false }
+}
+
+/// The number of expired segments in one timeline with a retention of 15 ms.
+fn count(starts: [u64; 5], bases: [Base; 5]) -> usize {
+    let mut segments = Segments::default();
+    for (job, start_ms) in (0..).zip(starts) {
+        let next = Segment { is_closed: job < 4, ..segment(job, start_ms, segments.readable.last()) };
+        segments.readable.push(next);
+    }
+    let found = expired(&segments, |segment| bases[segment.head.job as usize]);
+    assert!(found.iter().zip(&segments.readable).all(|(id, segment)| *id == segment.head.id));
+    found.len()
+}
+
+#[test]
+fn the_window_starts_at_an_intact_snapshot_before_the_retention() {
+    let starts = [0, 10, 20, 30, 40];
+    assert_eq!(count(starts, [Intact; 5]), 2);
+    assert_eq!(count(starts, [Intact, Intact, Doubtful, Intact, Intact]), 1);
+    assert_eq!(count(starts, [Intact, Absent, Absent, Absent, Intact]), 0);
+    assert_eq!(count(starts, [Leased, Intact, Intact, Intact, Intact]), 0);
+    assert_eq!(count(starts, [Absent, Absent, Absent, Intact, Absent]), 3);
+    assert_eq!(count(starts, [Held, Absent, Absent, Absent, Intact]), 4);
+    assert_eq!(count(starts, [Held, Absent, Absent, Absent, Absent]), 0);
+    assert_eq!(count([0, 1, 2, MONTHS, MONTHS + 1], [Intact; 5]), 0);
+}
+
+/// A timeline of one segment, which starts at the first of `times`.
+fn timeline(job: u64, schedule: &str, times: &[u64]) -> Surveyed {
+    let mut segment = segment(job, times[0], None);
+    segment.head.schedule_id = schedule.to_owned();
+    Surveyed {
+        segment,
+        is_open: false,
+        records: 2,
+        unreadable: None,
+        damage: None,
+        renames: Vec::new(),
+        times: times.to_vec(),
+    }
+}
+
+/// The name, start and end of the best point for a time.
+fn best(segments: &[Surveyed], until_ms: u64) -> String {
+    let snapshot = |one: &Surveyed| RecoveryPoint {
+        database: "d".to_owned(),
+        cluster_id: String::new(),
+        database_id: 0,
+        start_ms: one.times[0],
+        end_ms: one.times[0],
+        snapshot: one.segment.head.snapshot.clone(),
+        schedule: None,
+        held: false,
+        partial: false,
+        damage: None,
+        misdated: false,
+        ending: None,
+        legs: Vec::new(),
+    };
+    let points = compute::points(segments.iter().map(snapshot).collect(), segments);
+    let best = RecoveryPoint::ranked(&points, until_ms)[0];
+    format!("{} {}..{}", best.database, best.start_ms, best.end_ms)
+}
+
+#[test]
+fn a_later_schedule_that_ended_does_not_hide_the_first() {
+    let segments = [timeline(1, "plan", &[10, 90]), timeline(2, "trial", &[20, 30])];
+    assert_eq!([best(&segments, 50), best(&segments, u64::MAX)], ["d 10..90", "d 10..90"]);
+}
+
+#[test]
+fn a_rename_splits_a_range() {
+    let segments = [Surveyed { renames: vec![(50, "e".to_owned())], ..timeline(1, "plan", &[10, 90]) }];
+    assert_eq!([best(&segments, 49), best(&segments, 50)], ["d 10..49", "e 50..90"]);
+}
+
+#[test]
+fn the_times_of_a_wrong_clock_are_not_chosen() {
+    let ahead = [timeline(1, "plan", &[10, 20, MONTHS]), timeline(2, "plan", &[30, 40])];
+    assert_eq!([best(&ahead, 25), best(&ahead, u64::MAX)], ["d 10..20", "d 30..40"]);
+    let behind = [timeline(1, "plan", &[1_000, 1_020]), timeline(2, "plan", &[30, 1_030, 1_040])];
+    assert_eq!([best(&behind, 1_010), best(&behind, u64::MAX)], ["d 1000..1020", "d 1030..1040"]);
+}
