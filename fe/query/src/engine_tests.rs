@@ -370,6 +370,14 @@ async fn numbers_and_days_are_compared_as_in_mysql() {
         ("d IN ('2024-01-01', '2024-01-02 10:00:00')", "0"),
         ("d BETWEEN '2024-01-01 23:00:00' AND '2024-01-02 01:00:00'", "4"),
         ("f IN (true)", "2"),
+        ("concat('A', id) IN ('A1', 100)", "1"),
+        ("concat('A', id) NOT IN ('A1', 100)", "2"),
+        ("concat('A', id) NOT IN (NULL, 'A1', 100)", "0"),
+        ("'A1' IN (concat('A', id), id)", "1"),
+        ("id + 9007199254740991 IN (9007199254740993, '', 1e0)", "0"),
+        ("'2024-1-9' IN ('2024-01-09', d)", "0"),
+        ("NULL IN (d, f, 1.5)", "0"),
+        ("CASE concat('A', id) WHEN NULL THEN 0 WHEN 'A1' THEN 1 WHEN 100 THEN 2 WHEN 'A11' THEN 3 END = 3", "1"),
         ("f", "2"),
         ("1", "4"),
     ] {
@@ -382,6 +390,7 @@ async fn numbers_and_days_are_compared_as_in_mysql() {
     for (sql, expected) in [
         ("SELECT count(*) FROM t a LEFT JOIN t b ON a.id = b.id WHERE b.id IS NOT NULL", "3"),
         ("SELECT count(*) FROM t WHERE id IN (id, 1, 4)", "3"),
+        ("SELECT max(DISTINCT Name) FROM t WHERE id = 11 GROUP BY CAST(id AS DOUBLE), id", "eleven"),
         ("SELECT Name FROM t WHERE id IN (id, 1, 4) AND Name > 'o'", "one"),
     ] {
         assert!(one(&engine, sql).await.ends_with(expected) || expected == "one", "{sql}");

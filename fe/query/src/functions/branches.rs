@@ -2,7 +2,7 @@
 //! and the elements of an array. No I/O.
 
 use super::casts::{Target, cast_to, fraction, kind, resolve};
-use super::compare::{align, project};
+use super::compare::{align, align_each, project};
 use crate::convert::{DATETIME, has_date};
 use crate::encode::declared_fraction;
 use datafusion::arrow::datatypes::DataType;
@@ -69,8 +69,17 @@ pub(crate) fn with_fraction(expr: Expr, digits: Option<u8>, schema: &DFSchema) -
 }
 
 pub(crate) fn case(mut case: Case, schema: &DFSchema) -> Result<Expr> {
-    if let Some(operand) = case.expr.as_deref_mut() {
-        align([operand].into_iter().chain(case.when_then_expr.iter_mut().map(|(when, _)| when.as_mut())), schema)?;
+    if let Some(operand) = case.expr.take() {
+        let whens = case.when_then_expr.iter_mut().map(|(when, _)| take(when.as_mut())).collect();
+        let groups = align_each(&operand, whens, schema)?;
+        if let [only] = &groups[..] {
+            case.expr = Some(Box::new(only.value.clone()));
+        }
+        for group in groups {
+            for (at, item) in group.items {
+                *case.when_then_expr[at].0 = if case.expr.is_some() { item } else { group.value.clone().eq(item) };
+            }
+        }
     }
     let results = case.when_then_expr.iter_mut().map(|(_, then)| then.as_mut());
     let digits = unify(results.chain(case.else_expr.as_deref_mut()).collect(), schema)?;

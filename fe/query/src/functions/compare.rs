@@ -9,6 +9,7 @@ use coffer_table::calendar::DAY_US;
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue, plan_err};
+use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection, Subquery, lit, when};
@@ -44,6 +45,49 @@ pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema
         Some(tuples) => align_tuples(tuples, schema),
         None => align_scalars(operands, schema),
     }
+}
+
+/// Items that are compared with one conversion of a value, each with its position in the original list.
+pub(crate) struct Alike {
+    pub(crate) value: Expr,
+    pub(crate) items: Vec<(usize, Expr)>,
+    as_floats: bool,
+}
+
+/// Converts `value` and each item as `=` would. One type for all would make `code IN ('A1', 100)` match 'B2', because
+/// both texts are 0 as numbers.
+pub(crate) fn align_each(value: &Expr, items: Vec<Expr>, schema: &DFSchema) -> Result<Vec<Alike>> {
+    let (nulls, typed): (Vec<_>, Vec<_>) =
+        items.into_iter().enumerate().partition(|(_, item)| kind(item, schema).is_null());
+    let mut groups: Vec<Alike> = Vec::new();
+    for (at, mut item) in typed {
+        let mut value = value.clone();
+        align([&mut value, &mut item], schema)?;
+        let as_floats = kind(&value, schema).is_floating() || kind(&item, schema).is_floating();
+        // NULL keeps its type beside any item, and the items may have no common one.
+        let is_typed = !kind(&value, schema).is_null();
+        let fits = |group: &&mut Alike| is_typed || kind(&group.items[0].1, schema) == kind(&item, schema);
+        match groups.iter_mut().filter(fits).find(|group| group.as_floats == as_floats && group.value == value) {
+            Some(group) => group.items.push((at, item)),
+            None => groups.push(Alike { value, items: vec![(at, item)], as_floats }),
+        }
+    }
+    match &mut groups[..] {
+        [] => groups.push(Alike { value: value.clone(), items: nulls, as_floats: false }),
+        [_, _, ..] if value.is_volatile() => {
+            return plan_err!("cannot compare a random value with a list that mixes types: give the items one type");
+        }
+        [first, ..] => first.items.extend(nulls),
+    }
+    Ok(groups)
+}
+
+/// Splits an IN list into one for each type of comparison.
+pub(crate) fn align_list(list: InList, schema: &DFSchema) -> Result<Expr> {
+    let test =
+        |group: Alike| group.value.in_list(group.items.into_iter().map(|(_, item)| item).collect(), list.negated);
+    let tests = align_each(&list.expr, list.list, schema)?.into_iter().map(test);
+    Ok(tests.reduce(if list.negated { Expr::and } else { Expr::or }).unwrap_or_else(|| lit(list.negated)))
 }
 
 /// Converts a value and the single column of the subquery that it is compared with to compatible types.

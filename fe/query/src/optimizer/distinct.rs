@@ -22,7 +22,10 @@ impl OptimizerRule for DistinctByGrouping {
         if !matches!(node, LogicalPlan::Aggregate(_)) {
             return Ok(Transformed::no(node));
         }
-        let new = SingleDistinctToGroupBy::new().rewrite(node.clone(), config)?;
+        // The rule fails where two groups have one name, such as `t` and `CAST(t AS DATE)`.
+        let Ok(new) = SingleDistinctToGroupBy::new().rewrite(node.clone(), config) else {
+            return Ok(Transformed::no(node));
+        };
         // A decimal sum beside the count would become a sum of sums, which has another type.
         let mut fields = node.schema().fields().iter().zip(new.data.schema().fields());
         Ok(if fields.all(|(old, new)| old.data_type() == new.data_type()) { new } else { Transformed::no(node) })

@@ -6,7 +6,7 @@
 use crate::convert::{DATETIME, MAX_FRACTION};
 use crate::functions::branches::{self, Choice, with_fraction};
 use crate::functions::casts::{self, Conversion, array_as_text, cast_to, fraction, kind};
-use crate::functions::compare::{align, align_with_subquery, project};
+use crate::functions::compare::{align, align_list, align_with_subquery, project};
 use crate::functions::division::Quotient;
 use crate::functions::rounding::Rounding;
 use crate::functions::{date_parts, integers, nested};
@@ -109,10 +109,7 @@ fn typed(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             align([&mut *between.expr, &mut *between.low, &mut *between.high], schema)?;
             Expr::Between(between)
         }
-        Expr::InList(mut list) => {
-            align([&mut *list.expr].into_iter().chain(&mut list.list), schema)?;
-            Expr::InList(list)
-        }
+        Expr::InList(list) => align_list(list, schema)?,
         Expr::InSubquery(mut test) => {
             align_with_subquery(&mut test.expr, &mut test.subquery, schema)?;
             Expr::InSubquery(test)
