@@ -368,3 +368,24 @@ async fn the_snapshot_before_a_loss_outlives_retention_and_its_schedule() -> Out
     assert_eq!(snapshots(&mut sql).await?, kept);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_a_snapshot_leaves_no_loss_unprotected() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    let mut sql = prepare(&cluster, 1).await?;
+    sql.run(KEEP_ONE).await?;
+    let fill = "INSERT INTO d.t VALUES (1, 1), (2, 2), (3, 3)";
+    sql.run(fill).await?;
+    let mut good = back_up(&cluster).await?;
+    for _ in 0..2 {
+        sql.run("TRUNCATE TABLE d.t").await?;
+        let empty = back_up(&cluster).await?;
+        sql.run(&format!("DROP SNAPSHOT `{empty}` ON r")).await?;
+        sql.run(fill).await?;
+        let refilled = back_up(&cluster).await?;
+        assert_eq!(snapshots(&mut sql).await?, BTreeSet::from([good.clone(), refilled.clone()]));
+        sql.run(&format!("DROP SNAPSHOT `{good}` ON r")).await?;
+        good = refilled;
+    }
+    Ok(())
+}

@@ -1,7 +1,7 @@
 //! Finds the tables that lost most of their rows between two runs, and tracks how long ago. Pure.
 
 use coffer_fe_meta::catalog::clock::{Clock, LONG_STEP_MS, Step};
-use coffer_fe_meta::catalog::ledger::Kept;
+use coffer_fe_meta::catalog::ledger::{Kept, KeptLoss};
 use coffer_fe_meta::catalog::partition_retention;
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_schema::dynamic::{plan, spec};
@@ -93,15 +93,32 @@ pub(super) fn expires_partitions(table: &Table) -> bool {
 
 /// The snapshots that `tally` keeps, newest first, with the reasons.
 pub(super) fn kept(tally: &Tally) -> Vec<Kept> {
-    let entry = |run: &Run, reason, age_ms| {
+    let uncounted = tally.baseline.iter().map(|run| {
         let mut kept = Kept::default();
-        (kept.label, kept.reason, kept.age_ms) = (run.label.clone(), reason, age_ms);
+        (kept.label, kept.reason) = (run.label.clone(), "the rows of later snapshots could not be counted".to_owned());
         kept
-    };
-    let uncounted =
-        tally.baseline.iter().map(|run| entry(run, "the rows of later snapshots could not be counted".to_owned(), 0));
-    let runs = tally.losses.chunk_by(|left, right| left.before == right.before).rev();
-    uncounted.chain(runs.map(|run| entry(&run[0].before, describe(run), run[0].age_ms))).take(MAX_REASONS).collect()
+    });
+    let runs = tally.losses.chunk_by(|left, right| left.before == right.before).rev().map(|losses| {
+        let (mut kept, mut loss, first) = (Kept::default(), KeptLoss::default(), losses[0].clone());
+        (loss.sequence, loss.table) = (first.before.sequence, first.table);
+        (loss.rows_before, loss.rows_after) = (first.rows_before, first.rows_after);
+        (kept.label, kept.reason, kept.age_ms, kept.loss) =
+            (first.before.label, describe(losses), first.age_ms, Some(loss));
+        kept
+    });
+    uncounted.chain(runs).take(MAX_REASONS).collect()
+}
+
+/// Adds a loss for each snapshot that the ledger has `kept`, but that `losses` would release.
+pub(super) fn recall<'a>(losses: &mut Vec<Loss>, kept: impl Iterator<Item = &'a Kept>) {
+    for (kept, known) in kept.filter_map(|kept| Some((kept, kept.loss.clone()?))) {
+        if losses.iter().all(|loss| loss.before.label != kept.label) {
+            let mut loss = Loss::default();
+            (loss.before.label, loss.before.sequence, loss.age_ms) = (kept.label.clone(), known.sequence, kept.age_ms);
+            (loss.table, loss.rows_before, loss.rows_after) = (known.table, known.rows_before, known.rows_after);
+            losses.push(loss);
+        }
+    }
 }
 
 pub(super) fn describe(losses: &[Loss]) -> String {

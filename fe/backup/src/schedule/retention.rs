@@ -41,6 +41,8 @@ pub struct Candidate {
     misdated: bool,
     /// Whether it follows a long clock jump that is in doubt, or is dated after a later run.
     ahead: bool,
+    /// Whether it is the first after one that is `ahead`. The correction of the clock may have caused its run.
+    follows_ahead: bool,
     /// Whether a hold or a later loss keeps it.
     held: bool,
     /// Whether a verification found damage in it.
@@ -95,6 +97,7 @@ fn owned_series(
             time_ms: point.start_ms,
             misdated: point.misdated,
             ahead: jump.is_some_and(|jump| point.start_ms >= jump.to_ms),
+            follows_ahead: false,
             held: point.held,
             damaged: point.damage.is_some(),
         };
@@ -103,9 +106,12 @@ fn owned_series(
     for candidates in all.values_mut() {
         candidates.sort_by_key(|candidate| Reverse(candidate.sequence));
         let mut next_ms = u64::MAX;
-        for one in candidates {
+        for one in candidates.iter_mut() {
             one.ahead |= one.time_ms.saturating_sub(next_ms) > MAX_SKEW_MS;
             next_ms = next_ms.min(one.time_ms);
+        }
+        for at in 1..candidates.len() {
+            candidates[at - 1].follows_ahead = candidates[at].ahead;
         }
     }
     all
@@ -161,8 +167,10 @@ pub fn expired(
             break;
         }
     }
-    // Times alone cannot prove which side of a clock step was wrong, so keep what either reading keeps.
-    let readings: [fn(&Candidate) -> bool; 2] = [|one| one.misdated, |one| one.ahead];
+    // Times alone cannot prove which side of a clock step was wrong, so keep what any reading keeps.
+    // The last reading leaves out the runs that a right clock would not have started.
+    let readings: [fn(&Candidate) -> bool; 3] =
+        [|one| one.misdated, |one| one.ahead, |one| one.ahead || one.follows_ahead];
     for (&(period, count), is_misdated) in policy.iter().flat_map(|rule| readings.map(|reading| (rule, reading))) {
         let (mut seen, mut misdated) = (BTreeSet::new(), BTreeSet::new());
         for (one, kept) in series.iter().zip(keep.iter_mut()) {
@@ -170,7 +178,7 @@ pub fn expired(
                 break;
             }
             // Consecutive misdated snapshots compete only with each other.
-            let rivals = if is_misdated(one) && period != Period::Run {
+            let rivals = if is_misdated(one) {
                 &mut misdated
             } else {
                 misdated.clear();

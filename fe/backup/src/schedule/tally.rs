@@ -6,13 +6,14 @@ use super::statement::label_part;
 use crate::backup::snapshot;
 use crate::context::Context;
 use coffer_fe_meta::catalog::job::BackupJob;
+use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_repo::points::RecoveryPoints;
-use coffer_repo::{PartitionSummary, Repository, Run, SnapshotId, SnapshotInfo, TableSummary, Tally};
+use coffer_repo::{Loss, PartitionSummary, Repository, Run, SnapshotId, SnapshotInfo, TableSummary, Tally};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +58,9 @@ pub(crate) async fn take(context: &Context, open: &Repository, job: &BackupJob) 
     // A run that outlives its schedule passes the losses on, for a schedule that adopts it.
     let schedule = state.schedules.get(&run.id);
     let keep_ms = schedule.map_or(u64::MAX, |schedule| schedule.spec.keep_after_loss_ms());
-    let previous = match last_success(open, schedule, job).await? {
+    let last = last_success(open, schedule, job).await?;
+    let ledger = state.ledgers.get(&run.id).filter(|_| last.is_none());
+    let previous = match last {
         None => search(&state, open, &run.name, job).await?,
         found => found,
     };
@@ -76,6 +79,8 @@ pub(crate) async fn take(context: &Context, open: &Repository, job: &BackupJob) 
     let (from_ms, at_ms) = (previous.info.backup_time_ms, job.times.created.min(now_ms()));
     let to_ms = if previous.info.cluster_id == state.cluster_id { at_ms } else { from_ms };
     tally.losses = loss::aged(previous.tally.losses.clone(), from_ms, to_ms, state.history.clock(), keep_ms);
+    let kept = ledger.into_iter().flat_map(Ledger::kept).filter(|(db, kept)| *db == job.db && kept.age_ms < keep_ms);
+    loss::recall(&mut tally.losses, kept.map(|(_, kept)| kept));
     let baseline = match &previous.tally.baseline {
         Some(run) => read(open, &run.label, run.sequence).await?.unwrap_or(previous),
         None => previous,
@@ -83,9 +88,29 @@ pub(crate) async fn take(context: &Context, open: &Repository, job: &BackupJob) 
     if tally.rows.contains(&None) {
         tally.baseline = Some(baseline.run.clone());
     } else {
-        loss::add(&mut tally.losses, &baseline.run, &compare(&state, open, job, &baseline, &rows).await?);
+        let tables = compare(&state, open, job, &baseline, &rows).await?;
+        // Such a loss must not stand in for the new one. It stays, because the snapshot's copy may still exist.
+        let gone = gone_snapshots(open, &tally.losses, &tables).await?;
+        let orphans: Vec<Loss> = tally.losses.extract_if(.., |loss| gone.contains(&loss.before.label)).collect();
+        loss::add(&mut tally.losses, &baseline.run, &tables);
+        tally.losses.extend(orphans);
     }
+    tally.losses.sort_by_key(|loss| loss.before.sequence);
     Ok(Some(Tallied { tally, baseline: Some(baseline.run) }))
+}
+
+/// The labels of the dropped or damaged snapshots that are kept for tables which have shrunk again.
+async fn gone_snapshots(open: &Repository, losses: &[Loss], tables: &[Compared]) -> Result<BTreeSet<String>> {
+    let shrunk: BTreeSet<_> = tables.iter().filter(|one| one.is_loss()).map(|one| &one.table).collect();
+    let mut labels: BTreeSet<_> =
+        losses.iter().filter(|loss| shrunk.contains(&loss.table)).map(|loss| loss.before.label.clone()).collect();
+    if !labels.is_empty() {
+        let listed = readable(open.summaries(Vec::from_iter(labels.clone())).await)?.unwrap_or_default();
+        for point in RecoveryPoints::of_snapshots(&listed).iter().filter(|point| point.damage.is_none()) {
+            labels.remove(point.snapshot.label());
+        }
+    }
+    Ok(labels)
 }
 
 /// The job's partitions that `rows` lacks, with their current replicas.

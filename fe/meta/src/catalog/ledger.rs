@@ -18,7 +18,7 @@ pub struct Ledger {
     /// Whether a `keep_` property has changed, or a pass had to be repeated, since retention last completed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) late_retention: bool,
-    /// What each database's newest snapshot says about losses. Only for display: retention reads the snapshot.
+    /// What each database's newest snapshot says about losses. Retention reads the snapshot itself.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) kept: Map<DbId, Vec<Kept>>,
 }
@@ -31,6 +31,19 @@ pub struct Kept {
     pub reason: String,
     /// How long it had been kept at the latest run.
     pub age_ms: u64,
+    /// One of its losses, from which the next run continues if the newest snapshot is gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<KeptLoss>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeptLoss {
+    /// The kept snapshot's sequence number.
+    pub sequence: u64,
+    pub table: String,
+    pub rows_before: u64,
+    pub rows_after: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -127,3 +127,13 @@ fn an_older_snapshot_stands_in_for_a_damaged_missing_or_possibly_empty_one() {
     let gone = retention::expired(&series, &success, &[(Period::Run, 1)], "UTC").unwrap();
     assert!(gone.iter().map(SnapshotId::label).eq(["0", "4"]), "{gone:?}");
 }
+
+#[test]
+fn the_runs_that_a_jump_and_its_correction_start_displace_nothing() {
+    let mut site = Site::new(0);
+    let mut run = |hour, ahead_ms| {
+        site.run(Truth { at_ms: 1_000 * DAY + hour * HOUR, rows: [Some(8); 3], held: false }, ahead_ms)
+    };
+    let [.., left] = [run(1, 0), run(2, 0), run(3, 90 * DAY), run(4, 0)];
+    assert!(left.contains(&0) && left.contains(&1), "{left:?}");
+}
