@@ -58,7 +58,7 @@ impl State {
 
     /// While the clock is behind the log, changes carry future times. A time on that clock includes those made until
     /// then, unless SHOW HISTORY prints it for some change.
-    fn log_time(&self, db: DbId, table: TableId, at_ms: u64, now_ms: u64) -> u64 {
+    pub fn log_time(&self, db: DbId, table: TableId, at_ms: u64, now_ms: u64) -> u64 {
         let later = || self.changes_of(db, table).take_while(|entry| entry.at_ms >= at_ms);
         if at_ms > now_ms + 1_000 || later().any(|entry| entry.at_ms <= at_ms + 1) {
             return at_ms;

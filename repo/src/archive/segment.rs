@@ -35,6 +35,8 @@ pub(crate) struct Segments {
     pub(crate) unreadable: BTreeSet<PackPrefix>,
     /// Whether the folder of rename markers exists.
     pub(crate) has_renames: bool,
+    /// The same for the markers of a corrected clock.
+    pub(crate) has_misdated: bool,
 }
 
 impl Segments {
@@ -112,8 +114,13 @@ impl Repository {
         }
         let mut readable: Vec<Segment> = found.into_values().collect();
         readable.sort_by_key(|segment| (segment.head.job, segment.head.start_ms));
-        let has_renames = folders.iter().any(|entry| entry.path() == self.layout.renames());
-        Ok(Segments { readable, unreadable, has_renames })
+        let has = |path: String| folders.iter().any(|entry| entry.path() == path);
+        Ok(Segments {
+            readable,
+            unreadable,
+            has_renames: has(self.layout.renames()),
+            has_misdated: has(self.layout.misdated()),
+        })
     }
 
     async fn read_head(&self, id: PackPrefix, cache: Option<&SummaryCache>) -> Result<Option<Segment>> {

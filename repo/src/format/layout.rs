@@ -358,6 +358,10 @@ impl Layout {
         format!("{}/expired", self.segment(segment))
     }
 
+    pub(crate) fn misdated(&self) -> String {
+        format!("{}/misdated", self.archive())
+    }
+
     pub(crate) fn renames(&self) -> String {
         format!("{}/renames", self.archive())
     }

@@ -2,7 +2,7 @@
 
 use super::bases::{self, Base};
 use super::clock::{self, Dated, Dating};
-use super::model::{Leg, RecoveryPoint, Surveyed};
+use super::model::{Leg, Mark, RecoveryPoint, Surveyed};
 use crate::archive::Ending;
 use crate::format::info::Content;
 use crate::format::layout::SnapshotId;
@@ -25,6 +25,7 @@ pub(super) fn instant(listed: &Listed) -> Option<RecoveryPoint> {
         partial: summary.partial,
         damage: listed.health.damage().map(str::to_owned),
         misdated: false,
+        corrected_ms: None,
         ending: None,
         legs: Vec::new(),
     })
@@ -44,6 +45,7 @@ pub(super) fn date_segments(segments: &[Surveyed]) -> Dating {
     let links = bases::predecessors(segments.iter().map(|one| &one.segment));
     let mut items = Vec::from_iter(segments.iter().enumerate().map(|(at, one)| Dated {
         times: &one.times,
+        mark: one.mark,
         schedule: &one.segment.head.schedule_id,
         may_step: links[at].is_none(),
         timeline_end: if one.is_open { usize::MAX } else { at },
@@ -53,7 +55,9 @@ pub(super) fn date_segments(segments: &[Surveyed]) -> Dating {
             items[before].timeline_end = items[before].timeline_end.max(items[at].timeline_end);
         }
     }
-    clock::judge(&items)
+    let mut dating = clock::judge(&items);
+    dating.steps.extend(segments.iter().flat_map(|one| [one.mark.ahead, one.mark.behind]).flatten());
+    dating
 }
 
 /// A snapshot is dated like its segment, or else by comparing it with the other runs of its schedule.
@@ -69,10 +73,13 @@ fn date_snapshots(instants: &mut [RecoveryPoint], segments: &[Surveyed], trusted
         let times: Vec<u64> = runs.iter().map(|run| run.start_ms).collect();
         let dated = |at: usize| {
             let may_step = at > 0 && times[at] < times[at - 1];
-            Dated { times: &times[at..=at], schedule: "", may_step, timeline_end: at }
+            let mark = Mark { ahead: runs[at].corrected_ms.and(Some(0)), behind: None };
+            Dated { times: &times[at..=at], mark, schedule: "", may_step, timeline_end: at }
         };
-        for (run, window) in runs.iter_mut().zip(clock::judge(&Vec::from_iter((0..times.len()).map(dated))).trusted) {
-            run.misdated = !by_segment.get(&run.snapshot).copied().unwrap_or(window.contains(&run.start_ms));
+        let trusted = clock::judge(&Vec::from_iter((0..times.len()).map(dated))).trusted;
+        for (run, window) in runs.iter_mut().zip(trusted) {
+            run.misdated = run.corrected_ms.is_some()
+                || !by_segment.get(&run.snapshot).copied().unwrap_or(window.contains(&run.start_ms));
         }
     }
 }
@@ -114,6 +121,12 @@ fn ranges(instants: &[RecoveryPoint], segments: &[Surveyed], trusted: &[RangeInc
                 end_ms,
                 damage: damage_at(start_ms),
                 misdated: !trusted[at].contains(&start_ms),
+                corrected_ms: one
+                    .mark
+                    .behind
+                    .filter(|ms| start_ms < *ms)
+                    .or(one.mark.ahead)
+                    .filter(|_| !trusted[at].contains(&start_ms)),
                 ending: Some(one.unreadable.clone().map_or(Ending::LastRecord, Ending::Damage)),
                 legs: vec![Leg { start_ms, segment: one.segment.head.id, base: base.id }],
                 ..snapshot.clone()

@@ -1,10 +1,10 @@
 //! The recovery points of a repository, by database. Pure.
 
 use super::compute;
-use super::model::{RecoveryPoint, Surveyed};
+use super::model::{Marks, RecoveryPoint, Stored, Surveyed};
 use crate::archive::Ending;
 use crate::archive::segment::Damage;
-use crate::format::layout::PackPrefix;
+use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::summary::Listed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,12 +28,14 @@ pub struct DatabasePoints {
     pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
     /// Corrupt records that only a replay has found.
     pub(super) discovered: Vec<(PackPrefix, Damage)>,
+    /// The same for the metadata of snapshots.
+    pub(super) unreadable_bases: BTreeMap<SnapshotId, String>,
 }
 
 impl RecoveryPoints {
     /// The points of these snapshots, without the archive.
     pub fn of_snapshots(listed: &[Listed]) -> RecoveryPoints {
-        RecoveryPoints::new(listed, Vec::new(), BTreeSet::new())
+        RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), &Marks::new())
     }
 
     /// `segments` are in the order of the log.
@@ -41,9 +43,12 @@ impl RecoveryPoints {
         listed: impl IntoIterator<Item = &'a Listed>,
         segments: Vec<Surveyed>,
         nameless: BTreeSet<PackPrefix>,
+        marks: &Marks,
     ) -> RecoveryPoints {
         let (mut databases, nameless) = (BTreeMap::<_, DatabasePoints>::new(), Arc::new(nameless));
-        for point in listed.into_iter().filter_map(compute::instant) {
+        for mut point in listed.into_iter().filter_map(compute::instant) {
+            point.corrected_ms =
+                marks.get(&Stored::Snapshot(point.snapshot.clone())).and_then(|mark| mark.ahead.or(mark.behind));
             databases.entry((point.cluster_id.clone(), point.database_id)).or_default().points.push(point);
         }
         for one in segments {
@@ -55,6 +60,10 @@ impl RecoveryPoints {
             database.compute();
         }
         RecoveryPoints { databases }
+    }
+
+    pub(super) fn of_cluster(&self, cluster_id: &str) -> impl Iterator<Item = &DatabasePoints> {
+        self.databases.iter().filter(move |((cluster, _), _)| cluster == cluster_id).map(|(_, database)| database)
     }
 
     /// All points, by cluster, database id and start. Global snapshots are included.
@@ -113,6 +122,9 @@ impl DatabasePoints {
 
     pub(super) fn compute(&mut self) {
         self.points.retain(|point| !point.is_range());
+        for point in self.points.iter_mut().filter(|point| point.damage.is_none()) {
+            point.damage = self.unreadable_bases.get(&point.snapshot).cloned();
+        }
         self.points = compute::points(std::mem::take(&mut self.points), &self.segments);
     }
 }

@@ -1,7 +1,7 @@
 //! Recovery points: what a repository can restore. `docs/design/recovery-points.md` gives the rules.
 //!
-//! Modules, bottom to top: `model`, `clock`, `bases` | `compute`, `expiry` | `database` | `survey`, `state` | `compat`.
-//! Only the last three do I/O.
+//! Modules, bottom to top: `model`, `clock`, `bases` | `compute`, `expiry` | `database` | `misdated` | `survey`, `state` | `compat`.
+//! Only the last four do I/O.
 
 mod bases;
 mod clock;
@@ -9,6 +9,7 @@ mod compat;
 mod compute;
 mod database;
 mod expiry;
+mod misdated;
 mod model;
 mod state;
 mod survey;
@@ -16,6 +17,7 @@ mod survey;
 pub(crate) use bases::Base;
 pub use database::{DatabasePoints, RecoveryPoints};
 pub(crate) use expiry::expired;
+pub use misdated::WrongClock;
 pub use model::{Condition, RecoveryPoint};
 pub use survey::Scope;
 

@@ -4,6 +4,7 @@ use crate::archive::Ending;
 use crate::archive::segment::Segment;
 use crate::format::info::ScheduleTag;
 use crate::format::layout::{PackPrefix, SnapshotId};
+use std::collections::BTreeMap;
 
 /// An instant or a period to which one database can be restored under one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,8 +30,10 @@ pub struct RecoveryPoint {
     pub partial: bool,
     /// Known damage to a file that the point needs.
     pub damage: Option<String>,
-    /// Whether the order of the log shows that a wrong clock gave these times.
+    /// Whether a wrong clock is known to have given these times.
     pub misdated: bool,
+    /// If its cluster has marked it as misdated, the true time at which the clock was corrected.
+    pub corrected_ms: Option<u64>,
     /// What follows a range; `None` for a snapshot alone.
     pub ending: Option<Ending>,
     /// The segments of a range, oldest first.
@@ -120,6 +123,23 @@ impl RecoveryPoint {
     }
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stored {
+    Snapshot(SnapshotId),
+    Segment(PackPrefix),
+}
+
+/// The true times at which a wrong clock was corrected.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Mark {
+    /// It was ahead, so later times are wrong.
+    pub(super) ahead: Option<u64>,
+    /// It was behind, so earlier times are wrong.
+    pub(super) behind: Option<u64>,
+}
+
+pub(super) type Marks = BTreeMap<Stored, Mark>;
+
 /// What is known about a segment without replaying it.
 #[derive(Debug, Clone)]
 pub(super) struct Surveyed {
@@ -136,6 +156,7 @@ pub(super) struct Surveyed {
     pub(super) renames: Vec<(u64, String)>,
     /// In order: the start and the last readable change. Near a clock step, also all changes between them.
     pub(super) times: Vec<u64>,
+    pub(super) mark: Mark,
 }
 
 impl Surveyed {

@@ -36,6 +36,9 @@ impl Repository {
 
     /// Stores the damage that [`Repository::best_state`] found, so that every listing shows it.
     pub async fn record_discovered_damage(&self, database: &DatabasePoints) -> Result<()> {
+        for (id, problem) in &database.unreadable_bases {
+            self.record_metadata_damage(id, problem).await?;
+        }
         for (id, found) in &database.discovered {
             let known = self.segment_damage(*id).await?;
             if known.as_ref().is_none_or(|known| found.record < known.record) {
@@ -61,7 +64,7 @@ impl Repository {
         )))
     }
 
-    /// `None` if a record is unreadable; `database` then has new points.
+    /// `None` if the snapshot or a record proves unreadable; `database` then has new points.
     async fn replay(
         &self,
         database: &mut DatabasePoints,
@@ -76,7 +79,18 @@ impl Repository {
                 "snapshot {base} is not the one that the archive continues; use RESTORE SNAPSHOT"
             )));
         }
-        let mut replay = Replay::new(self.read_meta(&info).await?);
+        let mut replay = match self.read_meta(&info).await {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
+                    && !database.unreadable_bases.contains_key(&base) =>
+            {
+                self.check_there().await?;
+                database.unreadable_bases.insert(base, error.message().to_owned());
+                database.compute();
+                return Ok(None);
+            }
+            meta => Replay::new(meta?),
+        };
         let mut records = self.read_records(chain.clone());
         'chain: for (id, last) in chain {
             for number in 0..=last {

@@ -1,7 +1,7 @@
 //! Reads the facts from which recovery points are computed. No data file is read, and few records.
 
 use super::database::RecoveryPoints;
-use super::model::{RecoveryPoint, Surveyed};
+use super::model::{Mark, Marks, RecoveryPoint, Stored, Surveyed};
 use super::{bases, compute};
 use crate::archive::segment::{Segment, unless_outage};
 use crate::format::layout::PackPrefix;
@@ -38,7 +38,9 @@ impl Repository {
         let wanted = all.readable.iter().filter(|segment| is_wanted(&segment.head)).cloned().collect();
         let surveyed = concurrently(wanted, |segment| self.survey_segment(segment).boxed()).await?;
         let mut surveyed: Vec<Surveyed> = surveyed.into_iter().flatten().collect();
+        let marks = if all.has_misdated { self.marks().await? } else { Marks::new() };
         for one in &mut surveyed {
+            one.mark = marks.get(&Stored::Segment(one.segment.head.id)).copied().unwrap_or_default();
             one.renames = renames.remove(&one.segment.head.id).unwrap_or_default();
         }
         surveyed.sort_by(|left, right| left.segment.head.source().cmp(&right.segment.head.source()));
@@ -47,7 +49,7 @@ impl Repository {
         }
         // An unmounted file system would look like the end of the archive.
         self.check_there().await?;
-        Ok(RecoveryPoints::new(listed, surveyed, all.unreadable.clone()))
+        Ok(RecoveryPoints::new(listed, surveyed, all.unreadable.clone(), &marks))
     }
 
     /// For each point that has only part of its database, the names of its tables and views. One read for each.
@@ -95,6 +97,7 @@ impl Repository {
             unreadable: (records <= last).then(|| format!("'{}' is missing", self.layout.record(id, records))),
             damage: None,
             renames: Vec::new(),
+            mark: Mark::default(),
             times: vec![start_ms],
         };
         if records > 1 {

@@ -20,6 +20,7 @@ mod job_states;
 mod main_path;
 mod prune;
 mod recovery;
+mod recovery_points;
 mod repository;
 mod rescue;
 mod restore_all;

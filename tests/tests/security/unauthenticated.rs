@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 16] = [
+const SERVED_BY: [(&str, &[&str]); 18] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
     ("Copies", &["be-1"]),
@@ -27,9 +27,11 @@ const SERVED_BY: [(&str, &[&str]); 16] = [
     ("Objects", &["broker-1"]),
     ("OpenLoads", &["fe-1"]),
     ("Options", &["be-1", "broker-1"]),
+    ("Origins", &["be-1"]),
     ("Peer", &["fe-1"]),
     ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
+    ("RowCounts", &["be-1"]),
     ("Tablets", &["be-1"]),
     ("Uploads", &["broker-1"]),
     ("Versions", &["be-1"]),

@@ -46,7 +46,7 @@ pub(crate) async fn run(context: Context, shutdown: Shutdown) {
             futures::join!(
                 write_changes(&context),
                 request_snapshots(&context),
-                audit::after_verifications(&context),
+                audit::after_events(&context),
                 audit::watch_bases(&context)
             );
         })

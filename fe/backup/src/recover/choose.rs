@@ -1,6 +1,7 @@
 //! Decides which cluster RESTORE ALL DATABASES recovers, and which databases it had. Pure.
 
 use crate::global::{Content, SavedDatabase};
+use coffer_fe_meta::history::exact_time;
 use coffer_repo::SnapshotSummary;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
@@ -11,6 +12,8 @@ pub(super) struct Cluster<'a> {
     pub(super) id: &'a str,
     /// Newest first.
     pub(super) snapshots: Vec<&'a SnapshotSummary>,
+    /// The latest time that its snapshots or archives reach.
+    pub(super) alive_ms: u64,
     /// The newest global snapshot that can be read.
     pub(super) global: Option<(&'a SnapshotSummary, Content)>,
     /// The newer ones that cannot.
@@ -32,11 +35,11 @@ pub(super) struct Evidence<'a> {
     pub(super) was_dropped: bool,
 }
 
-/// The only cluster that no other one has replaced. One that took a snapshot after its recovery is still alive.
+/// The only cluster that no other one has replaced. One that backed up anything after its recovery is still alive.
 pub(super) fn cluster<'a>(mut all: Vec<Cluster<'a>>, repository: &str) -> Result<Cluster<'a>> {
     let replaces = |new: &Cluster<'_>, old: &Cluster<'_>| {
         let recovered_ms = new.global.as_ref().and_then(|(_, content)| content.predecessors.get(old.id));
-        recovered_ms.zip(old.snapshots.first()).is_some_and(|(recovered_ms, last)| last.backup_time_ms < *recovered_ms)
+        recovered_ms.is_some_and(|recovered_ms| old.alive_ms < *recovered_ms)
     };
     let replaced: Vec<&str> =
         all.iter().filter(|old| all.iter().any(|new| replaces(new, old))).map(|old| old.id).collect();
@@ -49,9 +52,14 @@ pub(super) fn cluster<'a>(mut all: Vec<Cluster<'a>>, repository: &str) -> Result
     }
     all.iter().flat_map(|cluster| &cluster.snapshots).for_each(|one| _ = left_behind.remove(&one.database));
     if all.len() > 1 {
-        let newest = all
-            .iter()
-            .filter_map(|cluster| Some(format!("{} (newest snapshot {})", cluster.id, cluster.snapshots.first()?.id)));
+        let newest = all.iter().filter_map(|cluster| {
+            Some(format!(
+                "{} (newest snapshot {}, backed up until {})",
+                cluster.id,
+                cluster.snapshots.first()?.id,
+                exact_time(cluster.alive_ms)
+            ))
+        });
         return Err(Error::conflict(format!(
             "Cannot tell which cluster to restore: several use repository {repository}. Set the property cluster_id to one of {}",
             newest.collect::<Vec<_>>().join(", ")

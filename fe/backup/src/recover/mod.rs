@@ -17,12 +17,14 @@ use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, ROOT, Who};
+use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::resilience::Takeover;
 use coffer_fe_meta::command::{Command, ResilienceChange};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
+use coffer_repo::points::{DatabasePoints, RecoveryPoints};
 use coffer_repo::{Listed, SnapshotStatus, Stray};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -85,6 +87,7 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     let source = Source { search, properties: &options.for_jobs };
     let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes).boxed().await?;
     changes.extend(doubts(&cluster, &listing.snapshots, &listing.strays, oldest_ms, options.until_ms));
+    changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, now_ms()));
     changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
     if statement.explain {
         return Ok(changes);
@@ -116,6 +119,11 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
     let mut clusters: Vec<Cluster<'a>> = clusters.into_values().collect();
     for cluster in &mut clusters {
         cluster.snapshots.sort_by_key(|one| Reverse(one.backup_time_ms));
+        let until_ms = options.until_ms.unwrap_or(u64::MAX);
+        let trusted =
+            points.iter().filter(|one| one.cluster_id == cluster.id && !one.misdated && one.start_ms <= until_ms);
+        cluster.alive_ms =
+            trusted.map(|one| one.end_ms.min(until_ms)).fold(cluster.snapshots[0].backup_time_ms, u64::max);
         for summary in cluster.snapshots.clone() {
             if !summary.is_global() || cluster.global.is_some() {
                 continue;
@@ -225,6 +233,35 @@ fn doubts(
     }
     cluster.unreadable.iter().for_each(|(global, error)| unreadable(global.id.label(), error.message()));
     strays.iter().for_each(|stray| unreadable(&stray.name, &stray.problem));
+    found
+}
+
+/// What a wrong clock hides: databases that have only misdated snapshots, and newer accounts.
+fn wrong_dates(cluster: &Cluster<'_>, points: &RecoveryPoints, until_ms: Option<u64>, now_ms: u64) -> Vec<Change> {
+    let (mut found, listed_ms) = (Vec::new(), cluster.global.as_ref().map_or(0, |(global, _)| global.backup_time_ms));
+    if until_ms.is_none() && listed_ms > now_ms + MAX_SKEW_MS {
+        found.push(change(
+            FAIL,
+            "CLUSTER",
+            cluster.id,
+            "its list of databases is dated in the future, and may lack later ones; give an AS OF time",
+        ));
+    }
+    for all in points.databases().map(DatabasePoints::points) {
+        let Some(last) = all.iter().rfind(|one| one.misdated && one.cluster_id == cluster.id) else { continue };
+        let (label, may_be_newer) = (last.snapshot.label(), last.corrected_ms.is_none_or(|ms| ms > listed_ms));
+        if may_be_newer && last.database.is_empty() {
+            found.push(change(
+                "WARNING",
+                "SNAPSHOT",
+                label,
+                "it is skipped, because a wrong clock dated it; RESTORE GLOBAL SNAPSHOT applies it",
+            ));
+        } else if may_be_newer && all.iter().all(|one| one.misdated || one.is_range()) {
+            let detail = "it is not restored, because a wrong clock dated all its snapshots; use RESTORE DATABASE";
+            found.push(change(if until_ms.is_none() { FAIL } else { "WARNING" }, "DATABASE", &last.database, detail));
+        }
+    }
     found
 }
 

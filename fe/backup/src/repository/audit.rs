@@ -1,14 +1,18 @@
-//! Finds the archives whose new records could not be restored, because a snapshot or record before them is lost.
+//! Finds the archives whose new records could not be restored, because a snapshot or record before them is lost, and the
+//! backups that a wrong clock dated.
 
 use crate::context::Context;
 use crate::repository::points::{self, READ_TIMEOUT};
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_meta::catalog::archive::Archive;
+use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::points::Scope;
 use coffer_stdx::Result;
+use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,22 +31,44 @@ pub(crate) async fn audit(context: &Context, id: RepositoryId) -> Result<Vec<Str
     Ok(points::list(context, &context.repository(id)?, None).await?.warnings)
 }
 
-/// Audits a repository after each verification that leaves it with damage.
-pub(crate) async fn after_verifications(context: &Context) {
+/// Audits a repository after each verification that leaves it with damage, and after each correction of the clock.
+pub(crate) async fn after_events(context: &Context) {
     let mut audited = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let mut damaged = context.meta.view(|state| state.repository_health.clone());
-        damaged.retain(|id, health| health.damaged_snapshots > 0 && audited.get(id) != Some(&health.checked_ms));
-        for (id, health) in damaged {
-            if let Err(error) = audit(context, id).await {
-                tracing::warn!(repository = %id, %error, "cannot check whether the archive is still restorable");
+        let state = context.meta.view(State::clone);
+        // A backup that began before the correction commits its wrong time afterwards.
+        let corrected = state.history.clock().correction.map(|step| {
+            let is_misdated = |job: &&BackupJob| {
+                job.times.created > now_ms() + MAX_SKEW_MS || state.history.clock().ids_while_behind.contains(&job.id.0)
+            };
+            (step, state.backups.values().filter(|job| !job.state.is_over()).filter(is_misdated).count())
+        });
+        for repository in state.repositories.values().filter(|repository| !repository.read_only) {
+            let damaged = state.repository_health.get(&repository.id).filter(|health| health.damaged_snapshots > 0);
+            let events = (damaged.map(|health| health.checked_ms), corrected);
+            if events == (None, None) || audited.get(&repository.id) == Some(&events) {
+                continue;
+            }
+            let outcome = match corrected {
+                Some(_) => mark_misdated(context, repository).await,
+                None => audit(context, repository.id).await.map(drop),
+            };
+            if let Err(error) = outcome {
+                tracing::warn!(repository = repository.name, %error, "cannot check the recovery points");
                 tokio::time::sleep(RETRY_AFTER).await;
             } else {
-                audited.insert(id, health.checked_ms);
+                audited.insert(repository.id, events);
             }
         }
     }
+}
+
+/// Unlike a listing, fails if a marker cannot be written.
+async fn mark_misdated(context: &Context, repository: &Repository) -> Result<()> {
+    let listing = points::list(context, repository, None).await?;
+    let marking = points::mark_misdated(&listing.state, repository, &listing.open, &listing.points);
+    within_more("the repository", READ_TIMEOUT, marking.boxed()).await.map(drop)
 }
 
 /// Audits a repository if a segment that this cluster writes has lost a record or its snapshot.

@@ -4,12 +4,13 @@ use crate::context::Context;
 use crate::repository::open_for_listing;
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_meta::catalog::archive::Archive;
+use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::RepositoryId;
-use coffer_repo::points::{DatabasePoints, RecoveryPoint, RecoveryPoints, Scope};
-use coffer_repo::{Listed, Stray};
+use coffer_repo::points::{DatabasePoints, RecoveryPoint, RecoveryPoints, Scope, WrongClock};
+use coffer_repo::{Listed, SnapshotId, Stray};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// Added to the repository timeout for reading the archive's records.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(600);
+/// How far a right time may be ahead of the clock.
+const MAX_AHEAD_MS: u64 = 60_000;
 
 #[non_exhaustive]
 pub struct Listing {
@@ -42,13 +45,47 @@ pub async fn list(context: &Context, repository: &Repository, database: Option<&
     let state = context.meta.view(State::clone);
     let (open, more) = open_for_listing(context, repository).await?;
     let (snapshots, strays) = within_more("the repository", more, open.cached_overview()).await?;
-    let reading = open.recovery_points(&snapshots, database.map_or(Scope::All, Scope::Named)).boxed();
-    let points = within_more("the repository", READ_TIMEOUT, reading).await?;
+    let reading = async {
+        let scope = database.map_or(Scope::All, Scope::Named);
+        let points = open.recovery_points(&snapshots, scope).await?;
+        match mark_misdated(&state, repository, &open, &points).await {
+            Ok(true) => return open.recovery_points(&snapshots, scope).await,
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, "cannot mark the backups that a wrong clock dated"),
+        }
+        Ok(points)
+    };
+    let points = within_more("the repository", READ_TIMEOUT, reading.boxed()).await?;
     let mut warnings = Vec::new();
     for found in points.databases() {
         warnings.extend(report_gaps(context, &state, repository.id, found).await?);
     }
     Ok(Listing { points, open, snapshots, strays, state, warnings })
+}
+
+/// After a correction of the clock, marks the points that it dated. Returns whether any were new.
+pub(super) async fn mark_misdated(
+    state: &State,
+    repository: &Repository,
+    open: &coffer_repo::Repository,
+    points: &RecoveryPoints,
+) -> Result<bool> {
+    let (clock, now_ms) = (state.history.clock(), now_ms());
+    // A further step that the log has yet to see would make right times look like future ones.
+    let is_current =
+        |step: &Step| !repository.read_only && !clock.is_partial && clock.at(now_ms).correction == Some(*step);
+    let Some(correction) = clock.correction.filter(is_current) else { return Ok(false) };
+    let wrong = if correction.to_ms < correction.from_ms {
+        WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS)
+    } else {
+        let mut backups: Vec<_> =
+            state.backup_history.values().flat_map(|history| history.in_repository(repository)).collect();
+        backups.retain(|past| clock.ids_while_behind.contains(&past.job.0));
+        let snapshots =
+            backups.iter().map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect::<Result<_>>()?;
+        WrongClock::Behind(clock.ids_while_behind.clone(), snapshots)
+    };
+    open.mark_misdated(points, &state.cluster_id, &wrong, correction.to_ms).await
 }
 
 /// Marks the database's archives whose new records could not be restored as needing a snapshot, and returns a warning

@@ -6,7 +6,7 @@ use super::cause::Cause;
 use super::{archive, resilience, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
-use coffer_fe_meta::catalog::clock::Step;
+use coffer_fe_meta::catalog::clock::{MAX_SKEW_MS, Step};
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
@@ -215,7 +215,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     findings.extend(unreachable_repositories(state, database, faults));
     findings.extend(copies_and_drills(state, database, &gone, now_ms));
     if !database.tables.is_empty() && !state.is_transient(database) {
-        findings.extend(clock_steps(state, now_ms));
+        findings.extend(clock_steps(state, now_ms).chain(misdated_backup(state, database)));
     }
     match &newest {
         None if state.attachments.contains_key(&database.id) => {
@@ -255,15 +255,36 @@ fn clock_steps(state: &State, now_ms: u64) -> impl Iterator<Item = Finding> + us
         true => Finding::new(Status::Warning, Cause::Clock, format!("{text}. Check the frontends' clocks")),
         false => Finding::note(Status::Ok, text),
     };
-    let jump = clock.jumps.iter().copied().max_by_key(Step::size_ms).map(|step| {
-        doubt(
-            step,
-            format!("The clock jumped {}, or the cluster was down; expiry ignores that time for a day", span(step)),
-        )
-    });
+    let jump = clock
+        .jumps
+        .iter()
+        .copied()
+        .filter(|step| Some(*step) != clock.correction)
+        .max_by_key(Step::size_ms)
+        .map(|step| {
+            doubt(
+                step,
+                format!("The clock jumped {}, or the cluster was down; expiry ignores that time for a day", span(step)),
+            )
+        });
     let setback = clock.setback.map(|step| doubt(step, format!("The clock jumped back {}", span(step))));
     let corrected = |step| Finding::note(Status::Ok, format!("A clock jump was corrected {}", span(step)));
     [jump, setback, clock.correction.map(corrected)].into_iter().flatten()
+}
+
+/// RESTORE DATABASE does not take a snapshot from under a wrong clock unasked, so the database needs another.
+fn misdated_backup(state: &State, database: &Database) -> Option<Finding> {
+    let (newest, clock) = (state.backup_history.get(&database.id)?.newest()?, state.history.clock());
+    // A step back moves `finished_ms`, but cannot move the snapshot's timestamp.
+    let was_ahead = newest.job.0 < clock.ids_while_behind.start
+        && newest.timestamp > coffer_repo::layout::timestamp_text(newest.finished_ms + MAX_SKEW_MS);
+    (was_ahead || clock.ids_while_behind.contains(&newest.job.0)).then(|| {
+        Finding::new(
+            Status::Warning,
+            Cause::Clock,
+            format!("A wrong clock dated the newest backup, '{}'; take another", newest.label),
+        )
+    })
 }
 
 fn failed_recovery(state: &State, database: &Database) -> Option<Finding> {

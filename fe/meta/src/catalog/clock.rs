@@ -3,6 +3,7 @@
 //! A jump forward looks like a shutdown. Either is *in doubt* for a day, during which nothing ages by it.
 
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 const DAY_MS: u64 = 86_400_000;
 /// An idle leader logs its time at this interval.
@@ -27,6 +28,11 @@ impl Step {
         self.to_ms.abs_diff(self.from_ms)
     }
 
+    /// Whether the two differ by no more than the time between readings and some drift.
+    fn matches(&self, other: &Step) -> bool {
+        self.size_ms().abs_diff(other.size_ms()) <= 2 * TICK_MS + self.size_ms() / 100
+    }
+
     pub fn is_long(&self) -> bool {
         self.size_ms() > LONG_STEP_MS
     }
@@ -42,10 +48,14 @@ pub struct Clock {
     pub issued_ms: u64,
     /// The forward steps that are in doubt, oldest first.
     pub jumps: Vec<Step>,
-    /// The latest step back that undid such jumps.
+    /// The latest step that undid such jumps, or a setback.
     pub correction: Option<Step>,
+    /// Whether it undid less than half of a jump. That may have been a shutdown, and the correction the real fault.
+    pub is_partial: bool,
     /// The latest step back that no jump explains.
     pub setback: Option<Step>,
+    /// The ids that were issued between the latest step back and the return from it.
+    pub ids_while_behind: Range<u64>,
 }
 
 /// What a reading means for the times recorded before it.
@@ -132,6 +142,8 @@ impl Clock {
         let jump = self.jump_to(now_ms);
         let undone =
             self.setback.take_if(|back| jump.is_some_and(|jump| jump.size_ms() + MAX_SKEW_MS >= back.size_ms()));
+        let undone =
+            undone.or(self.correction.filter(|back| self.is_partial && jump.is_some_and(|jump| back.matches(&jump))));
         self.jumps.extend(jump);
         self.read_ms = self.read_ms.max(now_ms);
         while let Some((oldest, later)) = self.jumps.split_first()
@@ -143,13 +155,16 @@ impl Clock {
         for step in [&mut self.correction, &mut self.setback] {
             step.take_if(|step| now_ms >= step.to_ms + DOUBT_MS);
         }
+        if undone.zip(jump).is_some_and(|(back, jump)| back.matches(&jump)) {
+            (self.correction, self.is_partial) = (jump, false);
+        }
         if undone.is_some() { Verdict::Returned } else { Verdict::Valid }
     }
 
     fn step_back(&mut self, step: Step) -> Verdict {
         let mut explained_ms = MAX_SKEW_MS;
         let first = self.jumps.iter().rposition(|jump| {
-            explained_ms += jump.size_ms();
+            explained_ms += if Some(*jump) == self.correction { 0 } else { jump.size_ms() };
             explained_ms >= step.size_ms()
         });
         let Some(first) = first else {
@@ -158,8 +173,30 @@ impl Clock {
         };
         let (jump, redating) = (self.jumps[first], Redating { undone: self.jumps.split_off(first), step });
         let rest = Step { to_ms: redating.apply(jump.to_ms), ..jump };
+        self.is_partial = rest.size_ms() > step.size_ms();
         self.jumps.extend(Some(rest).filter(|rest| rest.size_ms() > MAX_SKEW_MS));
         (self.read_ms, self.issued_ms, self.correction) = (step.to_ms.max(jump.from_ms), 0, Some(step));
         Verdict::Corrected(redating)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The step that counts as a full correction after these readings, in minutes.
+    fn correction(minutes: &[u64]) -> Option<(u64, u64)> {
+        let clock = minutes.iter().fold(Clock::default(), |clock, minute| clock.at(minute * 60_000));
+        clock.correction.filter(|_| !clock.is_partial).map(|step| (step.from_ms / 60_000, step.to_ms / 60_000))
+    }
+
+    #[test]
+    fn a_shutdown_or_a_repeated_fault_is_not_taken_for_a_correction() {
+        assert_eq!(correction(&[100, 160, 101]), Some((160, 101)));
+        assert_eq!(correction(&[100, 40, 101]), Some((40, 101)));
+        assert_eq!(correction(&[100, 40, 101, 41]), None);
+        assert_eq!(correction(&[100, 820, 760]), None);
+        assert_eq!(correction(&[100, 820, 760, 821]), Some((760, 821)));
+        assert_eq!(correction(&[115, 100, 120]), None);
     }
 }

@@ -32,6 +32,8 @@ struct PrunePlan<'a> {
     garbage: Garbage,
     /// The expired segments of the archive.
     segments: Vec<PackPrefix>,
+    /// Whether anything is marked as misdated.
+    has_marks: bool,
     kept: Tally,
 }
 
@@ -53,6 +55,9 @@ impl PrunePlan<'_> {
             && !self.collector.kept_for_lack_of_space
         {
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
+        }
+        if self.has_marks {
+            self.repository.prune_marks().await?;
         }
         Ok(self.report())
     }
@@ -139,7 +144,16 @@ impl Repository {
             garbage.objects.clear();
         }
         let segments = self.expired_segments(&archive, &scan).await?;
-        Ok(PrunePlan { repository: self, collector, scan, orphans, garbage, segments, kept })
+        Ok(PrunePlan {
+            repository: self,
+            collector,
+            scan,
+            orphans,
+            garbage,
+            segments,
+            has_marks: archive.has_misdated,
+            kept,
+        })
     }
 
     /// Removes the leases that had expired in `scan` and were not renewed since.

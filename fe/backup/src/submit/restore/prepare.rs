@@ -6,7 +6,7 @@ use super::request::{RestoreRequest, Target, no_info};
 use super::select::{Selected, SelectedView};
 use super::{leftovers, plan, readers, select, sizes, warnings};
 use crate::context::Context;
-use crate::repository::details;
+use crate::repository::{audit, details};
 use crate::submit::simulate;
 use coffer_fe_cluster::repositories::{numbered, within};
 use coffer_fe_cluster::timeouts::Timeouts;
@@ -69,10 +69,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let SnapshotMetadata { open, info, meta, listed } =
         read(context, &repository, request.open, &snapshot).await?.advanced(request.archived);
     check_source(&info, label, source)?;
-    let damage = listed.as_ref().and_then(|listed| listed.health.damage());
-    warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
-    let saved = listed.and_then(|listed| listed.summary).map(|found| portable(&found.database_properties));
-    let saved = saved.unwrap_or_default();
+    let saved = saved_properties(listed, &mut warnings);
     warnings.extend(select::nothing_excluded(&meta, objects, label));
     let past = request.is_whole_past.then(|| meta.clone());
     let (mut selected, selected_views) = select::select(meta, objects, label)?;
@@ -81,7 +78,10 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
     let listing = sizes::list(&open, &info, &selected, timeout).await;
-    let listing = if is_archived { listing } else { record_if_damaged(&repository, &open, &snapshot, listing).await };
+    let listing = match listing {
+        Err(error) if is_archived => check_base(context, &repository, &open, &snapshot, &error).await.and(Err(error)),
+        listing => record_if_damaged(&repository, &open, &snapshot, listing).await,
+    };
     let listing = listing.map_err(numbered)?;
     let sizes = listing.as_ref().map(sizes::by_tablet);
     let mut catalog = context.meta.view(State::clone);
@@ -141,6 +141,13 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
         warnings,
     };
     Ok(Prepared { new, open, new_database, catalog, sizes, reusable })
+}
+
+/// The database's properties in the snapshot. Warns about its known damage.
+fn saved_properties(listed: Option<Listed>, warnings: &mut Vec<String>) -> BTreeMap<String, String> {
+    let Some(Listed { entry, summary, health, .. }) = listed else { return BTreeMap::new() };
+    warnings.extend(health.damage().map(|damage| format!("snapshot {} has known damage: {damage}", entry.label)));
+    summary.map(|found| portable(&found.database_properties)).unwrap_or_default()
 }
 
 /// The warning for a scheduled backup that this restore cancels.
@@ -316,6 +323,27 @@ async fn record_if_damaged<T>(
         tracing::warn!(%snapshot, %error, "cannot record that the snapshot is damaged");
     }
     read
+}
+
+/// After an `error` in reading an archived state, fails if its snapshot's manifests are the cause, and tells health.
+async fn check_base(
+    context: &Context,
+    repository: &Repository,
+    open: &coffer_repo::Repository,
+    snapshot: &SnapshotId,
+    error: &Error,
+) -> Result<()> {
+    if !sizes::is_damage(error) {
+        return Ok(());
+    }
+    for part in within("the repository", open.read_info(snapshot)).await?.manifests {
+        let read = within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await;
+        if let Err(error) = record_if_damaged(repository, open, snapshot, read).await {
+            Box::pin(audit::audit(context, repository.id)).await?;
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 struct SnapshotMetadata {

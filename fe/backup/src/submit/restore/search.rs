@@ -102,7 +102,7 @@ impl Search<'_> {
             choose::check_not_future(allowed, now_ms())?;
         }
         let accepts = |point: &RecoveryPoint| (rules.allows)(point) && (rules.is_whole)(point);
-        let whole = open.best_state(&mut database, until_ms, &accepts).await?;
+        let whole = open.best_state(&mut database, until_ms, &accepts).await;
         if !self.repository.read_only
             && let Err(error) = open.record_discovered_damage(&database).await
         {
@@ -110,7 +110,7 @@ impl Search<'_> {
         }
         points::report_gaps(self.context, &self.listing.state, self.repository.id, &database).await?;
 
-        let whole = whole.map(|(point, archived)| Found { point, archived, warnings: Vec::new() });
+        let whole = whole?.map(|(point, archived)| Found { point, archived, warnings: Vec::new() });
         let ranked = RecoveryPoint::ranked(database.points(), until_ms).into_iter();
         let newer: Vec<_> = ranked.take_while(|point| !accepts(point)).filter(|point| (rules.allows)(point)).collect();
         let mut found = self.or_newer_part(whole, &newer, rules).await?;

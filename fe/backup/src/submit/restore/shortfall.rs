@@ -1,8 +1,9 @@
 //! Decides whether a point that ends before the requested time is refused, or restored with a warning. Pure.
 
 use coffer_fe_meta::catalog::archive::Archive;
+use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::history::{Entry, Previous};
-use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
@@ -32,7 +33,7 @@ impl Shortfall<'_> {
     pub(super) fn judge(&self) -> Result<Vec<String>> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
-        warnings.extend(self.clock_warning());
+        warnings.extend(self.judge_clock()?);
         match self.archived {
             _ if self.until_ms == Some(self.at_ms()) => {}
             Some(located) => warnings.extend(self.judge_range(located)?),
@@ -73,10 +74,21 @@ impl Shortfall<'_> {
                 )))
             }
             Some(gap) => Ok(Some(format!("restores up to {at}: the archive {gap}"))),
-            None if located.ending == Ending::Exact => Ok(None),
+            None if located.ending == Ending::Exact => {
+                // Until it is marked, a range from under a fast clock claims the times after the correction.
+                let corrected_ms = self.asked.history.clock().correction.map(|step| step.to_ms);
+                let is_doubtful = !self.point.misdated && corrected_ms.is_some_and(|ms| self.point.contains(ms));
+                if is_doubtful { self.check_unchanged().map(|()| None) } else { Ok(None) }
+            }
             None => {
                 self.check_unchanged()?;
-                let more = if self.has_changed() { "; later changes are not archived yet" } else { "" };
+                let more = if self.own().is_some() && self.archives(self.asked).next().is_none() {
+                    "; the continuous backup has ended, so any later changes are missing"
+                } else if self.has_changed() {
+                    "; later changes are not archived yet"
+                } else {
+                    ""
+                };
                 Ok(Some(format!("restores up to {at}, the archive's last record{more}")))
             }
         }
@@ -92,6 +104,14 @@ impl Shortfall<'_> {
                 )
             }));
         };
+        if end_ms > self.at_ms()
+            && self.database.points().iter().any(|one| one.is_range() && !one.misdated && one.contains(end_ms))
+        {
+            return Ok(Some(format!(
+                "snapshot {id} is restored without later changes, although the archive reaches {}",
+                exact_time(end_ms)
+            )));
+        }
         let resumes =
             self.database.points().iter().any(|one| one.is_range() && !one.misdated && one.start_ms > until_ms);
         if !resumes && self.archives(self.asked).next().is_some() {
@@ -128,11 +148,12 @@ impl Shortfall<'_> {
     }
 
     fn check_unchanged(&self) -> Result<()> {
-        if self.until_ms.is_none() || !self.has_changed() {
+        if self.until_ms.is_none() || !self.has_changed() && !self.was_replaced() {
             return Ok(());
         }
         let schedules = self.asked.archives_in(self.repository).filter(|(db, ..)| Some(*db) == self.own());
         let remedy = match schedules.map(|(_, schedule, _)| schedule).min_by_key(|schedule| schedule.paused) {
+            _ if self.was_replaced() => ", which is of an earlier database with that name".to_owned(),
             Some(schedule) if schedule.paused => {
                 format!(", or run RESUME BACKUP SCHEDULE `{}` and try again", schedule.spec.name)
             }
@@ -186,6 +207,32 @@ impl Shortfall<'_> {
         is_journaled || self.archives(self.asked).next().is_none() && tables.any(|table| differs(table) == Some(true))
     }
 
+    /// Whether another database of this cluster had the name at the requested time, and newer rows than the restored state.
+    fn was_replaced(&self) -> bool {
+        let found =
+            self.own().zip(self.asked.find_database(&self.point.database)).filter(|(db, other)| other.id != *db);
+        let Some(((_, other), until_ms)) = found.zip(self.until_ms) else { return false };
+        let period = self.at_ms() + 1..=until_ms;
+        let entries = || {
+            self.asked
+                .history
+                .journal(other.id)
+                .into_iter()
+                .flat_map(|journal| journal.entries_from(0))
+                .map(|(_, entry)| entry)
+        };
+        let renames = |entry: &Entry| entry.previous.iter().any(|previous| matches!(previous, Previous::Name(_)));
+        let tables = other.tables.values().filter(|table| self.requests(&table.name));
+        let mut loaded =
+            tables.flat_map(|table| table.partitions.values()).filter(|one| one.visible_version > FIRST_VERSION);
+        // Repeating a restore of a dropped database must not fail because of the rows that the first one brought.
+        let is_restored = entries().next_back().is_some_and(Entry::brings_rows);
+        !is_restored
+            && !entries().any(|entry| entry.at_ms > until_ms && renames(entry))
+            && (loaded.any(|one| period.contains(&one.visible_ms))
+                || entries().any(|entry| period.contains(&entry.at_ms) && (entry.rows > 0 || renames(entry))))
+    }
+
     fn requests(&self, name: &str) -> bool {
         match self.objects {
             Objects::All | Objects::OnKinds { .. } => true,
@@ -194,27 +241,54 @@ impl Shortfall<'_> {
         }
     }
 
-    /// A warning if a wrong clock makes it uncertain that this state is the one that was meant.
-    fn clock_warning(&self) -> Option<String> {
+    /// Fails if a wrong clock has hidden the state that was meant, and warns if it may have.
+    fn judge_clock(&self) -> Result<Option<String>> {
         if self.point.misdated {
-            return Some(format!("a wrong clock gave the restored state its time, {}", exact_time(self.at_ms())));
+            return Ok(Some(format!("a wrong clock gave the restored state its time, {}", exact_time(self.at_ms()))));
         }
-        let misdated = self.database.points().iter().filter(|one| one.misdated && one.end_ms > self.at_ms());
-        if let Some(rival) = RecoveryPoint::ranked(misdated, self.until_ms.unwrap_or(u64::MAX)).first() {
-            return Some(format!(
-                "skipped the point from {} to {}, because a wrong clock gave its times; \"from_snapshot\" = \"{}\" restores it",
-                exact_time(rival.start_ms),
-                exact_time(rival.end_ms),
-                rival.snapshot.label()
+        let refuse = |why: String| {
+            Err(Error::conflict(format!("Cannot choose a state of database '{}': {why}", self.point.database)))
+        };
+        if let Some(ms) = self.postdated_commit() {
+            return refuse(format!(
+                "the clock went back, so commits made by that time carry later ones. Use AS OF \"{}\" to include them",
+                exact_time(ms)
             ));
         }
-        let newest_ms = self.entries().next_back()?.at_ms;
-        (newest_ms > self.until_ms?.max(self.now_ms + MAX_AHEAD_MS)).then(|| {
-            format!(
-                "the clock went back, so recent commits are dated up to {}; SHOW HISTORY has their times",
-                exact_time(newest_ms)
-            )
-        })
+        let is_newer = |one: &RecoveryPoint| {
+            one.corrected_ms.is_some_and(|ms| self.point.end_ms < ms && self.until_ms.is_none_or(|until| ms <= until))
+        };
+        let (points, until_ms) = (self.database.points(), self.until_ms.unwrap_or(u64::MAX));
+        let claims = |one: &RecoveryPoint| one.misdated && one.end_ms > self.at_ms() && one.start_ms <= until_ms;
+        let rivals = points.iter().filter(|one| claims(one) || is_newer(one));
+        let Some(rival) = rivals.max_by_key(|one| (one.contains(until_ms), one.corrected_ms, one.end_ms)) else {
+            return Ok(None);
+        };
+        let (span, label) =
+            (format!("from {} to {}", exact_time(rival.start_ms), exact_time(rival.end_ms)), rival.snapshot.label());
+        let is_meant = match self.until_ms {
+            Some(until_ms) => until_ms > self.now_ms + MAX_SKEW_MS && rival.contains(until_ms),
+            None => is_newer(rival),
+        };
+        let remedy = format!(
+            "\"from_snapshot\" = \"{label}\" with AS OF \"{}\" restores it",
+            exact_time(if rival.contains(until_ms) { until_ms } else { rival.end_ms })
+        );
+        if is_meant {
+            return refuse(format!(
+                "a wrong clock dated the best point {span}; {remedy}. Use AS OF \"{}\" for the latest state with a trusted time",
+                exact_time(self.at_ms())
+            ));
+        }
+        Ok(Some(format!("skipped the point {span}, because a wrong clock gave its times; {remedy}")))
+    }
+
+    /// The time of the last commit to a requested table that was made by the requested time, but is dated in the future.
+    fn postdated_commit(&self) -> Option<u64> {
+        let (db, until_ms) = (self.archived.and(self.own())?, self.until_ms.filter(|ms| *ms != self.at_ms())?);
+        self.entries().next_back().filter(|newest| newest.at_ms > self.now_ms + MAX_AHEAD_MS)?;
+        let tables = self.asked.databases.get(&db)?.tables.values().filter(|table| self.requests(&table.name));
+        tables.map(|table| self.asked.log_time(db, table.id, until_ms, self.now_ms)).max().filter(|ms| *ms > until_ms)
     }
 
     fn at_ms(&self) -> u64 {

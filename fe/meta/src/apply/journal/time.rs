@@ -15,11 +15,21 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
         match state.history.clock.read(now_ms) {
             Verdict::Valid => {}
             Verdict::Corrected(redating) => {
+                state.history.clock.ids_while_behind = state.next_id..state.next_id;
                 redate_history(state, &redating, now_ms);
                 redate_backups(state, &redating);
             }
-            Verdict::SetBack(redating) => redate_backups(state, &redating),
-            Verdict::Returned => state.history.began_ms = now_ms,
+            Verdict::SetBack(redating) => {
+                state.history.clock.ids_while_behind = state.next_id..state.next_id;
+                redate_backups(state, &redating);
+            }
+            Verdict::Returned => {
+                let clock = &mut state.history.clock;
+                if clock.correction.is_some_and(|step| step.to_ms == now_ms) {
+                    clock.ids_while_behind.end = state.next_id;
+                }
+                state.history.began_ms = now_ms;
+            }
         }
     }
     if state.history.began_ms == 0 || now_ms.saturating_add(MAX_SKEW_MS) < state.history.clock_ms {

@@ -33,6 +33,7 @@ fn sample_of_rules_14() -> State {
     };
     let mut kept = Kept::default();
     (kept.label, kept.reason, kept.age_ms) = (text("before"), text("why"), 5);
+    kept.loss = Some(Default::default());
     let losses =
         ScheduleChange::Ledger(LedgerChange::Losses { job: job.id, kept: vec![kept], news: Some(text("why")) });
     for change in [ScheduleChange::Create(Box::new(spec)), losses.clone(), losses] {

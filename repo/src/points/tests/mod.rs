@@ -1,3 +1,8 @@
+//! Examples of the rules. `histories` checks their properties.
+
+mod histories;
+mod world;
+
 use super::Base::{self, Absent, Doubtful, Held, Intact, Leased};
 use super::model::{RecoveryPoint, Surveyed};
 use super::{compute, expired};
@@ -52,6 +57,7 @@ fn timeline(job: u64, schedule: &str, times: &[u64]) -> Surveyed {
         unreadable: None,
         damage: None,
         renames: Vec::new(),
+        mark: Default::default(),
         times: times.to_vec(),
     }
 }
@@ -70,6 +76,7 @@ fn best(segments: &[Surveyed], until_ms: u64) -> String {
         partial: false,
         damage: None,
         misdated: false,
+        corrected_ms: None,
         ending: None,
         legs: Vec::new(),
     };
@@ -94,6 +101,19 @@ fn a_rename_splits_a_range() {
 fn the_times_of_a_wrong_clock_are_not_chosen() {
     let ahead = [timeline(1, "plan", &[10, 20, MONTHS]), timeline(2, "plan", &[30, 40])];
     assert_eq!([best(&ahead, 25), best(&ahead, u64::MAX)], ["d 10..20", "d 30..40"]);
-    let behind = [timeline(1, "plan", &[1_000, 1_020]), timeline(2, "plan", &[30, 1_030, 1_040])];
-    assert_eq!([best(&behind, 1_010), best(&behind, u64::MAX)], ["d 1000..1020", "d 1030..1040"]);
+    let range = |from: u64, to: u64| format!("d {}..{}", MONTHS + from, MONTHS + to);
+    let mut behind =
+        [timeline(1, "plan", &[MONTHS, MONTHS + 20]), timeline(2, "plan", &[30, MONTHS + 30, MONTHS + 40])];
+    assert_eq!([best(&behind, MONTHS + 10), best(&behind, u64::MAX)], [range(0, 20), range(30, 40)]);
+    // The clock was slightly ahead before it was set back.
+    behind[0].times.push(MONTHS + 50);
+    behind[1].mark.behind = Some(MONTHS + 25);
+    assert_eq!(best(&behind, u64::MAX), range(25, 40));
+}
+
+#[test]
+fn a_marked_timeline_that_overlaps_another_schedule_is_no_further_step() {
+    let mut segments = [timeline(1, "plan", &[10, MONTHS + 30]), timeline(2, "trial", &[MONTHS + 20])];
+    segments[0].mark.behind = Some(MONTHS);
+    assert_eq!(best(&segments, u64::MAX), format!("d {MONTHS}..{}", MONTHS + 30));
 }
