@@ -2,11 +2,16 @@
 
 const FILES: [&str; 11] =
     ["types", "agent", "frontend", "frontends", "tablet", "files", "broker", "options", "recovery", "history", "copy"];
+/// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
+const OPEN: [&str; 5] = ["CountRows", "ListOrigins", "RowsCounted", "TabletOrigin", "TabletOrigins"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let files = FILES.map(|name| format!("proto/{name}.proto"));
     let descriptors = protox::compile(files, ["proto"])?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    let builder = tonic_prost_build::configure().bytes(".");
+    OPEN.iter()
+        .fold(builder, |builder, name| builder.type_attribute(name, "#[non_exhaustive]"))
+        .compile_fds(descriptors)?;
     Ok(())
 }

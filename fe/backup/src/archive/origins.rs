@@ -61,7 +61,9 @@ async fn describe(context: &Context, state: &State, batch: &Batch) -> BTreeMap<u
         let backend = state.backends.get(&backend)?;
         let mut client = OriginsClient::new(channel::connect(&backend.address()).ok()?)
             .max_decoding_message_size(MAX_FILE_LIST_BYTES);
-        liveness::call(context, backend, client.list(v1::ListOrigins { tablet_ids })).await.ok()
+        let mut request = v1::ListOrigins::default();
+        request.tablet_ids = tablet_ids;
+        liveness::call(context, backend, client.list(request)).await.ok()
     };
     let replies = join_all(wanted.into_iter().map(ask)).await;
     let mut all: Vec<_> = replies.into_iter().flatten().flat_map(|reply| reply.tablets).collect();

@@ -78,7 +78,8 @@ async fn count_batch(context: &Context, state: &State, batch: &[Partition], fail
 
 async fn ask(state: &State, backend: BackendId, tickets: &BTreeMap<u64, v1::ScanTicket>) -> Result<v1::RowsCounted> {
     let address = state.backends.get(&backend).ok_or_else(|| Error::not_found("the backend was dropped"))?.address();
-    let request = v1::CountRows { partitions: tickets.values().cloned().collect() };
+    let mut request = v1::CountRows::default();
+    request.partitions.extend(tickets.values().cloned());
     let reply = RowCountsClient::new(channel::connect(&address)?).count(request).await;
     reply.map(tonic::Response::into_inner).map_err(|error| status::from_status(&error, &format!("backend {address}")))
 }
