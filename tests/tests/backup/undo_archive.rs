@@ -215,6 +215,11 @@ async fn an_outage_shows_as_lag_and_retention_deletes_only_what_no_snapshot_lead
         row.get("LastError").contains("the archive of database 'd' failed") && row.get("ArchiveLag") != "0"
     })
     .await?;
+    // A write that had already checked the repository may have landed in its place. A remount would hide that.
+    if db.root().exists() {
+        assert!(objects(&db, "records").is_empty(), "a record was written during the outage");
+        std::fs::remove_dir_all(db.root())?;
+    }
     std::fs::rename(&away, db.root())?;
     for key in [2, 3, 4] {
         snapshot(&db).await?;

@@ -77,6 +77,8 @@ async fn a_stalled_schedule_is_reported_everywhere_and_gives_way() -> Outcome {
     assert_eq!(until(&cluster, &stalled, "Activity", "YIELDED").await?.get("State"), "CANCELLED");
     assert_eq!(sql.query(PROTECTION).await?[0].get("Status"), "WARNING", "the other schedule still fails");
 
+    // A write that had already checked the repository may have landed in its place. A remount would hide that.
+    std::fs::remove_dir_all(&mount)?;
     std::fs::rename(&away, &mount)?;
     assert_eq!(until(&cluster, offsite, "LastSnapshot", "offsite").await?.get("LastError"), "NULL");
     // Any change to a repository repeats its check, which otherwise runs once a minute.
