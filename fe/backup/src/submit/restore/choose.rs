@@ -1,5 +1,6 @@
 //! Finds the snapshot of a label or the points of a name, and checks that nothing unreadable might be better. Pure.
 
+use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::history::exact_time;
 use coffer_repo::layout::timestamp_text;
@@ -9,7 +10,6 @@ use std::collections::BTreeSet;
 
 /// Maximum timestamps listed in an error.
 const MAX_LISTED: usize = 20;
-const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
@@ -135,7 +135,7 @@ pub fn check_dates(all: &[Listed], database: &str, now_ms: u64) -> Result<()> {
 
 /// Like [`check_dates`]. A point that is known to be misdated leaves no doubt.
 pub(super) fn check_not_future<'a>(points: impl IntoIterator<Item = &'a RecoveryPoint>, now_ms: u64) -> Result<()> {
-    match points.into_iter().find(|one| !one.misdated && one.start_ms > now_ms + MAX_CLOCK_SKEW_MS) {
+    match points.into_iter().find(|one| !one.misdated && one.start_ms > now_ms + MAX_SKEW_MS) {
         None => Ok(()),
         Some(future) => Err(Error::conflict(format!(
             "Cannot tell the newest snapshot of database '{}': {} is dated in the future, so a clock is or was wrong. \
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn a_snapshot_from_the_future_makes_the_newest_one_uncertain() {
-        let all = [good("now", 1_000), good("future", 2 * MAX_CLOCK_SKEW_MS)];
+        let all = [good("now", 1_000), good("future", 2 * MAX_SKEW_MS)];
         assert!(check_dates(&all, "d", 1_000).unwrap_err().message().contains("'future'"));
-        assert!(check_dates(&all, "d", MAX_CLOCK_SKEW_MS).is_ok() && check_dates(&all, "other", 1_000).is_ok());
+        assert!(check_dates(&all, "d", MAX_SKEW_MS).is_ok() && check_dates(&all, "other", 1_000).is_ok());
     }
 
     #[test]
