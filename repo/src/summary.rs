@@ -52,7 +52,7 @@ impl Repository {
     /// Like [`Repository::overview`] of all labels, but without requests for each unchanged snapshot; see
     /// [`Repository::with_summary_cache`]. On HDFS, each label is still listed.
     ///
-    /// For display only: for up to 15 minutes it can miss damage to an `__info_` object that changed neither its size
+    /// Never a basis for deleting: for up to 15 minutes it can miss damage to an `__info_` object that changed neither its size
     /// nor its modification time, unless a verification or another listing has found it.
     pub async fn cached_overview(&self) -> Result<(Vec<Listed>, Vec<Stray>)> {
         self.list_census(self.bulk_census().await?, Source::CacheFirst).await
