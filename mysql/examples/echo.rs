@@ -2,8 +2,8 @@
 //! --protocol=tcp -h 127.0.0.1 -P 9931 -u root`. Port 9931 offers mysql_native_password, and 9932
 //! caching_sha2_password.
 
-#[allow(dead_code, reason = "shared by several test programs")]
-#[path = "../tests/toy/mod.rs"]
+#[allow(dead_code, reason = "shared with the tests")]
+#[path = "../tests/integration/toy/mod.rs"]
 mod toy;
 
 use coffer_mysql::Plugin;

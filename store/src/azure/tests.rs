@@ -1,4 +1,5 @@
-//! Tests of settings, and of responses that Azurite does not give. `store/tests/azure.rs` has those against Azurite.
+//! Tests of settings, and of responses that Azurite does not give. `store/tests/integration/azure.rs` has those against
+//! Azurite.
 
 use super::*;
 use crate::{from_bytes, read_all};

@@ -1,0 +1,200 @@
+//! The archive after the sample snapshot: its golden files, retried writes, damage and expiry.
+
+use crate::sample;
+use coffer_repo::archive::{Change, Ending, Link, Located, Record, SegmentHead};
+use coffer_repo::body::{entries, packed_bytes};
+use coffer_repo::{
+    Checksum, FileRecord, PackBody, PackFile, PackId, Remover, Repository, RowsetRecord, SnapshotId, TabletRecord,
+};
+use coffer_stdx::ErrorKind;
+use coffer_store::LocalAccess;
+use coffer_store::local::LocalStore;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const START: u64 = 1_649_433_149_123;
+const ROWS: &[u8] = b"rows of a later commit";
+
+fn golden() -> PathBuf {
+    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("tests/data/archive")
+}
+
+fn store(dir: &Path) -> Arc<LocalStore> {
+    Arc::new(LocalStore::open(dir, &LocalAccess { roots: vec![dir.to_owned()], ..LocalAccess::default() }).unwrap())
+}
+
+fn head(prefix: &str, snapshot: SnapshotId, start_ms: u64) -> SegmentHead {
+    let mut head = SegmentHead::new(prefix.parse().unwrap(), snapshot);
+    (head.database, head.database_id, head.cluster_id) = ("shop".to_owned(), 5, "9a1f".to_owned());
+    (head.start_ms, head.retention_ms) = (start_ms, 1_000);
+    head
+}
+
+/// A record in which partition 21 reaches each version, `version * 10` ms after the start.
+fn commits(previous: Option<Link>, versions: &[u64]) -> Record {
+    let mut record = Record::after(previous, head(sample::PREFIX, sample::id(), START));
+    for version in versions {
+        let mut change = Change::default();
+        (change.at_ms, change.kind, change.versions) =
+            (START + version * 10, "INSERT".to_owned(), [(21, *version)].into());
+        record.changes.push(change);
+    }
+    record
+}
+
+/// Writes the snapshot and three records. Version 5 adds a file to tablet 103; partition 20 is dropped with version 6.
+async fn write(dir: &Path) -> (Repository, Link) {
+    let (repository, scratch) =
+        (Repository::create(store(dir), "golden", START).await.unwrap().0, tempfile::tempdir().unwrap());
+    let info = sample::write_all_but_info(&repository, scratch.path(), sample::pack_id()).await;
+    repository.write_info_as(&info, None).await.unwrap();
+
+    let (path, checksum) = (scratch.path().join("later"), Checksum::of(ROWS));
+    fs::write(&path, ROWS).unwrap();
+    let (pack, files) = (
+        format!("{}a", sample::pack_id()).parse::<PackId>().unwrap(),
+        vec![PackFile { path, bytes: ROWS.len() as u64, checksum }],
+    );
+    repository.put_pack(&pack, PackBody::new(files.clone(), |_| {}), packed_bytes(&files)).await.unwrap();
+    let file = |entry: coffer_repo::pack::BlobEntry| FileRecord {
+        name: "later.parquet".to_owned(),
+        blake3: checksum.as_bytes().to_vec().into(),
+        pack: pack.encode(),
+        offset: entry.offset,
+        length: entry.length,
+        rows: 2,
+    };
+    let rowsets = vec![RowsetRecord {
+        start_version: 5,
+        end_version: 5,
+        rows: 2,
+        files: entries(&files).into_iter().map(file).collect(),
+    }];
+
+    let mut first = commits(Some(repository.append_record(commits(None, &[])).await.unwrap().1), &[4, 5]);
+    first.tablets.push(TabletRecord {
+        tablet_id: 103,
+        table_id: 10,
+        partition_id: 21,
+        version: 5,
+        rows: 2,
+        rowsets,
+        deletes: Vec::new(),
+    });
+    let mut second = commits(Some(repository.append_record(first).await.unwrap().1), &[6]);
+    second.changes[0].dropped.push(20);
+    let last = repository.append_record(second).await.unwrap().1;
+    (repository, last)
+}
+
+async fn locate(repository: &Repository, after_ms: u64) -> Located {
+    let all = repository.summaries(vec![sample::id().label().to_owned()]).await.unwrap();
+    repository.locate(&all, all[0].summary.as_ref().unwrap(), START + after_ms).await.unwrap().unwrap()
+}
+
+/// The id, version and rows of each tablet.
+async fn tablets(repository: &Repository, after_ms: u64) -> Vec<(u64, u64, u64)> {
+    let Located { base, point, .. } = locate(repository, after_ms).await;
+    let (mut reader, mut found) = (repository.tablets(&base, &point.unwrap().to_string()).await.unwrap(), Vec::new());
+    while let Some(tablet) = reader.next().await.unwrap() {
+        for file in tablet.files() {
+            let blobs = repository.pack_entries(&file.pack_id().unwrap()).await.unwrap();
+            assert!(blobs.iter().any(|blob| (blob.offset, blob.checksum) == (file.offset, file.checksum().unwrap())));
+        }
+        found.push((tablet.tablet_id, tablet.version, tablet.rows));
+    }
+    found
+}
+
+async fn check(repository: &Repository) {
+    sample::check(repository).await.unwrap();
+    assert_eq!(tablets(repository, 39).await, [(101, 3, 2), (102, 3, 1), (103, 3, 1)]);
+    assert_eq!(tablets(repository, 49).await, [(101, 3, 2), (102, 3, 1), (103, 4, 1)]);
+    assert_eq!(tablets(repository, 50).await, [(101, 3, 2), (102, 3, 1), (103, 5, 3)]);
+    assert_eq!(tablets(repository, 60).await, [(103, 6, 3)]);
+}
+
+fn records(dir: &Path) -> Vec<PathBuf> {
+    let root = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
+    let found = fs::read_dir(root.join("archive").join(sample::PREFIX).join("records")).into_iter().flatten();
+    let mut paths: Vec<_> = found.map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+#[tokio::test]
+async fn the_golden_archive_is_still_read() {
+    check(&Repository::open(store(&golden()), "golden").await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn a_retry_adopts_the_earlier_attempt_and_other_changes_conflict() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, last) = write(dir.path()).await;
+    let first = repository.append_record(commits(Some(last), &[7])).await.unwrap();
+    assert_eq!(repository.append_record(commits(Some(last), &[7, 8])).await.unwrap(), first);
+    let mut other = commits(Some(last), &[7]);
+    other.changes[0].at_ms += 1;
+    assert_eq!(repository.append_record(other).await.unwrap_err().kind(), ErrorKind::Conflict);
+}
+
+#[tokio::test]
+async fn the_end_of_a_segment_is_exact_only_if_the_next_one_continues_it() {
+    for continues in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (repository, last) = write(dir.path()).await;
+        let located = locate(&repository, 90).await;
+        assert_eq!((located.ending, located.at_ms), (Ending::LastRecord, START + 60));
+        let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
+        repository.append_record(Record::after(continues.then_some(last), next)).await.unwrap();
+        let expected = if continues { Ending::Exact } else { Ending::Gap(START + 100) };
+        assert_eq!(locate(&repository, 90).await.ending, expected);
+    }
+}
+
+#[tokio::test]
+async fn any_flipped_or_missing_byte_of_a_record_ends_the_replay_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, _) = write(dir.path()).await;
+    let path = &records(dir.path())[1];
+    let intact = fs::read(path).unwrap();
+    for at in 0..intact.len() {
+        let mut flipped = intact.clone();
+        flipped[at] ^= 0x10;
+        for bytes in [&flipped[..], &intact[..at]] {
+            fs::write(path, bytes).unwrap();
+            let located = locate(&repository, 90).await;
+            assert!(matches!(located.ending, Ending::Damage(_)) && located.at_ms == START, "byte {at}: {located:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_writer_tells_a_lost_last_record_from_an_idle_source() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, last) = write(dir.path()).await;
+    fs::remove_file(&records(dir.path())[2]).unwrap();
+    let repository = repository.with_open_segments(vec![(head(sample::PREFIX, sample::id(), START), last)]);
+    assert!(matches!(locate(&repository, 90).await.ending, Ending::Damage(_)));
+}
+
+#[tokio::test]
+async fn prune_keeps_a_segment_until_no_snapshot_leads_to_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, _) = write(dir.path()).await;
+    repository.prune(&Remover::default(), false).await.unwrap();
+    check(&repository).await;
+    repository.remove_snapshot(&sample::id(), START, &|| Ok(())).await.unwrap();
+    for (dry_run, left) in [(true, 3), (false, 0)] {
+        repository.prune(&Remover::default(), dry_run).await.unwrap();
+        assert_eq!(records(dir.path()).len(), left);
+    }
+}
+
+#[tokio::test]
+#[ignore = "writes the golden files"]
+async fn write_golden_files() {
+    fs::create_dir(golden()).unwrap();
+    check(&write(&golden()).await.0).await;
+}

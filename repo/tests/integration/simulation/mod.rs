@@ -1,0 +1,14 @@
+//! Runs the real repository code on a simulated store: seeded interleavings of two clusters in `safety`, and fixed
+//! scenarios in `prune`. `COFFER_SIMULATION_SEEDS=7..8` replays one seed.
+//!
+//! Modules, bottom to top: `store`, `tablet` | `task`, `job` | `copies` | `world` | `scheduler` | `safety`, `prune`.
+
+mod copies;
+mod job;
+mod prune;
+mod safety;
+mod scheduler;
+mod store;
+mod tablet;
+mod task;
+mod world;

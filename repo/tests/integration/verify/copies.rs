@@ -1,0 +1,115 @@
+//! Copies from and to damaged repositories.
+
+use crate::verify::fixture::{Fixture, LABELS, Objects, everything, objects_of, store_of};
+use coffer_repo::copy::{Copier, Leases, LocalMover, Report};
+use coffer_repo::verify::PackContents;
+use coffer_repo::{Credential, Repository};
+use coffer_stdx::{ErrorKind, Result};
+use coffer_store::memory::MemoryStore;
+use std::sync::Arc;
+
+async fn copy(source: &Repository, target: &Repository, labels: Option<&[String]>) -> Result<Report> {
+    let (scratch, leases) = (tempfile::tempdir()?, Leases::new("1", String::new(), 60_000, true));
+    let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
+    let report = Copier::new(source, target, labels).run_once(&mover, &leases).await;
+    leases.release(source, target, true).await.and(report)
+}
+
+async fn empty(credential: &Credential) -> Repository {
+    Repository::create_with(Arc::new(MemoryStore::new()), "other", 1, credential).await.unwrap().0
+}
+
+/// Every way to lose, shorten or change one pack or object of a snapshot.
+fn mutations(intact: &Objects) -> Vec<(&String, Objects)> {
+    let mut all = Vec::new();
+    for (path, bytes) in intact
+        .iter()
+        .filter(|(path, _)| path.contains("/packs/") || path.contains("/__ss_") && !path.contains(".4294967295."))
+    {
+        let flipped = |at: usize| Some([&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat().into());
+        for changed in
+            [None, Some(bytes.slice(..bytes.len() / 2)), flipped(20), flipped(bytes.len().saturating_sub(70))]
+        {
+            let mut objects = intact.clone();
+            objects.remove(path);
+            objects.extend(changed.map(|bytes| (path.clone(), bytes)));
+            all.push((path, objects));
+        }
+    }
+    all
+}
+
+#[tokio::test]
+async fn only_missing_packs_move_between_different_keys() {
+    let fixture = Fixture::new(true).await;
+    let store = store_of(&fixture.objects).await;
+    let (source, target) =
+        (fixture.open(store.clone()).await.unwrap(), empty(&Credential::passphrase("another")).await);
+    let packs = |report: Report| report.entries.iter().map(|entry| entry.packs).sum::<u64>();
+    assert_eq!(packs(Copier::new(&source, &target, None).estimate().await.unwrap()), 3);
+    for (labels, moved) in [(Some(&["s1".to_owned()][..]), 2), (None, 1), (None, 0)] {
+        assert_eq!(packs(copy(&source, &target, labels).await.unwrap()), moved);
+    }
+    assert!(fixture.unrestorable(&target).await.is_empty());
+    assert_eq!(copy(&source, &source, None).await.unwrap_err().kind(), ErrorKind::Invalid);
+    assert!(objects_of(&*store).await == fixture.objects);
+}
+
+#[tokio::test]
+async fn no_damage_reaches_the_target_and_what_is_reported_as_copied_restores() {
+    let (fixture, labels) = (Fixture::new(false).await, LABELS.map(str::to_owned));
+    for (path, objects) in mutations(&fixture.objects) {
+        let (source, target) = (fixture.open(store_of(&objects).await).await.unwrap(), empty(&Credential::None).await);
+        let report = copy(&source, &target, Some(&labels)).await.unwrap();
+        assert!(report.error().is_some(), "{path}");
+        let lost = fixture.unrestorable(&target).await;
+        for entry in report.entries {
+            assert_eq!(entry.error.is_some(), lost.iter().any(|(label, _)| *label == entry.label), "{path}: {entry:?}");
+        }
+        assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{path}");
+    }
+}
+
+#[tokio::test]
+async fn copying_again_heals_whatever_a_verification_found_in_the_target() {
+    let fixture = Fixture::new(false).await;
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    for (path, objects) in mutations(&fixture.objects) {
+        let target = fixture.open(store_of(&objects).await).await.unwrap();
+        assert!(
+            crate::verify::fixture::run_job(&target, &everything(), &target).await.unwrap().damaged_objects > 0,
+            "{path}"
+        );
+        let report = copy(&source, &target, None).await.unwrap();
+        assert_eq!(report.error(), None, "{path}");
+        assert!(report.entries.iter().any(|entry| entry.action() != "UNCHANGED"), "{path}");
+        assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_pack_that_was_rebuilt_without_an_unused_blob_is_not_taken_for_complete() {
+    let fixture = Fixture::new(false).await;
+    let (source, (id, path), mut objects) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), fixture.pack(0), fixture.objects.clone());
+    objects.retain(|path, _| path.ends_with("__repo_info"));
+    let target = fixture.open(store_of(&objects).await).await.unwrap();
+    let used = PackContents { id, bytes: 0, blobs: source.pack_entries(&id).await.unwrap().split_off(1) };
+    let (damage, scratch) = (target.diagnose(&used).await.unwrap().unwrap(), tempfile::tempdir().unwrap());
+    assert_eq!(target.repair_from(&source, &used, damage, scratch.path()).await.unwrap(), None);
+    assert!(target.has_pack(&id, fixture.objects[&path].len() as u64).await.unwrap());
+
+    assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
+    assert!(fixture.unrestorable(&target).await.is_empty());
+}
+
+#[tokio::test]
+async fn another_snapshot_with_the_same_label_stays() {
+    let (one, other) = (Fixture::new(false).await, Fixture::new(false).await);
+    let (source, target) = (
+        one.open(store_of(&one.objects).await).await.unwrap(),
+        other.open(store_of(&other.objects).await).await.unwrap(),
+    );
+    assert_eq!(copy(&source, &target, None).await.unwrap().error().unwrap().kind(), ErrorKind::AlreadyExists);
+    assert!(other.unrestorable(&target).await.is_empty());
+}
