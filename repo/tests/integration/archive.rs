@@ -163,6 +163,8 @@ async fn any_flipped_or_missing_byte_of_a_record_ends_the_replay_before_it() {
         let mut flipped = intact.clone();
         flipped[at] ^= 0x10;
         for bytes in [&flipped[..], &intact[..at]] {
+            // ext4 flushes a file that is overwritten, but not a new one.
+            fs::remove_file(path).unwrap();
             fs::write(path, bytes).unwrap();
             let located = locate(&repository, 90).await;
             assert!(matches!(located.ending, Ending::Damage(_)) && located.at_ms == START, "byte {at}: {located:?}");
