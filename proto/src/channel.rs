@@ -134,6 +134,19 @@ impl Channels {
     }
 }
 
+/// The cause of a connection that failed in its TLS handshake.
+#[derive(Debug)]
+pub(crate) struct HandshakeFailed(pub(crate) io::Error);
+
+impl std::fmt::Display for HandshakeFailed {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // A peer without TLS closes the connection during the handshake, so the error suggests checking its `[tls]`.
+        write!(to, "TLS handshake: {}; does that process have certificates of this cluster, in [tls]?", self.0)
+    }
+}
+
+impl std::error::Error for HandshakeFailed {}
+
 /// A connector for mutual TLS.
 #[derive(Clone)]
 struct MutualTlsConnector(Arc<ClientConfig>);
@@ -147,10 +160,7 @@ impl MutualTlsConnector {
         let socket = TcpStream::connect((host.as_str(), port)).await?;
         socket.set_nodelay(true)?;
         let stream = TlsConnector::from(self.0).connect(name, socket).await;
-        // A peer without TLS closes the connection during the handshake, so the error suggests checking its `[tls]`.
-        let text =
-            |error| format!("TLS handshake: {error}; does that process have certificates of this cluster, in [tls]?");
-        Ok(TokioIo::new(stream.map_err(|error| io::Error::new(error.kind(), text(error)))?))
+        Ok(TokioIo::new(stream.map_err(|error| io::Error::new(error.kind(), HandshakeFailed(error)))?))
     }
 }
 

@@ -1,10 +1,12 @@
 //! Converts errors to gRPC statuses and back. The exact kind travels by name in the status details. The gRPC code
 //! serves other tools, and is the fallback for errors that tonic itself generates.
 
+use crate::channel::HandshakeFailed;
 use crate::messages::CATALOG_NOT_READY;
-use crate::v1::WireError;
-use coffer_stdx::error::Reason;
-use coffer_stdx::{Error, ErrorKind};
+use crate::v1::task_result::Output;
+use crate::v1::{PacksChecked, TaskResult, WireError};
+use coffer_stdx::error::{Damaged, Reason};
+use coffer_stdx::{Error, ErrorKind, Result};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -78,8 +80,7 @@ pub fn is_transport(status: &Status) -> bool {
 
 /// Converts a gRPC status to an error. `peer` names the remote side, e.g. "backend 10.0.0.1:9050".
 pub fn from_status(status: &Status, peer: &str) -> Error {
-    let exact = std::str::from_utf8(status.details()).ok().and_then(ErrorKind::from_name);
-    match exact {
+    match exact_kind(status) {
         Some(kind) => {
             let reason = match status.metadata().get(REASON_KEY) {
                 Some(code) => code.to_str().ok().and_then(Reason::from_name),
@@ -92,9 +93,20 @@ pub fn from_status(status: &Status, peer: &str) -> Error {
     }
 }
 
-/// Infers the reason from the message of an error without a reason code: a status from release b35f628, or a
-/// [`WireError`]. That release matches the same phrases in our messages, so do not reword them while a cluster may
-/// still include it.
+/// Like [`from_status`], but names `peer` in the peer's own errors too.
+pub fn from_status_naming(status: &Status, peer: &str) -> Error {
+    let error = from_status(status, peer);
+    if exact_kind(status).is_some() { error.while_doing(peer) } else { error }
+}
+
+/// The kind of an error that the peer itself returned.
+fn exact_kind(status: &Status) -> Option<ErrorKind> {
+    std::str::from_utf8(status.details()).ok().and_then(ErrorKind::from_name)
+}
+
+/// Infers the reason from the message of an error without a reason code: a status from a release that lacks the code,
+/// or a [`WireError`]. Those releases match the same phrases in our messages, so do not reword them while a cluster may
+/// still include one.
 fn legacy_reason(kind: ErrorKind, message: &str) -> Option<Reason> {
     match kind {
         ErrorKind::Denied => message.contains("was dropped from cluster").then_some(Reason::FrontendDropped),
@@ -106,21 +118,26 @@ fn legacy_reason(kind: ErrorKind, message: &str) -> Option<Reason> {
             "PRECOMMITTED" => Reason::LabelPrecommitted,
             _ => Reason::LabelFinished,
         }),
+        ErrorKind::Corrupt => {
+            message.contains("HDFS has no readable replica of the block").then_some(Reason::BlockMissing)
+        }
         _ => None,
     }
 }
 
 /// Whether the connection was refused, so the request was never sent.
 pub fn is_refused(status: &Status) -> bool {
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
-    while let Some(error) = cause {
-        let io = error.downcast_ref::<std::io::Error>();
-        if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    io_causes(status).any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
+/// Whether the connection failed in its TLS handshake.
+pub fn is_handshake_failure(status: &Status) -> bool {
+    io_causes(status).any(|error| error.get_ref().is_some_and(|inner| inner.is::<HandshakeFailed>()))
+}
+
+fn io_causes(status: &Status) -> impl Iterator<Item = &std::io::Error> {
+    std::iter::successors(std::error::Error::source(status), |error| (*error).source())
+        .filter_map(|error| error.downcast_ref())
 }
 
 /// The status details that tell a client to try another peer. This is not an [`ErrorKind`] name, so a client that does
@@ -165,6 +182,49 @@ pub fn to_wire(error: &Error) -> WireError {
 pub fn from_wire(error: &WireError) -> Error {
     let kind = ErrorKind::from_name(&error.kind).unwrap_or(ErrorKind::Bug);
     Error::new(kind, error.message.clone()).with_reason(legacy_reason(kind, &error.message))
+}
+
+/// [`Damaged::ArchiveRecord`] in the result of a task.
+const ARCHIVE_RECORD: &str = "ARCHIVE_RECORD";
+
+/// Converts the outcome of a backend's task to its result. An error always comes with an output, which carries
+/// [`Error::damaged`] and which older leaders ignore.
+pub fn to_task_result(id: String, outcome: Result<Output>) -> TaskResult {
+    let error = match outcome {
+        Ok(output) => return TaskResult { id, error: None, output: Some(output) },
+        Err(error) => error,
+    };
+    let mut named = PacksChecked::default();
+    match error.damaged() {
+        Some(Damaged::Pack(pack)) => named.suspects.push(pack.clone().into()),
+        Some(Damaged::ArchiveRecord) => ARCHIVE_RECORD.clone_into(&mut named.damage),
+        _ => {}
+    }
+    TaskResult { id, error: Some(to_wire(&error)), output: Some(Output::PacksChecked(named)) }
+}
+
+/// Reverses [`to_task_result`], given the result's fields.
+pub fn from_task_result(error: Option<WireError>, output: Option<Output>) -> Result<Option<Output>> {
+    let Some(error) = error else { return Ok(output) };
+    let damaged = match output {
+        Some(Output::PacksChecked(named)) => match named.suspects.first() {
+            Some(pack) => Some(Damaged::Pack(String::from_utf8_lossy(pack).into_owned())),
+            None => (named.damage == ARCHIVE_RECORD).then_some(Damaged::ArchiveRecord),
+        },
+        _ => legacy_damaged(&error.message),
+    };
+    Err(from_wire(&error).with_damaged(damaged))
+}
+
+/// Infers the damaged object from the path in the error of a backend up to 0.2.0.
+fn legacy_damaged(message: &str) -> Option<Damaged> {
+    // A pack's id has 32 digits, and one more in the archive.
+    let is_id = |word: &&str| matches!(word.len(), 32 | 33) && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let below_packs = message.split_once("/packs/").map_or("", |(_, rest)| rest);
+    match below_packs.split(|c: char| !c.is_ascii_alphanumeric()).find(is_id) {
+        Some(pack) => Some(Damaged::Pack(pack.to_owned())),
+        None => message.contains("/archive/").then_some(Damaged::ArchiveRecord),
+    }
 }
 
 #[cfg(test)]
@@ -232,6 +292,7 @@ mod tests {
             (Error::denied("frontend 7 was dropped from cluster c"), Some(Reason::FrontendDropped)),
             (Error::conflict("frontend 7 was dropped from cluster c"), None),
             (Error::not_leader("Node catalog is not ready, please wait for a while."), Some(Reason::NoLeader)),
+            (Error::corrupt("HDFS has no readable replica of the block; see hdfs fsck"), Some(Reason::BlockMissing)),
             (label("PREPARE"), Some(Reason::LabelRunning)),
             (label("PRECOMMITTED"), Some(Reason::LabelPrecommitted)),
             (label("COMMITTED"), Some(Reason::LabelFinished)),
@@ -247,5 +308,50 @@ mod tests {
         let mut status = to_status(&Error::denied("backend 7 was dropped from cluster c"));
         status.metadata_mut().insert(REASON_KEY, MetadataValue::from_static("FROM_A_NEWER_RELEASE"));
         assert_eq!(from_status(&status, "peer").reason(), None);
+    }
+
+    #[test]
+    fn a_task_result_carries_the_damaged_object_whatever_the_message_says() {
+        use prost::Message;
+        for damaged in [None, Some(Damaged::Pack("ab".repeat(16))), Some(Damaged::ArchiveRecord)] {
+            let error = Error::corrupt(format!("r/archive/1/packs/cd/{}", "cd".repeat(16))).with_damaged(damaged);
+            let sent = to_task_result("download/1/1".to_owned(), Err(error.clone())).encode_to_vec();
+            let received = TaskResult::decode(sent.as_slice()).unwrap();
+            assert_eq!(from_task_result(received.error, received.output), Err(error));
+        }
+    }
+
+    #[test]
+    fn an_older_backend_names_the_damaged_object_by_its_path() {
+        let (pack, archived) = ("0f".repeat(16), "0f".repeat(16) + "a");
+        for (message, damaged) in [
+            (format!("read pack 'r/packs/0f0f0f0f0f0f0f0f/0f/{pack}': gone"), Some(Damaged::Pack(pack))),
+            (format!("pack 'r/archive/0f0f0f0f0f0f0f0f/packs/0f/{archived}' was cut"), Some(Damaged::Pack(archived))),
+            ("read 'r/archive/0f0f0f0f0f0f0f0f/records/0000000001'".to_owned(), Some(Damaged::ArchiveRecord)),
+            ("read 'r/__ss_l/__manifest_1'".to_owned(), None),
+        ] {
+            let error = from_task_result(Some(to_wire(&Error::corrupt(message))), None).unwrap_err();
+            assert_eq!(error.damaged(), damaged.as_ref(), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_peer_is_named_once_and_the_reason_stays() {
+        let own = to_status(&Error::corrupt("bad").with_reason(Reason::BlockMissing));
+        let error = from_status_naming(&own, "broker h:1");
+        assert_eq!((error.message(), error.reason()), ("broker h:1: bad", Some(Reason::BlockMissing)));
+        assert_eq!(from_status_naming(&Status::unavailable("down"), "broker h:1").message(), "broker h:1: down");
+    }
+
+    #[test]
+    fn a_failed_handshake_is_recognized_by_its_cause() {
+        let caused_by = |cause: std::io::Error| {
+            let mut status = Status::unavailable("TLS handshake");
+            status.set_source(std::sync::Arc::new(cause));
+            status
+        };
+        let reset = || std::io::Error::from(std::io::ErrorKind::ConnectionReset);
+        assert!(is_handshake_failure(&caused_by(std::io::Error::other(HandshakeFailed(reset())))));
+        assert!(!is_handshake_failure(&caused_by(reset())));
     }
 }

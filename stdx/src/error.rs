@@ -134,6 +134,10 @@ pub enum Reason {
     BlockNotPlaced,
     /// The key of an encrypted repository is missing or wrong.
     EncryptionKey,
+    /// HDFS has no readable replica of a block, which may return with its DataNode or disk.
+    BlockMissing,
+    /// A restore needs an object that is missing or damaged. [`Error::damaged`] may say which.
+    SnapshotDamaged,
 }
 
 impl Reason {
@@ -146,6 +150,8 @@ impl Reason {
         Reason::LabelFinished,
         Reason::BlockNotPlaced,
         Reason::EncryptionKey,
+        Reason::BlockMissing,
+        Reason::SnapshotDamaged,
     ];
 
     /// The stable code used on the wire.
@@ -158,6 +164,8 @@ impl Reason {
             Reason::LabelFinished => "LABEL_FINISHED",
             Reason::BlockNotPlaced => "BLOCK_NOT_PLACED",
             Reason::EncryptionKey => "ENCRYPTION_KEY",
+            Reason::BlockMissing => "BLOCK_MISSING",
+            Reason::SnapshotDamaged => "SNAPSHOT_DAMAGED",
         }
     }
 
@@ -165,6 +173,16 @@ impl Reason {
     pub fn from_name(name: &str) -> Option<Reason> {
         Reason::ALL.iter().copied().find(|reason| reason.name() == name)
     }
+}
+
+/// The object of a repository that an error found missing or corrupt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Damaged {
+    /// The pack with this id, in hexadecimal.
+    Pack(String),
+    /// A record of the archive.
+    ArchiveRecord,
 }
 
 /// An error with a kind and a one-sentence, human-readable message.
@@ -175,12 +193,13 @@ pub struct Error {
     message: String,
     number: u16,
     reason: Option<Reason>,
+    damaged: Option<Box<Damaged>>,
 }
 
 impl Error {
     /// An error of `kind`. `message` starts lower case or with a name and has no full stop.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
-        Error { kind, message: message.into(), number: 0, reason: None }
+        Error { kind, message: message.into(), number: 0, reason: None, damaged: None }
     }
 
     /// Attaches a MySQL error number, which is not sent to other processes. With 0, it is derived from the error kind.
@@ -203,6 +222,20 @@ impl Error {
     /// The code given by [`Error::with_reason`].
     pub fn reason(&self) -> Option<Reason> {
         self.reason
+    }
+
+    /// Names the object that was being read, if the error is of kind `NotFound` or `Corrupt`. It survives
+    /// [`Context::context`] and the result of a backend's task, but not a gRPC status.
+    pub fn with_damaged(mut self, object: impl Into<Option<Damaged>>) -> Error {
+        if matches!(self.kind, ErrorKind::NotFound | ErrorKind::Corrupt) {
+            self.damaged = object.into().map(Box::new);
+        }
+        self
+    }
+
+    /// The object given by [`Error::with_damaged`].
+    pub fn damaged(&self) -> Option<&Damaged> {
+        self.damaged.as_deref()
     }
 
     /// The error's kind.
@@ -347,5 +380,12 @@ mod tests {
         let received = Error::new(error.kind(), error.message()).while_doing("Failed to create repository");
         assert_eq!(received.lead(), Some("Failed to create repository: The bucket is full; free space"));
         assert_eq!(received.details(), error.details());
+    }
+
+    #[test]
+    fn only_damage_names_a_damaged_object() {
+        let error = Error::corrupt("bad").with_damaged(Damaged::ArchiveRecord).while_doing("read").with_lead("Stop");
+        assert_eq!(error.damaged(), Some(&Damaged::ArchiveRecord));
+        assert_eq!(Error::timeout("slow").with_damaged(Damaged::ArchiveRecord).damaged(), None);
     }
 }

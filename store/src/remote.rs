@@ -18,10 +18,11 @@ use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, Child, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path, s3};
 use async_trait::async_trait;
-use brokers::{Brokers, Client, error_of};
+use brokers::{Brokers, Client};
 use bytes::Bytes;
 use coffer_proto::bulk::{self, Messages};
 use coffer_proto::channel::SMALL_OBJECT_BYTES;
+use coffer_proto::status::from_status_naming;
 use coffer_proto::v1;
 use coffer_proto::v1::uploads_client::UploadsClient;
 use coffer_proto::v1::write_answer::Kind;
@@ -195,7 +196,7 @@ fn with_broker_errors<T: Send + 'static>(
     broker: &str,
 ) -> stream::BoxStream<'static, Result<T>> {
     let broker = broker.to_owned();
-    messages.map(move |message| message.map_err(|status| error_of(&status, &broker))).boxed()
+    messages.map(move |message| message.map_err(|status| from_status_naming(&status, &broker))).boxed()
 }
 
 /// Verifies a chunk's offset and CRC32C, and advances `next`. After an error, a retry resumes at `next`.

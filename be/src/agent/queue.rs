@@ -18,8 +18,8 @@ use crate::task::{ProgressSink, TaskContext};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
+use coffer_stdx::Error;
 use coffer_stdx::shutdown::Shutdown;
-use coffer_stdx::{Error, Result};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
@@ -98,7 +98,7 @@ impl TaskQueue {
                 (work, context)
             }
             (Some(error), _, _) | (None, Err(error), _) | (None, Ok(_), Err(error)) => {
-                return self.push_result(result_of(id, Err(error)));
+                return self.push_result(status::to_task_result(id, Err(error)));
             }
         };
         if let Some(entered) = self.admit(&id, &context, &work) {
@@ -124,7 +124,7 @@ impl TaskQueue {
         if state.running.len() >= TASKS {
             drop(state);
             let error = Error::limit(format!("{TASKS} tasks are already queued or running on this backend"));
-            self.push_result(result_of(id.to_owned(), Err(error)));
+            self.push_result(status::to_task_result(id.to_owned(), Err(error)));
             return None;
         }
         let first = dispatch::superseded_prefixes(work);
@@ -171,7 +171,7 @@ impl TaskQueue {
             Err(error) => tracing::warn!(job, task = context.id, kind = %error.kind(), %error, "task failed"),
         }
         self.deps.metrics.task_ended(&kind, outcome.is_ok());
-        self.push_result(result_of(context.id, outcome));
+        self.push_result(status::to_task_result(context.id, outcome));
         drop(entered.ended);
     }
 
@@ -247,13 +247,6 @@ impl TaskQueue {
             }
         }
         changed
-    }
-}
-
-fn result_of(id: String, outcome: Result<Output>) -> v1::TaskResult {
-    match outcome {
-        Ok(output) => v1::TaskResult { id, error: None, output: Some(output) },
-        Err(error) => v1::TaskResult { id, error: Some(status::to_wire(&error)), output: None },
     }
 }
 

@@ -10,8 +10,8 @@ use crate::transfer::limits::FETCH_QUEUE;
 use crate::transfer::piece::Piece;
 use crate::transfer::plan::{Fetch, Want};
 use bytes::Bytes;
-use coffer_repo::{Checksum, Repository};
-use coffer_stdx::error::Context;
+use coffer_repo::{Checksum, PackId, Repository};
+use coffer_stdx::error::{Context, Damaged};
 use coffer_stdx::{Error, Result};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::collections::VecDeque;
@@ -44,7 +44,7 @@ pub(super) async fn receive(
 ) -> Result<()> {
     let Fetch { pack, range, wants } = fetch;
     let name = format!("pack '{}'", repository.layout().pack(&pack));
-    let sink = Sink { piece, ..Sink::new(name.clone(), range.start, wants, targets, progress) };
+    let sink = Sink { piece, pack: Some(pack), ..Sink::new(name.clone(), range.start, wants, targets, progress) };
     if range.is_empty() {
         return sink.fill(stream::empty()).await;
     }
@@ -57,6 +57,8 @@ pub(super) async fn receive(
 pub(super) struct Sink {
     /// Where the bytes come from, for errors.
     source: String,
+    /// Set if the bytes come from a pack.
+    pack: Option<PackId>,
     targets: Arc<Targets>,
     progress: ProgressSink,
     /// Offset of the next incoming byte, on the same scale as `Want::offset`.
@@ -83,7 +85,7 @@ impl Sink {
         targets: Arc<Targets>,
         progress: ProgressSink,
     ) -> Sink {
-        Sink { source, targets, progress, at, wants: wants.into(), open: None, piece: None }
+        Sink { source, pack: None, targets, progress, at, wants: wants.into(), open: None, piece: None }
     }
 
     /// Write and verify all blobs. The writer thread has finished when this returns.
@@ -116,10 +118,14 @@ impl Sink {
         self.finish()
     }
 
+    fn damage(&self, message: String) -> Error {
+        Error::corrupt(message).with_damaged(self.pack.map(|pack| Damaged::Pack(pack.to_string())))
+    }
+
     fn finish(&self) -> Result<()> {
         match self.open.as_ref().map(|blob| &blob.wants[0]).or(self.wants.front()) {
             None => Ok(()),
-            Some(want) => Err(Error::corrupt(format!(
+            Some(want) => Err(self.damage(format!(
                 "{} ends at offset {}, within or before the blob at offset {}: it was cut",
                 self.source, self.at, want.offset
             ))),
@@ -186,7 +192,7 @@ impl Sink {
         let Some((found, wants)) = complete else { return Ok(()) };
         for want in wants {
             if want.checksum != found {
-                return Err(Error::corrupt(format!(
+                return Err(self.damage(format!(
                     "{}: the blob of {} bytes at offset {} has BLAKE3 {found}, but the manifest says {}",
                     self.source, want.length, want.offset, want.checksum
                 )));
@@ -201,7 +207,7 @@ impl Sink {
 mod tests {
     use super::*;
     use crate::transfer::plan::fetches;
-    use coffer_repo::{PackId, PackPrefix};
+    use coffer_repo::PackPrefix;
     use proptest::prelude::*;
 
     /// The test pack's byte at an offset.
@@ -228,11 +234,12 @@ mod tests {
                 let mut content = bytes(fetch.range.start, fetch.bytes());
                 content[0] ^= u8::from(is_damaged && outcomes.is_empty());
                 let sink = Sink::new("p".into(), fetch.range.start, fetch.wants, targets.clone(), progress.clone());
-                outcomes.push(Sink { piece, ..sink }.fill(stream::iter([Ok(content.into())])).await);
+                outcomes.push(Sink { piece, pack: Some(pack), ..sink }.fill(stream::iter([Ok(content.into())])).await);
             }
             assert_eq!(outcomes.len() as u64, length.div_ceil(2_048));
-            let last = outcomes.pop().unwrap().err().map(|error| error.kind());
-            assert_eq!(last, is_damaged.then_some(coffer_stdx::ErrorKind::Corrupt));
+            let last = outcomes.pop().unwrap().err().map(|error| (error.kind(), error.damaged().cloned()));
+            let expected = (coffer_stdx::ErrorKind::Corrupt, Some(Damaged::Pack(pack.to_string())));
+            assert_eq!(last, is_damaged.then_some(expected));
             assert!(outcomes.iter().all(Result::is_ok));
             if !is_damaged {
                 assert!((0..2).all(|file| std::fs::read(targets.path(file)).unwrap() == bytes(16, length)));

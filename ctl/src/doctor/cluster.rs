@@ -14,6 +14,8 @@ const FULL_PROBLEM: f64 = 92.0;
 pub(crate) struct ClusterStatus {
     pub(crate) frontends: Vec<Row>,
     pub(crate) backends: Vec<Row>,
+    /// The ids of the backends that have an offline data directory.
+    pub(crate) with_offline_disk: BTreeSet<String>,
     pub(crate) brokers: Vec<Row>,
     pub(crate) repositories: Vec<Row>,
     pub(crate) tables: Vec<TableStatus>,
@@ -37,7 +39,7 @@ pub(crate) struct TableStatus {
 
 pub(crate) fn judge(shown: &ClusterStatus, own_version: &str) -> Vec<Finding> {
     let mut findings = frontends(&shown.frontends);
-    findings.extend(shown.backends.iter().flat_map(backend));
+    findings.extend(shown.backends.iter().flat_map(|row| backend(row, shown)));
     let alive = shown.backends.iter().filter(|row| is_true(row.get("Alive"))).count();
     if shown.backends.is_empty() {
         let advice = "add each backend with ALTER SYSTEM ADD BACKEND \"host:9050\"";
@@ -101,7 +103,7 @@ fn frontends(rows: &[Row]) -> Vec<Finding> {
     findings
 }
 
-fn backend(row: &Row) -> Vec<Finding> {
+fn backend(row: &Row, shown: &ClusterStatus) -> Vec<Finding> {
     let about = format!("backend {}", at(row, "HeartbeatPort"));
     if !is_true(row.get("Alive")) {
         let found = format!("down, with {} replicas: {}", row.get("TabletNum"), row.get("ErrMsg"));
@@ -110,7 +112,7 @@ fn backend(row: &Row) -> Vec<Finding> {
         return vec![Finding::problem("nodes", &about, found, advice)];
     }
     let mut findings = vec![Finding::ok("nodes", &about, format!("alive, {} replicas", row.get("TabletNum")))];
-    if row.get("ErrMsg").contains("data directory") {
+    if shown.with_offline_disk.contains(row.get("BackendId")) {
         let advice = "repair or replace the disk, or remove it from data_dirs; its replicas are rebuilt from other \
                       backends";
         findings.push(Finding::problem("disks", &about, row.get("ErrMsg"), advice));
@@ -280,6 +282,7 @@ mod tests {
         ClusterStatus {
             frontends: vec![frontend("true", "true"), frontend("false", "true"), frontend("false", "true")],
             backends: vec![backend_row("true", "10.00 %", "1"), backend_row("true", "10.00 %", "1")],
+            with_offline_disk: BTreeSet::new(),
             brokers: vec![Row::of(&[("Name", "b"), ("Alive", "true"), ("Waiting", "0"), ("Version", "1")])],
             repositories: vec![Row::of(&[("RepoName", "r"), ("ErrMsg", "NULL"), ("Location", "s3://x")])],
             tables: vec![TableStatus { name: "d.t".to_owned(), replicas: (2, 2), bad: 0, behind: 0 }],
@@ -325,8 +328,13 @@ mod tests {
             }),
             (Level::Problem, "backends: none are registered", |s| s.backends.clear()),
             (Level::Problem, "data directory /d2: read-only", |s| {
-                s.backends[0] =
-                    Row::of(&[("Alive", "true"), ("ErrMsg", "data directory /d2: read-only"), ("Version", "1")]);
+                s.with_offline_disk.insert("7".to_owned());
+                s.backends[0] = Row::of(&[
+                    ("BackendId", "7"),
+                    ("Alive", "true"),
+                    ("ErrMsg", "data directory /d2: read-only"),
+                    ("Version", "1"),
+                ]);
             }),
             (Level::Warning, "disk is 85 % full", |s| s.backends[0] = backend_row("true", "85.00 %", "1")),
             (Level::Problem, "disk is 99 % full", |s| s.backends[0] = backend_row("true", "99.00 %", "1")),

@@ -116,6 +116,13 @@ async fn gather(session: &mut Session) -> Result<ClusterStatus> {
         repositories: session.query("SHOW REPOSITORIES").await?,
         ..ClusterStatus::default()
     };
+    for id in shown.backends.iter().filter(|row| !row.get("ErrMsg").is_empty()).map(|row| row.get("BackendId")) {
+        // Ignore an error: the backend may have been dropped in the meantime.
+        let disks = session.query(&format!("SHOW PROC \"/backends/{id}\"")).await.unwrap_or_default();
+        if disks.iter().any(|disk| disk.get("State") == "OFFLINE") {
+            shown.with_offline_disk.insert(id.to_owned());
+        }
+    }
     // Ignore an error, because older frontends do not support this SHOW PROC path.
     let health = session.query("SHOW PROC \"/cluster_health/tablet_health\"").await.unwrap_or_default();
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();

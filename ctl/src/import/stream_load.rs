@@ -57,6 +57,8 @@ struct Answer {
     message: String,
     #[serde(default)]
     number_loaded_rows: u64,
+    #[serde(default)]
+    number_filtered_rows: u64,
 }
 
 /// A stream load client. It does not implement `Debug`, because it holds a password.
@@ -212,6 +214,9 @@ fn outcome(response: &Response<Bytes>) -> Result<Outcome> {
         "Publish Timeout" => Ok(Outcome::Committed),
         "Label Already Exists" => Ok(Outcome::LabelTaken),
         _ if matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(Error::denied(answer.message)),
+        // The load allows no filtered row, so a retry would fail too.
+        _ if answer.number_filtered_rows > 0 => Err(Error::conflict(answer.message)),
+        // Doris and StarRocks may stop at a bad row without counting it.
         _ if answer.message.contains(DATA_QUALITY_ERROR) || answer.message.contains("too many filtered rows") => {
             Err(Error::conflict(answer.message))
         }
@@ -260,6 +265,7 @@ mod tests {
         assert_eq!(of(200, r#"{"Status": "Success", "NumberLoadedRows": 3}"#), Ok(Outcome::Visible(3)));
         assert_eq!(of(200, r#"{"Status": "Label Already Exists"}"#), Ok(Outcome::LabelTaken));
         assert_eq!(of(403, r#"{"Status": "Fail"}"#), Err(ErrorKind::Denied));
+        assert_eq!(of(200, r#"{"Status": "Fail", "NumberFilteredRows": 1}"#), Err(ErrorKind::Conflict));
         assert_eq!(of(200, r#"{"Status": "Fail", "Message": "[DATA_QUALITY_ERROR]x"}"#), Err(ErrorKind::Conflict));
         assert_eq!(of(502, "Bad Gateway"), Err(ErrorKind::Unavailable));
     }

@@ -20,11 +20,6 @@ pub(crate) fn objects(verification: Row<'_>) -> Vec<DamagedObject> {
     serde_json::from_str(verification.get("Damage")).unwrap_or_default()
 }
 
-/// Whether REPAIR SNAPSHOT can start on a snapshot with this status. It cannot if the info is unreadable.
-pub(crate) fn is_repairable(status: &str) -> bool {
-    status.starts_with("ERROR: Damaged")
-}
-
 /// A snapshot's status without the parts that are meant for a SQL client.
 pub(crate) fn describe(status: &str) -> String {
     status.replace("ERROR: ", "").replace("; see SHOW VERIFY", "")

@@ -1,11 +1,44 @@
 //! The snapshots of a repository, parsed from SHOW SNAPSHOT.
 
-use crate::cluster::Table;
+use crate::cluster::{Row, Table};
 use crate::format::parse_timestamp;
 use std::collections::BTreeMap;
 
-/// The status that SHOW SNAPSHOT reports for a repository folder without a complete snapshot.
-const INCOMPLETE: &str = "ERROR: No info file found";
+/// The `State` column.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum State {
+    Ok,
+    /// The snapshot is being written or deleted, or was interrupted.
+    Incomplete,
+    /// A verification found damage. REPAIR SNAPSHOT can start only in this state.
+    Damaged,
+    /// There is no single readable info.
+    #[default]
+    Unreadable,
+}
+
+impl State {
+    /// The state of the snapshot on this line of `row`.
+    pub(crate) fn of(row: Row<'_>, line: usize) -> State {
+        match row.get("State").lines().nth(line) {
+            Some("OK") => State::Ok,
+            Some("INCOMPLETE") => State::Incomplete,
+            Some("DAMAGED") => State::Damaged,
+            Some(_) => State::Unreadable,
+            None => legacy_state(row.get("Status")),
+        }
+    }
+}
+
+/// Infers the state from the status that a leader up to 0.2.0 sends.
+fn legacy_state(status: &str) -> State {
+    match status {
+        "OK" => State::Ok,
+        "ERROR: No info file found" => State::Incomplete,
+        _ if status.starts_with("ERROR: Damaged") => State::Damaged,
+        _ => State::Unreadable,
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
@@ -15,6 +48,7 @@ pub(crate) struct Snapshot {
     pub(crate) time: i64,
     pub(crate) database: String,
     pub(crate) kind: String,
+    pub(crate) state: State,
     /// `OK` or an error.
     pub(crate) status: String,
     pub(crate) new_bytes: u64,
@@ -24,13 +58,12 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Whether the snapshot is being written or deleted, or was interrupted.
     pub(crate) fn is_incomplete(&self) -> bool {
-        self.status == INCOMPLETE
+        self.state == State::Incomplete
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
-        self.status != "OK" && !self.is_incomplete()
+        matches!(self.state, State::Damaged | State::Unreadable)
     }
 }
 
@@ -59,6 +92,7 @@ pub(crate) fn parse(table: &Table) -> Vec<Snapshot> {
                 time: parse_timestamp(timestamp).unwrap_or(0),
                 database: line("Database").to_owned(),
                 kind: line("Type").to_ascii_lowercase(),
+                state: State::of(row, at),
                 status: row.get("Status").to_owned(),
                 new_bytes: bytes("NewBytes"),
                 logical_bytes: bytes("NewBytes").saturating_add(bytes("ReusedBytes")),
@@ -69,4 +103,21 @@ pub(crate) fn parse(table: &Table) -> Vec<Snapshot> {
     }
     all.sort_by(|one, other| (&other.timestamp, &other.label).cmp(&(&one.timestamp, &one.label)));
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_is_read_only_if_the_leader_sends_no_state() {
+        let states = |columns: &[&str], cells: &[&str]| {
+            let row = cells.iter().map(|cell| Some((*cell).to_owned())).collect();
+            let table = Table::new(columns.iter().map(|name| (*name).to_owned()).collect(), vec![row]);
+            parse(&table).iter().map(|one| one.state).collect::<Vec<_>>()
+        };
+        let typed = states(&["Timestamp", "Status", "State"], &["1\n2", "any wording", "UNREADABLE\nDAMAGED"]);
+        assert_eq!(typed, [State::Damaged, State::Unreadable]);
+        assert_eq!(states(&["Timestamp", "Status"], &["1", "ERROR: No info file found"]), [State::Incomplete]);
+    }
 }

@@ -64,13 +64,7 @@ async fn ask(kind: &str, node: &str, set: &HashMap<String, String>) -> Result<Ve
     let asking = client.change(ChangeOptions { set: set.clone() });
     match tokio::time::timeout(REQUEST_TIMEOUT, asking).await {
         Ok(Ok(list)) => Ok(list.into_inner().options),
-        Ok(Err(error)) => {
-            let error = status::from_status(&error, &peer);
-            Err(Error::new(
-                error.kind(),
-                format!("{peer}: {}", error.message().trim_start_matches(&format!("{peer}: "))),
-            ))
-        }
+        Ok(Err(error)) => Err(status::from_status_naming(&error, &peer)),
         Err(_) => Err(Error::timeout(format!("{peer} did not answer within {} s", REQUEST_TIMEOUT.as_secs()))),
     }
 }

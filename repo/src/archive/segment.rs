@@ -6,6 +6,7 @@ use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently, if_present};
 use crate::repository::summary_cache::SummaryCache;
+use coffer_stdx::error::Damaged;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -154,9 +155,11 @@ impl Repository {
 
     pub(crate) async fn read_record(&self, segment: PackPrefix, number: u64) -> Result<(Record, Link)> {
         let path = self.layout.record(segment, number);
-        let (record, link) = Record::decode(&self.read_small(&path, MAX_RECORD_BYTES).await?, &path)?;
+        let read = self.read_small(&path, MAX_RECORD_BYTES).await.and_then(|bytes| Record::decode(&bytes, &path));
+        let (record, link) = read.map_err(|error| error.with_damaged(Damaged::ArchiveRecord))?;
         if (link.segment, link.number) != (segment, number) {
-            return Err(Error::corrupt(format!("'{path}' holds record {} of segment {}", link.number, link.segment)));
+            let text = format!("'{path}' holds record {} of segment {}", link.number, link.segment);
+            return Err(Error::corrupt(text).with_damaged(Damaged::ArchiveRecord));
         }
         Ok((record, link))
     }
@@ -169,9 +172,8 @@ impl Repository {
             let (record, link) = read?;
             if previous.replace(link).is_some_and(|previous| record.previous != Some(previous)) {
                 let path = self.layout.record(link.segment, link.number);
-                return Err(Error::corrupt(format!(
-                    "'{path}' does not follow the record before it: two clusters wrote there"
-                )));
+                let text = format!("'{path}' does not follow the record before it: two clusters wrote there");
+                return Err(Error::corrupt(text).with_damaged(Damaged::ArchiveRecord));
             }
             Ok((record, link))
         };

@@ -71,12 +71,12 @@ impl LocalMover {
             }
         }
         // Never overwrite the pack: it may have blobs that the source has lost.
-        let remaining = match target.diagnose(contents).await? {
+        let remaining = match target.diagnosis(contents).await? {
             None => None,
-            Some(damage) if damage.problem == crate::verify::MISSING => {
+            Some(found) if found.is_missing => {
                 return Err(Error::unavailable(format!("'{path}' was deleted during the copy")));
             }
-            Some(damage) => target.repair_from(&self.source, contents, damage, &self.scratch).boxed().await?,
+            Some(found) => target.repair_from(&self.source, contents, found.damage, &self.scratch).boxed().await?,
         };
         (self.progress)(contents.bytes);
         Ok(remaining.map(|damage| format!("neither repository has an intact copy ({})", damage.problem)))

@@ -21,7 +21,7 @@ use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
 use crate::format::layout::{Layout, ObjectKind, PackId};
 use crate::format::pack::{self, BlobEntry};
 use crate::format::record::{Link, SegmentHead};
-use coffer_stdx::error::Context;
+use coffer_stdx::error::{Context, Damaged};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::lock::{LockMode, LockSupport};
 use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
@@ -331,7 +331,10 @@ impl Repository {
     /// Reads a byte range of a pack. The caller verifies blobs against their BLAKE3.
     pub async fn read_pack(&self, pack: &PackId, range: Range<u64>) -> Result<ByteStream> {
         let path = self.layout.pack(pack);
-        self.store.get(&path, Some(range)).await.context(|| format!("read pack '{path}'"))
+        let pack = *pack;
+        let name = move |error: Error| error.with_damaged(Damaged::Pack(pack.to_string()));
+        let body = self.store.get(&path, Some(range)).await.context(|| format!("read pack '{path}'")).map_err(name)?;
+        Ok(Box::pin(body.map_err(name)))
     }
 
     /// The entries in a pack's trailer. For tools; a restore needs only the manifest.

@@ -40,7 +40,8 @@ impl Repository {
         Ok(contents)
     }
 
-    /// Rechecks the `doubtful` segments and the `suspects`, and adds what is damaged to `report`.
+    /// Rechecks the `doubtful` segments and the `suspects`, and adds what is damaged to `report`. Returns whether the
+    /// repository refused to store a result.
     pub(super) async fn conclude_archive(
         &self,
         doubtful: &BTreeSet<PackPrefix>,
@@ -48,8 +49,8 @@ impl Repository {
         examiner: &dyn Examiner,
         may_write: bool,
         report: &mut Report,
-    ) -> Result<()> {
-        let (segments, mut findings) = (self.segments().await?, Vec::new());
+    ) -> Result<bool> {
+        let (segments, mut findings, mut was_refused) = (self.segments().await?, Vec::new(), false);
         for segment in &segments.readable {
             let id = segment.head.id;
             let known = self.segment_damage(id).await?;
@@ -70,6 +71,7 @@ impl Repository {
                 && let Err(error) = unless_transient(self.set_segment_damage(id, damage.as_ref()).await)?
             {
                 report.warnings.push(format!("{NOT_STORED}, so SHOW ARCHIVE does not know it: {error}"));
+                was_refused = true;
             }
         }
         for id in &segments.unreadable {
@@ -87,7 +89,7 @@ impl Repository {
         report.damaged_objects += findings.len() as u64;
         report.findings.extend(findings);
         report.findings.truncate(MAX_FINDINGS);
-        Ok(())
+        Ok(was_refused)
     }
 
     async fn was_pruned(&self, id: PackPrefix) -> Result<bool> {

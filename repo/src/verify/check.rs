@@ -1,7 +1,7 @@
 //! Reads packs and compares them with their trailers and with the manifests.
 
 use super::hasher::RangeHasher;
-use super::report::{MISSING, damage_of};
+use super::report::damage_of;
 use super::request::Depth;
 use crate::format::checksum::Checksum;
 use crate::format::layout::PackId;
@@ -9,7 +9,7 @@ use crate::format::pack::{self, BlobEntry, FOOTER_BYTES, Footer, HEADER_BYTES};
 use crate::read::health::PackDamage;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently};
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,13 @@ impl PackContents {
     pub(super) fn end(&self) -> u64 {
         self.blobs.iter().map(|blob| blob.offset.saturating_add(blob.length)).max().unwrap_or(HEADER_BYTES)
     }
+}
+
+/// What is wrong with a pack.
+pub(crate) struct Diagnosis {
+    pub(crate) damage: PackDamage,
+    /// Whether the pack does not exist at all.
+    pub(crate) is_missing: bool,
 }
 
 /// The end of a pack, which is read first because the trailer tells how to check the rest.
@@ -83,16 +90,22 @@ impl Repository {
 
     /// Reads a pack in full and finds which of its referenced blobs are lost. `None` if it is intact.
     pub async fn diagnose(&self, pack: &PackContents) -> Result<Option<PackDamage>> {
+        Ok(self.diagnosis(pack).await?.map(|found| found.damage))
+    }
+
+    pub(crate) async fn diagnosis(&self, pack: &PackContents) -> Result<Option<Diagnosis>> {
         let path = self.layout.pack(&pack.id);
         let checked = async {
             let bytes = self.store.stat(&path).await?.bytes;
             self.check_pack(&PackContents { bytes, ..pack.clone() }, Depth::Full, &|_| ()).await
         };
-        let Err(problem) = damage_of(checked.await)? else { return Ok(None) };
-        let lost = if problem == MISSING { pack.blobs.clone() } else { self.lost_blobs(&path, pack).await? };
+        let checked = checked.await;
+        let is_missing = checked.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        let Err(problem) = damage_of(checked)? else { return Ok(None) };
+        let lost = if is_missing { pack.blobs.clone() } else { self.lost_blobs(&path, pack).await? };
         // Check that the repository is still mounted; otherwise every pack would look missing.
         self.check_there().await?;
-        Ok(Some(PackDamage { pack: pack.id, problem, lost: ranges_of(&lost) }))
+        Ok(Some(Diagnosis { damage: PackDamage { pack: pack.id, problem, lost: ranges_of(&lost) }, is_missing }))
     }
 
     async fn check_pack(&self, pack: &PackContents, depth: Depth, progress: Progress<'_>) -> Result<()> {

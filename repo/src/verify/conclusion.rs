@@ -31,16 +31,37 @@ pub struct Verified {
     pub committed_ms: u64,
 }
 
+/// How a verification ended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Conclusion {
+    /// What it found.
+    pub report: Report,
+    /// Whether the repository refused to store some of the result.
+    pub was_refused: bool,
+}
+
 impl Repository {
+    /// The report of [`Repository::conclusion`].
+    pub async fn conclude(
+        &self,
+        inventory: &Inventory,
+        suspects: BTreeSet<PackId>,
+        examiner: &dyn Examiner,
+        stamp: Option<Stamp>,
+    ) -> Result<Report> {
+        Ok(self.conclusion(inventory, suspects, examiner, stamp).await?.report)
+    }
+
     /// Ends a verification. `inventory` is its last inventory, and `suspects` are the packs that failed their check.
     /// Without a `stamp` nothing is written. Idempotent.
-    pub async fn conclude(
+    pub async fn conclusion(
         &self,
         inventory: &Inventory,
         mut suspects: BTreeSet<PackId>,
         examiner: &dyn Examiner,
         stamp: Option<Stamp>,
-    ) -> Result<Report> {
+    ) -> Result<Conclusion> {
         suspects.extend(&inventory.suspects);
         // Unrecorded damage outside the scope is rechecked for the health record, but not reported.
         let all = suspects.iter().chain(self.suspect_packs.iter().filter(|_| stamp.is_some())).copied();
@@ -94,12 +115,14 @@ impl Repository {
             damaged_snapshots: health.snapshots.values().filter(|known| known.damage().is_some()).count() as u64,
             warnings,
         };
+        let mut was_refused = false;
         if stamp.is_some()
             && let Err(error) = unless_transient(self.write_health(&mut health).await)?
         {
             report.warnings.push(format!("{NOT_STORED}, so other clusters do not know it: {error}"));
+            was_refused = true;
         }
-        Box::pin(self.conclude_archive(
+        was_refused |= Box::pin(self.conclude_archive(
             &inventory.doubtful_segments,
             &archived,
             examiner,
@@ -107,7 +130,7 @@ impl Repository {
             &mut report,
         ))
         .await?;
-        Ok(report)
+        Ok(Conclusion { report, was_refused })
     }
 
     /// Rechecks each pack in `suspects` against the blobs that any snapshot expects in it. Skips packs that no readable

@@ -24,7 +24,7 @@ mod second_copy;
 
 pub use crate::read::health::PackDamage;
 pub use check::{Examiner, PackContents};
-pub use conclusion::{Stamp, Verified};
+pub use conclusion::{Conclusion, Stamp, Verified};
 pub use inventory::{Inventory, SelectedPack};
 pub(crate) use report::MISSING;
 pub use report::{Finding, Report};

@@ -32,7 +32,8 @@ pub struct Report {
 pub(super) const NOT_STORED: &str = "The result could not be stored in the repository";
 
 impl Report {
-    /// Whether the repository refused the health record with this result.
+    /// Whether the warnings say that the repository refused this result. Prefer
+    /// [`Conclusion::was_refused`](super::Conclusion::was_refused), which does not depend on them.
     pub fn failed_to_store(&self) -> bool {
         self.warnings.iter().any(|warning| warning.starts_with(NOT_STORED))
     }

@@ -9,6 +9,7 @@ use super::pool::{CALL_TIMEOUT, Cluster};
 use super::replica::{self, DatanodeId, Replica};
 use super::{diagnose, failure};
 use coffer_stdx::Error;
+use coffer_stdx::error::Reason;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use hdfs_native::HdfsError;
@@ -21,12 +22,11 @@ const PROBE_BYTES: u64 = 1 << 20;
 const CONFIRMATIONS: u32 = 2;
 /// Timeout for a re-read. Exceeding it indicates a hung DataNode.
 const REREAD_TIMEOUT: Duration = Duration::from_secs(3);
-const MISSING: &str = "HDFS has no readable replica of the block";
 
 /// Whether the error reports a missing HDFS block, which may return with its DataNode or disk. Also works for errors
 /// relayed by a broker.
 pub fn is_missing_block(error: &Error) -> bool {
-    error.message().contains(MISSING)
+    error.reason() == Some(Reason::BlockMissing)
 }
 
 enum Damage {
@@ -49,12 +49,12 @@ impl FailedRead<'_> {
             Some(_) => self.inspect().await,
             None => None,
         };
-        let problem = match damage {
-            Some(Damage::Corrupt) => "every replica of the HDFS block is corrupt",
-            Some(Damage::Missing) => MISSING,
+        let (problem, reason) = match damage {
+            Some(Damage::Corrupt) => ("every replica of the HDFS block is corrupt", None),
+            Some(Damage::Missing) => ("HDFS has no readable replica of the block", Some(Reason::BlockMissing)),
             None => return failure::convert(doing, &self.cluster.settings, error),
         };
-        Error::corrupt(format!("{problem}; see hdfs fsck ({doing})"))
+        Error::corrupt(format!("{problem}; see hdfs fsck ({doing})")).with_reason(reason)
     }
 
     fn probe_range(&self) -> Range<u64> {

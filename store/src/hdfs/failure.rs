@@ -19,27 +19,31 @@ const NOT_PERMITTED: &str = "HDFS denied access; act as another user (property u
 const UNREACHABLE: &str = "HDFS is not available; check the location, and that its NameNode and DataNodes are running";
 
 pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
+    let (class, text) = match &error {
+        HdfsError::RPCError(class, message) | HdfsError::FatalRPCError(class, message) => {
+            (short_name(class).to_owned(), first_line(message).to_owned())
+        }
+        other => (String::new(), other.to_string()),
+    };
     let (kind, cause) = classify(cluster, error);
     // Detect a failed block placement by its text, because the NameNode reports it as a plain IOException.
-    let not_placed = kind == ErrorKind::NoSpace && cause.contains("minReplication");
+    let not_placed = kind == ErrorKind::NoSpace && text.contains("minReplication");
     let error = Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced));
-    match lead(kind, &cause) {
+    match lead(kind, &class, &text) {
         Some(lead) => error.with_lead(lead),
         None => error,
     }
 }
 
-/// The lead sentence for a failure that an operator must act on.
-fn lead(kind: ErrorKind, cause: &str) -> Option<&'static str> {
-    let says = |text| cause.contains(text);
+/// The lead sentence for a failure that an operator must act on, given the exception's class, if any, and its text.
+fn lead(kind: ErrorKind, class: &str, text: &str) -> Option<&'static str> {
+    let is_about_rights = matches!(class, "AccessControlException" | "AuthorizationException");
     Some(match kind {
-        ErrorKind::Denied if says("says AccessControlException") || says("says AuthorizationException") => {
-            NOT_PERMITTED
-        }
+        ErrorKind::Denied if is_about_rights && !requires_kerberos(text) => NOT_PERMITTED,
         ErrorKind::Denied => "The login to HDFS failed; check the repository's Kerberos properties",
-        ErrorKind::NoSpace if cause.starts_with("quota exceeded") => OVER_QUOTA,
+        ErrorKind::NoSpace if class.contains("Quota") => OVER_QUOTA,
         ErrorKind::NoSpace => NO_ROOM,
-        ErrorKind::Unavailable if says("is in safe mode") => {
+        ErrorKind::Unavailable if is_safe_mode(class, text) => {
             "HDFS is in safe mode; wait for it to end, or ask its administrator"
         }
         ErrorKind::Unavailable | ErrorKind::Timeout => UNREACHABLE,
@@ -142,14 +146,26 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
     (kind, format!("{name}: {text}{advice}"))
 }
 
+/// The name of a Java class without its package and outer class.
+fn short_name(class: &str) -> &str {
+    class.rsplit(['.', '$']).next().unwrap_or(class)
+}
+
+fn is_safe_mode(class: &str, text: &str) -> bool {
+    class == "SafeModeException" || text.contains("SafeModeException") || text.contains("Name node is in safe mode")
+}
+
+fn requires_kerberos(text: &str) -> bool {
+    text.contains("SIMPLE authentication is not enabled")
+}
+
 /// Maps a Java exception to an error kind and message, by its class.
 fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind, String) {
-    let short = class.rsplit(['.', '$']).next().unwrap_or(class);
+    let short = short_name(class);
     let text = first_line(message);
     let name = cluster.name();
     let said = format!("{name} says {short}: {text}");
-    if text.contains("SafeModeException") || short == "SafeModeException" || text.contains("Name node is in safe mode")
-    {
+    if is_safe_mode(short, text) {
         let advice = "wait until its DataNodes have reported; hdfs dfsadmin -safemode get shows the state";
         return (ErrorKind::Unavailable, format!("{name} is in safe mode: {advice} ({text})"));
     }
@@ -158,7 +174,7 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
             (ErrorKind::Unavailable, format!("no NameNode of {name} is active ({text})"))
         }
         "ParentNotDirectoryException" => (ErrorKind::NotFound, said),
-        "AccessControlException" if text.contains("SIMPLE authentication is not enabled") => {
+        "AccessControlException" if requires_kerberos(text) => {
             let advice = "set hadoop.security.authentication = kerberos, kerberos_principal and kerberos_keytab";
             (ErrorKind::Denied, format!("{name} requires Kerberos: {advice} ({text})"))
         }

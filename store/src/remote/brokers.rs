@@ -11,7 +11,7 @@
 
 use super::recent_failures;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_bulk};
-use coffer_proto::status::{from_status, is_busy, is_refused, is_transport};
+use coffer_proto::status::{from_status_naming, is_busy, is_refused, is_transport};
 use coffer_proto::v1::PingRequest;
 use coffer_proto::v1::broker_client::BrokerClient;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -206,7 +206,7 @@ impl Broker {
 
     /// Converts a status to an error that names this broker, since "permission denied" is useless without the host.
     fn error(&self, status: &Status) -> Error {
-        error_of(status, &self.name)
+        from_status_naming(status, &self.name)
     }
 }
 
@@ -223,15 +223,6 @@ impl PingTracker {
         let moves = std::mem::replace(&mut self.sent, sent) != sent;
         self.missed = if answered || moves { 0 } else { self.missed + 1 };
         !answered && (sent == 0 || self.missed >= MAX_MISSED_PINGS)
-    }
-}
-
-/// Like [`Broker::error`], given only the broker's name.
-pub(super) fn error_of(status: &Status, broker: &str) -> Error {
-    let error = from_status(status, broker);
-    match error.details().starts_with(broker) {
-        true => error,
-        false => error.while_doing(broker),
     }
 }
 

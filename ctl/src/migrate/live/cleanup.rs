@@ -4,6 +4,7 @@ use super::link::Link;
 use super::marks::{MIGRATION, Obstacle};
 use crate::migrate::database::{Properties, STANDBY_SNAPSHOT, get};
 use crate::screen;
+use crate::sql::Row;
 use coffer_proto::messages::NO_INFO_FILE;
 use coffer_stdx::Result;
 
@@ -29,7 +30,7 @@ impl Link {
         }
         let mut outcome = Ok(());
         // Skip held snapshots, and incomplete ones (without an `__info_` object), which PRUNE removes.
-        for row in listed.iter().filter(|row| !row.get("Status").contains(NO_INFO_FILE) && row.get("Hold") != "true") {
+        for row in listed.iter().filter(|row| !is_incomplete(row) && row.get("Hold") != "true") {
             if is_obsolete(row.get("Snapshot"), &standby, &self.latest_label) {
                 outcome = outcome.and(self.source.drop_snapshot(repository, row.get("Snapshot")).await);
             }
@@ -39,6 +40,15 @@ impl Link {
         }
         outcome
     }
+}
+
+fn is_incomplete(row: &Row) -> bool {
+    row.get("State").lines().next().map_or_else(|| legacy_is_incomplete(row), |state| state == "INCOMPLETE")
+}
+
+/// For a cluster up to 0.2.0, whose SHOW SNAPSHOT has no `State`.
+fn legacy_is_incomplete(row: &Row) -> bool {
+    row.get("Status").contains(NO_INFO_FILE)
 }
 
 /// Whether `label` is from this migration and is neither the standby's snapshot nor `latest`, the next backup's base.

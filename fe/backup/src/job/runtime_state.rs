@@ -15,6 +15,7 @@ use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
+use coffer_stdx::error::Reason;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -267,7 +268,11 @@ impl Memory {
             (Verdict::FailJob | Verdict::OtherReplica | Verdict::LinkAgain | Verdict::DownloadAgain, _) => {
                 let is_bad_data =
                     matches!(key, Key::Download(_)) && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt);
-                self.fatal.get_or_insert(if is_bad_data { error.with_lead(BAD_SNAPSHOT) } else { error });
+                self.fatal.get_or_insert(if is_bad_data {
+                    error.with_lead(BAD_SNAPSHOT).with_reason(Reason::SnapshotDamaged)
+                } else {
+                    error
+                });
             }
         }
     }
@@ -407,7 +412,8 @@ mod tests {
             end(&mut memory, Key::Download(1), Err(Error::corrupt("bad")));
             assert_eq!(memory.fatal.is_some(), tries == BAD_BYTES_TRIES);
         }
-        assert_eq!(memory.fatal.unwrap().lead(), Some(BAD_SNAPSHOT));
+        let fatal = memory.fatal.unwrap();
+        assert_eq!((fatal.lead(), fatal.reason()), (Some(BAD_SNAPSHOT), Some(Reason::SnapshotDamaged)));
     }
 
     #[test]

@@ -288,7 +288,8 @@ impl Driver {
                     let moved = matches!(job.state, RestoreState::Downloading { .. })
                         .then(|| self.memory.downloaded.values().sum());
                     let mut actions = restore::plan(job, &self.memory, facts);
-                    if let [Action::Propose(Command::CancelJob { error, .. })] = &actions[..]
+                    if let [Action::Propose(Command::CancelJob { .. })] = &actions[..]
+                        && let Some(error) = &self.memory.fatal
                         && let Some(damage) = verify::unrecorded::of_failure(state, job.id, error)
                     {
                         actions.insert(0, Action::Propose(damage));

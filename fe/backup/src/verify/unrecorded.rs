@@ -1,6 +1,5 @@
 //! Decides how a job changes the cluster's list of [`UnrecordedDamage`]. Pure.
 
-use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::job_condition::ConditionChange;
 use coffer_fe_meta::catalog::verify::{DamagedObject, UnrecordedDamage, VerifyJob, VerifyResult, VerifyTarget};
 use coffer_fe_meta::command::Command;
@@ -10,11 +9,13 @@ use coffer_proto::ids::JobId;
 use coffer_repo::archive::Point;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{PackId, SnapshotId};
+use coffer_stdx::Error;
+use coffer_stdx::error::{Damaged, Reason};
 
-/// The pack that a path or an error names. Errors from backends carry it only as text.
-fn pack_in(text: &str) -> Option<String> {
-    let (_, rest) = text.split_once("/packs/")?;
-    rest.split(|c: char| !c.is_ascii_alphanumeric()).find(|word| word.parse::<PackId>().is_ok()).map(str::to_owned)
+/// The id of the object at `path`, if it is a pack.
+fn pack_at(path: &str) -> Option<String> {
+    let (_, name) = path.split_once("/packs/")?.1.rsplit_once('/')?;
+    name.parse::<PackId>().is_ok().then(|| name.to_owned())
 }
 
 /// `None` for a READ ONLY repository, where no verification could ever record the damage.
@@ -25,13 +26,29 @@ fn change(state: &State, job: JobId, found: Vec<UnrecordedDamage>, recorded: Vec
 }
 
 /// What to record before a job fails with `error`.
-pub(crate) fn of_failure(state: &State, id: JobId, error: &JobError) -> Option<Command> {
-    let job = state.restores.get(&id).filter(|_| error.message.starts_with(crate::job::runtime_state::BAD_SNAPSHOT))?;
+pub(crate) fn of_failure(state: &State, id: JobId, error: &Error) -> Option<Command> {
+    let job = state.restores.get(&id)?;
+    let reads_archive = job.manifests.iter().any(|name| Point::parse(name).is_some());
+    change(state, id, vec![found_by(error, &job.label, &job.timestamp, reads_archive)?], Vec::new())
+}
+
+/// The damage that `error` shows, if it ends the restore of this snapshot.
+fn found_by(error: &Error, label: &str, timestamp: &str, reads_archive: bool) -> Option<UnrecordedDamage> {
+    if error.reason() != Some(Reason::SnapshotDamaged) {
+        return None;
+    }
+    let pack: Option<PackId> = match error.damaged() {
+        Some(Damaged::Pack(pack)) => pack.parse().ok(),
+        _ => None,
+    };
     // Damage in the archive says nothing against the snapshot.
-    let is_in_archive =
-        job.manifests.iter().any(|name| Point::parse(name).is_some()) && error.message.contains("/archive/");
-    let (labels, timestamp) = (Vec::from_iter((!is_in_archive).then(|| job.label.clone())), job.timestamp.clone());
-    change(state, id, vec![UnrecordedDamage { pack: pack_in(&error.message), labels, timestamp }], Vec::new())
+    let is_in_archive = reads_archive
+        && (pack.is_some_and(|pack| pack.is_archived()) || error.damaged() == Some(&Damaged::ArchiveRecord));
+    Some(UnrecordedDamage {
+        pack: pack.map(|pack| pack.to_string()),
+        labels: Vec::from_iter((!is_in_archive).then(|| label.to_owned())),
+        timestamp: timestamp.to_owned(),
+    })
 }
 
 /// What to record after a backup could not read the manifests of these bases.
@@ -47,7 +64,7 @@ pub(crate) fn of_bases<'a>(state: &State, id: JobId, bases: impl Iterator<Item =
 /// What to record after a verification could not store its result.
 pub(crate) fn of_unstored(state: &State, id: JobId, result: &VerifyResult, now_ms: u64) -> Option<Command> {
     let entry = |object: &DamagedObject| UnrecordedDamage {
-        pack: pack_in(&object.object),
+        pack: pack_at(&object.object),
         labels: object.snapshots.clone(),
         timestamp: timestamp_text(now_ms),
     };
@@ -62,4 +79,28 @@ pub(crate) fn of_stored(state: &State, job: &VerifyJob) -> Option<Command> {
     };
     let known = state.unrecorded_damage.get(&job.spec.repository)?;
     change(state, job.id, Vec::new(), known.iter().filter(is_rechecked).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_repo::PackPrefix;
+
+    #[test]
+    fn a_failed_restore_blames_the_typed_object_whatever_the_message_says() {
+        let pack = PackId::random(PackPrefix::random(), 0).to_string();
+        let archived = PackId::archived(PackPrefix::random(), 0).to_string();
+        let error = Error::corrupt(format!("r/archive/1/packs/00/{archived}"));
+        assert!(found_by(&error, "l", "t", true).is_none());
+        for (damaged, expected, blames_snapshot) in [
+            (None, None, true),
+            (Some(Damaged::Pack(pack.clone())), Some(pack), true),
+            (Some(Damaged::Pack(archived.clone())), Some(archived), false),
+            (Some(Damaged::ArchiveRecord), None, false),
+        ] {
+            let error = error.clone().with_reason(Reason::SnapshotDamaged).with_damaged(damaged);
+            let found = found_by(&error, "l", "t", true).unwrap();
+            assert_eq!((found.pack, found.labels == ["l"]), (expected, blames_snapshot), "{error:?}");
+        }
+    }
 }

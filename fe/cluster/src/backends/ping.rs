@@ -169,7 +169,7 @@ fn ping_error(status: &Status, peer: &str, is_known: bool) -> Error {
     let error = status::from_status(status, peer);
     let said = error.message();
     let says = |parts: &[&str]| parts.iter().any(|part| said.contains(part));
-    let is_stranger = !said.contains("TLS handshake")
+    let is_stranger = !status::is_handshake_failure(status)
         && status.details().is_empty()
         && (status.code() == Code::Unimplemented
             || says(&WRONG_PROTOCOL_ERRORS)

@@ -257,10 +257,7 @@ impl Tasks {
             self.ended.send_replace(());
         }
         let Some(pending) = queue.pending.get_mut(&said.id) else { return };
-        let result = match said.error {
-            Some(error) => Err(status::from_wire(&error)),
-            None => Ok(said.output),
-        };
+        let result = status::from_task_result(said.error, said.output);
         let stray = matches!(&result, Err(error) if error.kind() == ErrorKind::Cancelled);
         if stray && pending.stray_cancels < MAX_STRAY_CANCELS {
             pending.stray_cancels += 1;

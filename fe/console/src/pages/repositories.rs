@@ -131,7 +131,7 @@ fn cells(visit: &Visit, repository: &str, snapshot: &Snapshot) -> [Markup; 7] {
             @else if snapshot.is_damaged() {
                 div.buttons {
                     (layout::badge(Tone::Bad, "DAMAGED"))
-                    @if damage::is_repairable(&snapshot.status) { (repair_button(visit, repository, &snapshot.label, &snapshot.timestamp)) }
+                    @if snapshot.state == snapshots::State::Damaged { (repair_button(visit, repository, &snapshot.label, &snapshot.timestamp)) }
                 }
                 (text::notes(&damage::describe(&snapshot.status)))
             }

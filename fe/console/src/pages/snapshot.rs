@@ -5,6 +5,7 @@ use crate::cluster::Row;
 use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
+use crate::snapshots::State;
 use crate::{damage, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
@@ -51,16 +52,16 @@ async fn content(visit: &Visit) -> Result<Markup> {
     let details: Option<Details> = serde_json::from_str(row.get("Details")).ok();
     let (new, reused) = (row.number("NewBytes").unwrap_or(0), row.number("ReusedBytes").unwrap_or(0));
     let taken = format::parse_timestamp(row.get("Timestamp")).map(format::time);
-    let status = row.get("Status");
-    let lost = match status {
-        "OK" => Some(BTreeSet::new()),
+    let (state, status) = (State::of(row, 0), row.get("Status"));
+    let lost = match state {
+        State::Ok => Some(BTreeSet::new()),
         _ => damage::lost_partitions(row, &visit.read(&sql::verifications(repository)).await?),
     };
     Ok(html! {
-        @if status != "OK" {
+        @if state != State::Ok {
             div.notice.bad {
                 (text::message(&damage::describe(status)))
-                @if damage::is_repairable(status) { p { "Repair rewrites damaged packs from the backends, as long as they have the same files." } }
+                @if state == State::Damaged { p { "Repair rewrites damaged packs from the backends, as long as they have the same files." } }
             }
         }
         dl.card.facts {
@@ -72,7 +73,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
             div { dt { "Last verified" } dd { (layout::time(row.optional("LastVerified"), "never")) } }
         }
         div.toolbar {
-            @if damage::is_repairable(status) { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
+            @if state == State::Damaged { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
             (layout::button(visit, "/verify", &[id[0], id[1], id[2], ("mode", "full")], "Verify every byte", row.get("Snapshot")))
         }
         @if row.get("Type") == "GLOBAL" {

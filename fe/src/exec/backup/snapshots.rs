@@ -21,6 +21,8 @@ const REPOSITORY: &str = "the repository";
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
 /// The columns before `KeptBecause`, both when listing snapshots and when showing the details of one.
 const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
+/// The `State` of a snapshot whose info cannot be read, and of an entry that may be a snapshot.
+const UNREADABLE: &str = "UNREADABLE";
 
 /// The SHOW SNAPSHOT rows: all snapshots, those with `label`, or the details of the one with `label` and `timestamp`.
 pub(in crate::exec) async fn rows(
@@ -33,12 +35,13 @@ pub(in crate::exec) async fn rows(
     Ok(with_reasons(context, stored_rows(context, session, repository, label, timestamp).await?))
 }
 
-/// Adds the column that says why retention keeps a snapshot beyond its policy.
+/// Adds the column that says why retention keeps a snapshot beyond its policy. It goes before the last one, `State`.
 fn with_reasons(context: &Context, mut set: RowSet) -> RowSet {
     let reasons = context.meta.view(retention::reasons);
-    set.columns.extend(RowSet::new(["KeptBecause"]).columns);
+    let at = set.columns.len() - 1;
+    set.columns.insert(at, "KeptBecause".to_owned());
     for row in &mut set.rows {
-        row.push(row[0].as_ref().and_then(|label| reasons.get(label)).cloned());
+        row.insert(at, row[0].as_ref().and_then(|label| reasons.get(label)).cloned());
     }
     set
 }
@@ -117,7 +120,8 @@ fn list_with_unreadable((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
         let status = format!("ERROR: Cannot read '{}': {}", stray.path, stray.problem);
         let mut row =
             vec![Some(stray.name.clone()), Some(stray.timestamp().unwrap_or_default().to_owned()), Some(status)];
-        row.resize(set.columns.len(), None);
+        row.resize(set.columns.len() - 1, None);
+        row.push(Some(UNREADABLE.to_owned()));
         set.rows.push(row);
     }
     set
@@ -134,14 +138,15 @@ fn list(found: Vec<Listed>) -> RowSet {
             .into_iter()
             .chain(SUMMARY_COLUMNS)
             .chain(["Database"])
-            .chain(HEALTH_COLUMNS),
+            .chain(HEALTH_COLUMNS)
+            .chain(["State"]),
     );
     for (label, found) in labels {
         let of = |status, damaged: bool| {
             let found = found.iter().filter(|one| one.entry.status == status && problem(one).is_some() == damaged);
             found.collect::<Vec<_>>()
         };
-        let damage: Vec<String> = found.iter().filter_map(problem).collect();
+        let damage: Vec<String> = found.iter().filter_map(problem).map(|(_, status)| status).collect();
         let rows = [
             (of(SnapshotStatus::Complete, false), "OK".to_owned()),
             (of(SnapshotStatus::Complete, true), damage.join("\n")),
@@ -160,18 +165,28 @@ fn list(found: Vec<Listed>) -> RowSet {
                 Some(one.summary.as_ref().filter(|found| !found.is_global())?.database.clone())
             }));
             row.extend(health_cells(&group));
+            row.push(lines(&group, |one| Some(state(one).to_owned())));
             set.rows.push(row);
         }
     }
     set
 }
 
-/// The error status of a snapshot that is unreadable or known to be damaged; `None` otherwise.
-fn problem(one: &Listed) -> Option<String> {
+/// The `State` column: `Status` as a word for programs.
+fn state(one: &Listed) -> &'static str {
+    match one.entry.status {
+        SnapshotStatus::Complete => problem(one).map_or("OK", |(state, _)| state),
+        SnapshotStatus::Contested => "CONTESTED",
+        SnapshotStatus::Incomplete => "INCOMPLETE",
+    }
+}
+
+/// The state and status of a snapshot that is unreadable or known to be damaged; `None` otherwise.
+fn problem(one: &Listed) -> Option<(&'static str, String)> {
     match (&one.damage, one.health.damage()) {
-        (Some(error), _) => Some(format!("ERROR: Failed to get info: {error}")),
+        (Some(error), _) => Some((UNREADABLE, format!("ERROR: Failed to get info: {error}"))),
         (None, Some(damage)) if one.entry.status == SnapshotStatus::Complete => {
-            Some(format!("ERROR: Damaged: {damage}; see SHOW VERIFY"))
+            Some(("DAMAGED", format!("ERROR: Damaged: {damage}; see SHOW VERIFY")))
         }
         (None, _) => None,
     }
@@ -216,19 +231,21 @@ fn details(
         ["Snapshot", "Timestamp", "Database", "Details", "Status"]
             .into_iter()
             .chain(SUMMARY_COLUMNS)
-            .chain(HEALTH_COLUMNS),
+            .chain(HEALTH_COLUMNS)
+            .chain(["State"]),
     );
-    let (database, details, status) = match found {
+    let (database, details, (state, status)) = match found {
         Ok((info, directory)) => {
-            let status = listed.and_then(problem).unwrap_or_else(|| "OK".to_owned());
+            let status = listed.and_then(problem).unwrap_or_else(|| ("OK", "OK".to_owned()));
             (Some(info.database.clone()), Some(details_json(info, Some(directory))?), status)
         }
-        Err(error) => (None, None, format!("ERROR: Failed to get info: {error}")),
+        Err(error) => (None, None, (UNREADABLE, format!("ERROR: Failed to get info: {error}"))),
     };
     let (label, timestamp) = (id.label().to_owned(), id.timestamp().to_owned());
     let mut row = vec![Some(label), Some(timestamp), database, details, Some(status)];
     row.extend(summary_cells(listed.as_slice()));
     row.extend(health_cells(listed.as_slice()));
+    row.push(Some(state.to_owned()));
     set.rows.push(row);
     Ok(set)
 }
@@ -264,10 +281,12 @@ mod tests {
             set.rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect();
         assert_eq!(rows[0][..3], ["a", "2022-04-08-15-52-02", "OK"]);
         assert_eq!(rows[1][..3], ["b", "2022-04-08-15-52-03\n2022-04-08-15-52-04", "ERROR: No info file found"]);
-        assert_eq!(rows[1][3..], ["", "", "", "false\ntrue", "", "", "", ""]);
+        assert_eq!(rows[1][3..11], ["", "", "", "false\ntrue", "", "", "", ""]);
         assert!(rows[2][2].starts_with("ERROR: more than one"));
         assert_eq!(rows[3][..3], ["d", "2022-04-08-15-52-06", "OK"]);
         assert_eq!(rows[4][..3], ["d", "2022-04-08-15-52-07", "ERROR: Failed to get info: rotten"]);
+        let states: Vec<&str> = rows.iter().map(|row| row[11].as_str()).collect();
+        assert_eq!(states, ["OK", "INCOMPLETE\nINCOMPLETE", "CONTESTED", "OK", "UNREADABLE"]);
     }
 
     #[test]
@@ -276,5 +295,6 @@ mod tests {
         let set = details(&id, None, Err(&Error::not_found("gone"))).unwrap();
         assert_eq!(set.rows[0][2..4], [None, None]);
         assert_eq!(set.rows[0][4].as_deref(), Some("ERROR: Failed to get info: gone"));
+        assert_eq!(set.rows[0][set.columns.len() - 1].as_deref(), Some("UNREADABLE"));
     }
 }

@@ -7,7 +7,7 @@ use coffer_fe_meta::catalog::broker_load::BrokerLoadJob;
 use coffer_fe_meta::command::Command;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect};
 use coffer_proto::ids::{BackendId, TransactionId};
-use coffer_proto::status::from_status;
+use coffer_proto::status::{from_status, from_status_naming};
 use coffer_proto::v1::files_client::FilesClient;
 use coffer_proto::{tls, v1};
 use coffer_stdx::error::Context;
@@ -267,9 +267,8 @@ fn start_reader(
 ) -> Result<BoxStream<'static, Result<v1::LoadFilesProgress>>> {
     let mut client = client(&address)?;
     let call = async move { client.load(request).await.map(tonic::Response::into_inner) };
-    let located = move |status: Status| match backend_error(&status, &address) {
-        error if error.message().contains(&address) => error,
-        error => Error::new(error.kind(), format!("backend {address}: {error}")),
+    let located = move |status: Status| {
+        too_old(&status, &address).unwrap_or_else(|| from_status_naming(&status, &format!("backend {address}")))
     };
     Ok(stream::once(call).try_flatten().map_err(located).boxed())
 }
@@ -279,10 +278,12 @@ pub(super) fn client(address: &str) -> Result<FilesClient<Channel>> {
 }
 
 pub(super) fn backend_error(status: &Status, address: &str) -> Error {
-    if status.code() == Code::Unimplemented && status.details().is_empty() {
-        return Error::not_supported(format!("backend {address} runs a release without Broker Load; upgrade it"));
-    }
-    from_status(status, &format!("backend {address}"))
+    too_old(status, address).unwrap_or_else(|| from_status(status, &format!("backend {address}")))
+}
+
+fn too_old(status: &Status, address: &str) -> Option<Error> {
+    (status.code() == Code::Unimplemented && status.details().is_empty())
+        .then(|| Error::not_supported(format!("backend {address} runs a release without Broker Load; upgrade it")))
 }
 
 #[cfg(test)]
