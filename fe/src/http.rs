@@ -96,6 +96,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
         _ => Default::default(),
     };
     metrics.set_backup_health(state.databases.values().filter_map(|db| Some((db.name.as_str(), health.get(&db.id)?))));
+    metrics.observe_jobs(&state);
     metrics.observe_upkeep(&context.loads.balancer().status(), &state.notifications);
     match metrics.render(&scrape_sample(context, &state)) {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
@@ -123,7 +124,7 @@ fn scrape_sample(context: &Context, state: &Catalog) -> ScrapeSample {
             ("database", count(state.databases.len())),
             ("table", count(tables().count())),
             ("tablet", count(tablets)),
-            ("running_job", count(state.active_jobs().count())),
+            ("running_job", count(state.all_jobs().filter(|job| job.is_active && job.parent.is_none()).count())),
             ("open_transaction", count(open)),
         ],
         meta: context.meta.figures(),

@@ -13,6 +13,8 @@ pub mod metrics;
 pub mod mysql;
 pub mod node;
 mod placement;
+#[cfg(test)]
+mod released_paths_tests;
 pub mod tools;
 
 pub use compat::*;

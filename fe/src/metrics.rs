@@ -5,10 +5,13 @@ use coffer_fe_backup::LastJobs;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::Health;
 use coffer_fe_cluster::replica::balance;
+use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::notification::Notifications;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::job_summary::Kind;
 use coffer_fe_meta::jobs::JobKind;
+use coffer_fe_meta::state::State;
 use coffer_fe_raft::Figures;
 use prometheus::{
     Encoder, GaugeVec, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
@@ -40,6 +43,7 @@ pub struct Metrics {
     backup_health: IntGaugeVec,
     verification_age: IntGaugeVec,
     damaged_snapshots: IntGaugeVec,
+    jobs: IntGaugeVec,
     upkeep: Upkeep,
 }
 
@@ -130,6 +134,7 @@ impl Metrics {
             applied: IntGauge::with_opts(opts("raft_applied_index", "Last metadata log entry applied."))?,
             leading: IntGauge::with_opts(opts("raft_leading", "1 when this frontend leads."))?,
             objects: IntGaugeVec::new(opts("objects", "Objects in the metadata."), &["kind"])?,
+            jobs: IntGaugeVec::new(opts("jobs", "Jobs that have not ended."), &["kind", "activity"])?,
             nodes_alive: IntGaugeVec::new(opts("nodes_alive", "Nodes that answer heartbeats."), &["role"])?,
             meta: IntGaugeVec::new(opts("meta", "The metadata log and its snapshots since the start."), &["what"])?,
             last_backup: IntGaugeVec::new(
@@ -176,6 +181,7 @@ impl Metrics {
         registry.register(Box::new(metrics.applied.clone()))?;
         registry.register(Box::new(metrics.leading.clone()))?;
         registry.register(Box::new(metrics.objects.clone()))?;
+        registry.register(Box::new(metrics.jobs.clone()))?;
         registry.register(Box::new(metrics.nodes_alive.clone()))?;
         registry.register(Box::new(metrics.meta.clone()))?;
         registry.register(Box::new(metrics.last_backup.clone()))?;
@@ -206,6 +212,17 @@ impl Metrics {
             for cause in Cause::all() {
                 let labels = [database, &cause.name().to_ascii_lowercase()];
                 self.backup_health.with_label_values(&labels).set(i64::from(causes.contains(&cause)));
+            }
+        }
+    }
+
+    pub(crate) fn observe_jobs(&self, state: &State) {
+        let active = state.all_jobs().filter(|job| job.is_active && job.parent.is_none());
+        let active: Vec<_> = active.map(|job| (job.kind, job.activity())).collect();
+        for kind in Kind::ALL {
+            for activity in Activity::UNFINISHED {
+                let count = active.iter().filter(|one| **one == (*kind, *activity)).count();
+                self.jobs.with_label_values(&[kind.name(), &activity.name().to_ascii_lowercase()]).set(count as i64);
             }
         }
     }

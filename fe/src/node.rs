@@ -135,7 +135,9 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
     );
     let new_engine = if query_workers { Engine::with_workers } else { Engine::new };
     let engine = new_engine(meta.clone(), backends.clone(), &config)?;
-    let jobs = coffer_fe_backup::start(meta.clone(), backends.clone(), Arc::clone(&config), shutdown.clone());
+    let query = crate::exec::drill::query(meta.clone(), engine.clone());
+    let jobs =
+        coffer_fe_backup::start_all(meta.clone(), backends.clone(), Arc::clone(&config), query, shutdown.clone());
     shutdown.spawn(coffer_fe_raft::membership::supervise(meta.clone(), shutdown.clone()));
     shutdown.spawn(coffer_fe_raft::upgrade::supervise(meta.clone(), shutdown.clone()));
     let (processes, started_ms, dynamics) = (Processes::default(), now_ms(), crate::exec::dynamic::Dynamics::default());
@@ -143,9 +145,7 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
         Context { meta, backends, loads, engine, jobs, login, audit, config, dynamics, processes, started_ms };
     shutdown.spawn(forward::follow(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::partition_scheduler::run(context.clone(), shutdown.clone()));
-    shutdown.spawn(crate::exec::resilience::run_drills(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::purge::run(context.clone(), shutdown.clone()));
-    shutdown.spawn(coffer_fe_backup::schedule::runner::run(context.backup(), shutdown.clone()));
     Ok(Parts { context, metrics })
 }
 

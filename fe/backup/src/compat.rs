@@ -1,14 +1,21 @@
 //! Deprecated paths of earlier releases. Each `in_*` module is re-exported where its items used to be.
 
-use crate::submit::restore::properties::Overwrite;
-use crate::submit::restore::select::SelectedView;
+use crate::restore::submit::properties::Overwrite;
+use crate::restore::submit::select::SelectedView;
+use crate::{Context, Jobs, duties};
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::RestoreView;
 use coffer_fe_meta::catalog::name::ObjectName;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::Meta;
+use coffer_fe_raft::duty::Duties;
 use coffer_fe_sql::ast::{Backup, Properties};
+use coffer_stdx::shutdown::Shutdown;
+use std::sync::Arc;
 
 #[deprecated(note = "moved to `backup`")]
 pub use crate::backup::{boundaries, estimate, snapshot};
@@ -18,6 +25,46 @@ pub use crate::job::{action, cluster_status, runtime_state, verify_state};
 pub use crate::job::{cluster_status as facts, runtime_state as memory};
 #[deprecated(note = "moved to `status`")]
 pub use crate::status::{coverage, progress};
+
+/// Like [`start_all`](crate::start_all), without schedules and drills.
+pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
+    let jobs = Jobs::default();
+    let monitor = jobs.monitor().clone();
+    let listed = move |context: &Context| duties::jobs_and_upkeep(Duties::default(), context, &monitor);
+    shutdown.spawn(duties::run(jobs.context(meta, backends, config), shutdown.clone(), listed));
+    jobs
+}
+
+pub(crate) mod in_drill {
+    use super::*;
+
+    /// Runs the drills for [`start`], whenever this frontend is the leader and until `shutdown`.
+    pub async fn run(context: Context, query: crate::drill::Query, shutdown: Shutdown) {
+        duties::run(context, shutdown, |context| duties::drills(Duties::default(), context, &query)).await;
+    }
+}
+
+pub(crate) mod in_runner {
+    use super::*;
+
+    /// Runs the schedules for [`start`], whenever this frontend is the leader and until `shutdown`.
+    pub async fn run(context: Context, shutdown: Shutdown) {
+        duties::run(context, shutdown, |context| duties::schedules(Duties::default(), context)).await;
+    }
+}
+
+pub(crate) mod in_submit {
+    #[deprecated(note = "moved to `restore::submit`")]
+    pub use crate::restore::submit as restore;
+}
+
+pub(crate) mod in_status {
+    /// Moved to `status::copies` and `status::drills`.
+    pub mod resilience {
+        pub use crate::status::copies::{copy_lag_ms, copy_problem};
+        pub use crate::status::drills::last_drill;
+    }
+}
 
 pub(crate) mod in_statement {
     use super::*;
@@ -48,14 +95,14 @@ pub(crate) mod in_statement {
 pub(crate) mod in_plan {
     use super::*;
 
-    #[deprecated(note = "moved to `submit::restore::sizes`")]
-    pub use crate::submit::restore::sizes::replicas_with_files;
+    #[deprecated(note = "moved to `restore::submit::sizes`")]
+    pub use crate::restore::submit::sizes::replicas_with_files;
     #[deprecated(note = "use `plan_views`")]
     pub fn views(
         selected: Vec<SelectedView>,
         (from, database): (&str, &Database),
         overwrite: Overwrite,
     ) -> Result<Vec<RestoreView>> {
-        crate::submit::restore::plan::plan_views(selected, from, database, overwrite)
+        crate::restore::submit::plan::plan_views(selected, from, database, overwrite)
     }
 }

@@ -2,12 +2,13 @@
 
 use crate::handover::Handover;
 use crate::job::lease::LeaseAttempts;
+use crate::job::progress::ProgressBoard;
 use crate::prunes::Prunes;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{Purpose, Repositories};
-use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::command::{Command, Outcome, ResilienceChange};
+use coffer_fe_meta::catalog::cluster::{Backend, Repository};
+use coffer_fe_meta::command::{Extension, Outcome};
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, RepositoryId};
@@ -24,18 +25,24 @@ pub struct Context {
     pub(crate) prunes: Prunes,
     pub(crate) handover: Handover,
     pub(crate) summaries: coffer_repo::SummaryCache,
+    pub(crate) board: ProgressBoard,
     /// Makes every archive write its pending changes without waiting for its interval.
-    pub(crate) flush_archives: Arc<tokio::sync::Notify>,
+    pub(crate) flush_archives: tokio::sync::watch::Sender<()>,
 }
 
 impl Context {
-    pub(crate) async fn propose(&self, change: ResilienceChange) -> Result<Outcome> {
-        self.meta.propose(Command::Resilience { change: Box::new(change), now_ms: coffer_stdx::time::now_ms() }).await
+    pub(crate) async fn propose(&self, change: Extension) -> Result<Outcome> {
+        self.meta.propose(change.at(coffer_stdx::time::now_ms())).await
     }
 
     pub(crate) fn repository(&self, id: RepositoryId) -> Result<Repository> {
         let found = self.meta.view(|state| state.repositories.get(&id).cloned());
         found.ok_or_else(|| Error::not_found(format!("Repository {id} does not exist")))
+    }
+
+    pub(crate) fn backend(&self, id: BackendId) -> Result<Backend> {
+        let found = self.meta.view(|state| state.backends.get(&id).cloned());
+        found.ok_or_else(|| Error::unavailable(format!("backend {id} was dropped")))
     }
 
     /// The live backends. A new leader first waits for them to connect.

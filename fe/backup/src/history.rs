@@ -5,41 +5,47 @@ use crate::context::Context;
 use coffer_fe_meta::command::{Command, UndoChange};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::ids::{PartitionId, TableId};
 use coffer_proto::status::to_status;
 use coffer_proto::v1;
 use coffer_proto::v1::history_server::{History, HistoryServer};
-use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tonic::{Request, Response, Status};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two expiries. A busy journal expires its entries as it grows.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    let expire = || async {
-        let mut next_expiry = Instant::now();
-        loop {
-            let (needs_tick, needs_expiry) = context.meta.view(|state| {
-                let has_clock = state.rules >= feature_version::RECOVERY_POINTS;
-                let may_expire = Instant::now() >= next_expiry;
-                (has_clock && state.history.clock().needs_tick(now_ms()), may_expire && state.needs_expiry(now_ms()))
-            });
-            let is_done =
-                (needs_tick || needs_expiry) && context.meta.propose(Command::Undo(UndoChange::Expire)).await.is_ok();
-            if is_done && needs_expiry {
-                next_expiry = Instant::now() + EXPIRY_INTERVAL;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+#[derive(Clone)]
+pub(crate) struct Journal(pub(crate) Context);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Chore {
+    LogTime,
+    Expire,
+}
+
+impl Duty for Journal {
+    type Key = Chore;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Chore>) {
+        let (clock, has_clock) = (state.history.clock(), state.rules >= feature_version::RECOVERY_POINTS);
+        if plan.has_waited(&Chore::Expire, EXPIRY_INTERVAL) && state.needs_expiry(plan.now_ms()) {
+            plan.start(Chore::Expire);
+        } else if has_clock && (plan.has_reached(clock.next_tick_ms()) || clock.needs_tick(plan.now_ms())) {
+            plan.start(Chore::LogTime);
         }
-    };
-    context.meta.while_leading(&shutdown, expire).await;
+    }
+
+    /// One command does both.
+    async fn run(self, _: Chore, _: u64) -> Result<()> {
+        self.0.meta.propose(Command::Undo(UndoChange::Expire)).await.map(drop)
+    }
 }
 
 pub fn service(context: Context) -> HistoryServer<impl History> {

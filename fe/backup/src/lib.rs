@@ -1,13 +1,14 @@
-//! Backup, restore and verify jobs on the leader, the schedules that start them, and the operations on repositories.
+//! The leader's backup, restore, verify, drill and copy jobs, the schedules that start them, and the operations on
+//! repositories. One loop runs all background work; `duties` lists it.
 //!
-//! A job's only durable state is its replicated record. The pure planners [`backup`] and [`restore`] compute the next
-//! actions from that record, a [`job::runtime_state`] and a [`job::cluster_status`]. `scheduler::driver` calls them
-//! after every event and executes the actions; `scheduler::runner` runs the tasks. Each state is logged before its
-//! tasks run, and every task is idempotent. A proposal names the state it was made in, so a stale one is rejected.
+//! A job's only durable state is its replicated record. A pure planner computes the next actions from that record, a
+//! [`job::runtime_state`] and a [`job::cluster_status`]. `scheduler::driver` calls it after every event and executes the
+//! actions. Each state is logged before its tasks run, and every task is idempotent. A proposal names the state it was
+//! made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job`, `prunes` | `context`, `backup`, `restore` | `repository`, `supervisor` | `submit` |
-//! `global` | `schedule`, `recover` | `verify`, `status`, `drill` | `copy` | `scheduler`, `notification`, `archive` |
-//! `attachment` | `history`.
+//! Modules, bottom to top: `job`, `prunes` | `context`, `backup` | `job_context`, `repository` | `submit` | `restore` |
+//! `global` | `schedule`, `recover` | `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
+//! `attachment` | `history` | `duties`.
 
 mod archive;
 pub mod attachment;
@@ -16,10 +17,12 @@ mod compat;
 mod context;
 pub mod copy;
 pub mod drill;
+mod duties;
 pub mod global;
 mod handover;
 pub mod history;
 pub mod job;
+mod job_context;
 pub mod notification;
 mod prunes;
 pub mod recover;
@@ -33,25 +36,26 @@ mod scheduler;
 mod simulation;
 pub mod status;
 pub mod submit;
-mod supervisor;
 pub mod verify;
 
 pub use compat::*;
 pub use context::Context;
 pub use job::lease::remover;
+pub use job::progress::{JobProgress, TaskProgress};
 pub use status::last_jobs::{LastJobs, last_jobs};
-pub use status::progress::{JobProgress, TaskProgress};
 
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_raft::Meta;
+use coffer_fe_raft::duty::Duties;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
 use handover::Handover;
 use job::lease::LeaseAttempts;
+use job::progress::ProgressBoard;
 use prunes::Prunes;
 use status::health::Monitor;
-use status::progress::ProgressBoard;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 /// A cheaply cloned handle through which statements reach the job scheduler.
@@ -63,19 +67,22 @@ pub struct Jobs {
     prunes: Prunes,
     handover: Handover,
     summaries: coffer_repo::SummaryCache,
-    flush_archives: Arc<tokio::sync::Notify>,
+    flush_archives: tokio::sync::watch::Sender<()>,
 }
 
-/// Drives all jobs whenever this frontend is the leader, until `shutdown`.
-pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
+// Every field is a cache or a signal whose entries are replaced whole.
+impl UnwindSafe for Jobs {}
+impl RefUnwindSafe for Jobs {}
+
+/// Runs all backup work whenever this frontend is the leader, until `shutdown`. Drills read their tables through `query`.
+pub fn start_all(meta: Meta, backends: Backends, config: Arc<Config>, query: drill::Query, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
-    let context = jobs.context(meta, backends, config);
-    shutdown.spawn(archive::run(context.clone(), shutdown.clone()));
-    shutdown.spawn(attachment::run(context.clone(), shutdown.clone()));
-    shutdown.spawn(copy::run(context.clone(), shutdown.clone()));
-    shutdown.spawn(history::run(context.clone(), shutdown.clone()));
-    shutdown.spawn(notification::run(context.clone(), jobs.monitor.clone(), shutdown.clone()));
-    shutdown.spawn(scheduler::driver::supervise(context, jobs.board.clone(), shutdown.clone()));
+    let monitor = jobs.monitor.clone();
+    let all = move |context: &Context| {
+        let listed = duties::jobs_and_upkeep(Duties::default(), context, &monitor);
+        duties::drills(duties::schedules(listed, context), context, &query)
+    };
+    shutdown.spawn(duties::run(jobs.context(meta, backends, config), shutdown.clone(), all));
     jobs
 }
 
@@ -90,7 +97,8 @@ impl Jobs {
             prunes: self.prunes.clone(),
             handover: self.handover.clone(),
             summaries: self.summaries.clone(),
-            flush_archives: Arc::clone(&self.flush_archives),
+            board: self.board.clone(),
+            flush_archives: self.flush_archives.clone(),
         }
     }
 

@@ -8,10 +8,10 @@ mod stored;
 use crate::backup::snapshot;
 use crate::job::action::{Action, Event, Fact, Key, Task};
 use crate::job::cluster_status::{Facts, Health};
+use crate::job::progress::ProgressBoard;
 use crate::job::runtime_state::Memory;
-use crate::scheduler::runner;
-use crate::status::progress::ProgressBoard;
-use crate::submit::restore::fixtures::planned;
+use crate::restore::submit::fixtures::planned;
+use crate::restore::tasks;
 use crate::{backup, restore};
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::Access;
@@ -227,7 +227,7 @@ impl Scale {
                 Fact::Done
             }
             Key::Download(_) => {
-                let found = runner::restore_tablets(&self.state, &self.state.restores[&job], &task.tablets).unwrap();
+                let found = tasks::restore_tablets(&self.state, &self.state.restores[&job], &task.tablets).unwrap();
                 assert_eq!(found.len(), task.tablets.len());
                 Fact::Downloaded(1)
             }

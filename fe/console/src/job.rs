@@ -33,6 +33,9 @@ impl<'a> Job<'a> {
         match (self.0.get("Kind"), self.0.get("Label"), self.0.optional("Schedule")) {
             ("BACKUP", label, _) => format!("Back up {database} as {label}"),
             ("RESTORE", label, _) => format!("Restore {label} into {database}"),
+            ("COPY", "", Some(schedule)) => format!("Copy the snapshots of schedule {schedule} to {repository}"),
+            ("COPY", "", None) => format!("Copy a repository to {repository}"),
+            ("COPY", label, _) => format!("Copy {label} to {repository}"),
             ("REPAIR", label, _) => format!("Repair {label} in {repository}"),
             (_, "", Some(schedule)) => format!("Verify the snapshots of schedule {schedule}"),
             (_, "", None) => format!("Verify repository {repository}"),
@@ -115,7 +118,7 @@ impl<'a> Job<'a> {
             ];
             layout::button(visit, if verb == "CANCEL" { "/cancel" } else { "/job" }, &hidden, text, &title)
         };
-        let can_pause = matches!(row.get("Kind"), "BACKUP" | "RESTORE") && !AFTER_TRANSFER.contains(&row.get("State"));
+        let can_pause = !AFTER_TRANSFER.contains(&row.get("State"));
         html! {
             div.buttons {
                 @if self.activity() == "PAUSED" { (button("RESUME", "", "Resume")) }

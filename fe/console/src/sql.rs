@@ -5,6 +5,8 @@ use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
 
+const ALL_KINDS: &str = "BACKUP,RESTORE,VERIFY,REPAIR,COPY";
+
 /// Prefix of the form field that holds a table's target name. The table's name follows it.
 pub(crate) const TARGET_PREFIX: &str = "as:";
 
@@ -36,7 +38,10 @@ pub(crate) fn backups(database: &str) -> String {
 /// The statement that lists the jobs of all databases. Filters with an empty value are left out.
 pub(crate) fn job_list(filters: &[(&str, &str)]) -> Result<String> {
     let mut path = "/jobs/list".to_owned();
-    for (filter, value) in filters.iter().filter(|(_, value)| !value.trim().is_empty()) {
+    let given = || filters.iter().filter(|(_, value)| !value.trim().is_empty());
+    // Unless they are asked for, the list leaves out copies.
+    let all_kinds = given().all(|(filter, _)| !["kind", "id"].contains(filter)).then_some(&("kind", ALL_KINDS));
+    for (filter, value) in given().chain(all_kinds) {
         if value.contains('/') {
             return Err(Error::invalid(format!("The {filter} filter cannot contain '/'")));
         }
@@ -83,22 +88,21 @@ pub(crate) fn repair(fields: &Fields) -> Result<String> {
     ))
 }
 
-/// Names a backup or restore by its label, so that a stale page cannot act on a newer job.
+/// Names a job by its label or id, so that a stale page cannot act on a newer job.
 fn job(fields: &Fields) -> Result<String> {
     match fields.get("kind") {
         kind @ ("BACKUP" | "RESTORE") => {
             let (database, label) = (name(fields.required("database")?), quote(fields.required("label")?));
             Ok(format!("{kind} FROM {database} WHERE LABEL = {label}"))
         }
-        _ => Err(Error::invalid("The kind of job must be BACKUP or RESTORE")),
+        "VERIFY" | "REPAIR" => Ok(format!("VERIFY WHERE JobId = {}", job_id(fields.get("job"))?)),
+        "COPY" => Ok(format!("COPY WHERE JobId = {}", job_id(fields.get("job"))?)),
+        _ => Err(Error::invalid("The kind of job must be BACKUP, RESTORE, VERIFY, REPAIR or COPY")),
     }
 }
 
 pub(crate) fn cancel(fields: &Fields) -> Result<String> {
-    match fields.get("kind") {
-        "VERIFY" | "REPAIR" => Ok(format!("CANCEL VERIFY WHERE JobId = {}", job_id(fields.get("job"))?)),
-        _ => Ok(format!("CANCEL {}", job(fields)?)),
-    }
+    Ok(format!("CANCEL {}", job(fields)?))
 }
 
 pub(crate) fn pause_or_resume(fields: &Fields) -> Result<String> {

@@ -20,21 +20,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 mod account;
+mod archive;
+mod copy;
+mod extension;
+mod history;
 mod notification;
 mod protection;
 mod recovery;
-mod resilience;
 mod standby;
-mod undo;
 mod weight;
 
+pub use crate::compat::in_command::*;
 pub use crate::definition::{NewPartition, Placement};
 pub use account::AccountChange;
+pub use archive::ArchiveStep;
+pub use copy::CopyEnd;
+pub use extension::Extension;
+pub use history::UndoChange;
 pub use notification::NotificationChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 pub use recovery::{LedgerChange, RollForward, Settlement};
-pub use resilience::{CopyEnd, ResilienceChange};
-pub use undo::{ArchiveStep, UndoChange};
 
 /// A change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -293,8 +298,9 @@ pub enum Command {
     /// Several proposals batched into one log entry. They are applied in order, each with its own outcome.
     Group(Vec<Command>),
     Undo(UndoChange),
+    /// Built by [`Extension::at`].
     Resilience {
-        change: Box<ResilienceChange>,
+        change: Box<Extension>,
         now_ms: u64,
     },
     /// Gives the journal the leader's time and the author of a command.

@@ -14,6 +14,17 @@ pub use crate::{decommission as drain, feature_version as rules, lookup as view}
 pub(crate) mod in_catalog {
     #[deprecated(note = "use `catalog::recycle_bin`")]
     pub use crate::catalog::recycle_bin as bin;
+
+    /// Moved to `catalog::cluster_recovery` and `catalog::extensions`.
+    pub mod resilience {
+        pub use crate::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER, Takeover};
+        pub use crate::catalog::extensions::Extensions as Resilience;
+    }
+}
+
+pub(crate) mod in_command {
+    #[deprecated(note = "renamed")]
+    pub use crate::command::Extension as ResilienceChange;
 }
 
 pub(crate) mod in_schedule {

@@ -1,10 +1,12 @@
-//! Which jobs are stalled or paused, and which give way to a new job in their database.
+//! Which jobs are stalled or paused, how they are cancelled, and which give way to a new job.
 
-use crate::catalog::job::BackupJob;
+use crate::catalog::job::{BackupJob, JobError};
 use crate::catalog::job_condition::{Activity, Pause, Stall};
-use crate::error::{ErrorKind, Result};
+use crate::command::{Command, CopyEnd, Extension};
+use crate::error::Result;
 use crate::feature_version;
 use crate::jobs::JobRef;
+use crate::limits::{MAX_RUNNING_COPIES, MAX_RUNNING_DRILLS};
 use crate::lookup::job_conflict;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
@@ -30,16 +32,35 @@ impl State {
     }
 
     pub fn job_activity(&self, job: JobRef<'_>) -> Activity {
-        let condition = self.job_conditions.get(&job.id());
-        match job.error() {
-            Some(_) if condition.is_some_and(|condition| condition.yielded) => Activity::Yielded,
-            Some(error) if error.kind == ErrorKind::Cancelled.name() => Activity::Cancelled,
-            Some(_) => Activity::Failed,
-            None if !job.is_active() => Activity::Finished,
-            None if condition.is_some_and(|condition| condition.pause.is_some()) => Activity::Paused,
-            None if condition.is_some_and(|condition| condition.stall.is_some()) => Activity::Stalled,
-            None => Activity::Running,
+        self.summarize(job).activity()
+    }
+
+    /// The pause that holds a job's tasks now: its own, or that of the drill that it is part of.
+    pub fn holding_pause(&self, job: JobId) -> Option<Pause> {
+        let job = self.job_summary(job).filter(|job| job.is_active && job.can_wait)?;
+        job.pause.or_else(|| self.pause(job.parent?)).copied()
+    }
+
+    /// The command that ends an active job of any kind with `error`.
+    pub fn cancellation(&self, job: JobId, error: JobError, now_ms: u64) -> Command {
+        match self.resilience.copies.contains_key(&job) {
+            true => Extension::EndCopy { job, end: CopyEnd { error: Some(error), ..CopyEnd::default() } }.at(now_ms),
+            false => Command::CancelJob { job, error, now_ms },
         }
+    }
+
+    /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused.
+    pub fn has_room_for_drill(&self, is_scheduled: bool) -> bool {
+        let drills =
+            || self.resilience.drills.keys().filter_map(|id| self.job_summary(*id)).filter(|job| job.is_active);
+        drills().count() < MAX_RUNNING_DRILLS
+            && !(is_scheduled && drills().any(|job| job.activity() == Activity::Running))
+    }
+
+    /// How many more copies may start. Scheduled and manual ones have separate limits.
+    pub fn room_for_copies(&self, is_scheduled: bool) -> usize {
+        let running = self.resilience.copies.values().filter(|job| !job.is_over());
+        MAX_RUNNING_COPIES.saturating_sub(running.filter(|job| job.spec.schedule.is_some() == is_scheduled).count())
     }
 
     /// The active job of a database, if it is stalled or paused.

@@ -1,5 +1,5 @@
-//! One model for all job kinds. Code that handles every job uses [`JobRef`] or [`JobKind`] and matches without a wildcard
-//! arm, so the compiler reports each place that a new kind must handle. Each kind is stored in its own map of [`State`].
+//! The records of backups, restores and verifications, for code that needs more than a
+//! [`JobSummary`](crate::job_summary::JobSummary). Each kind is stored in its own map of [`State`].
 
 use crate::catalog::job::{BackupJob, BackupState, JobError, RestoreJob, RestoreState};
 use crate::catalog::map::Map;
@@ -216,7 +216,7 @@ impl From<JobRef<'_>> for RunningJob {
 }
 
 impl State {
-    /// Every job, ordered by kind and then by id.
+    /// Every job but the copies, ordered by kind and then by id.
     #[deny(unused_variables)]
     pub fn jobs(&self) -> impl Iterator<Item = JobRef<'_>> {
         // No `..`: a new field must be listed here. The array length ties a new job map to `JobKind::ALL`.
@@ -248,7 +248,7 @@ impl State {
             bin: _,
             history: _,
             attachments: _,
-            // COPY jobs involve no database or tablet, and have a runner of their own.
+            // `JobRef` is closed, so only `State::all_jobs` has COPY jobs.
             resilience: _,
         } = self;
         let kinds: [Box<dyn Iterator<Item = JobRef<'_>> + Send + '_>; JobKind::ALL.len()] = [
@@ -310,6 +310,8 @@ impl State {
                 JobKind::Verify => self.verifications.retain(|_, job| !remove(JobRef::Verify(job))),
             }
         }
-        self.job_conditions.retain(|id, _| self.backups.contains_key(id) || self.restores.contains_key(id));
+        let (mut conditions, copies) = (std::mem::take(&mut self.job_conditions), &self.resilience.copies);
+        conditions.retain(|id, _| self.job(*id).is_some() || copies.contains_key(id));
+        self.job_conditions = conditions;
     }
 }

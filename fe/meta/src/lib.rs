@@ -16,6 +16,7 @@ pub mod feature_version;
 pub mod fixtures;
 pub mod history;
 pub mod job_control;
+pub mod job_summary;
 pub mod jobs;
 pub mod limits;
 pub mod lookup;

@@ -5,6 +5,7 @@ use crate::catalog::attachment::Attachment;
 use crate::catalog::backup_history::BackupHistory;
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
+use crate::catalog::extensions::Extensions;
 use crate::catalog::history::History;
 use crate::catalog::job::{BackupJob, RestoreJob};
 use crate::catalog::job_condition::JobCondition;
@@ -13,7 +14,6 @@ use crate::catalog::map::Map;
 use crate::catalog::notification::Notifications;
 use crate::catalog::recovery::Recovery;
 use crate::catalog::recycle_bin::BinEntry;
-use crate::catalog::resilience::Resilience;
 use crate::catalog::schedule::Schedule;
 use crate::catalog::transaction::Transaction;
 use crate::catalog::verify::{RepositoryHealth, UnrecordedDamage, VerifyJob};
@@ -68,7 +68,7 @@ pub struct State {
     pub transactions: Map<TransactionId, Transaction>,
     /// Backup jobs by id. The last few ended jobs of each database are kept.
     pub backups: Map<JobId, BackupJob>,
-    /// The stalls and pauses of backup and restore jobs. Empty before feature version 11.
+    /// The stalls and pauses of jobs. Empty before feature version 11.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub job_conditions: Map<JobId, JobCondition>,
     /// The recent successful backups of each database.
@@ -93,9 +93,9 @@ pub struct State {
     /// Attached snapshots, by the id of their database.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub attachments: Map<DbId, Attachment>,
-    /// Empty before feature version 13.
-    #[serde(default, skip_serializing_if = "Resilience::is_empty")]
-    pub resilience: Resilience,
+    /// [`State::extensions`], under its released and stored name. Empty before feature version 13.
+    #[serde(default, skip_serializing_if = "Extensions::is_empty")]
+    pub resilience: Extensions,
 }
 
 /// The first id that is allocated. Lower ids are reserved for objects outside this state.
@@ -131,12 +131,17 @@ impl Default for State {
             bin: Map::new(),
             history: History::default(),
             attachments: Map::new(),
-            resilience: Resilience::default(),
+            resilience: Extensions::default(),
         }
     }
 }
 
 impl State {
+    /// The fields that were added after this type was closed.
+    pub fn extensions(&self) -> &Extensions {
+        &self.resilience
+    }
+
     /// Whether a snapshot with this cluster's id belongs to a diverged history: that of a copy of the cluster, or the one
     /// before a rollback.
     pub fn lacks_backup(&self, repository: &Repository, db: DbId, label: &str, timestamp: &str) -> bool {

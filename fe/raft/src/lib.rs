@@ -3,7 +3,8 @@
 //!
 //! Modules, bottom to top: `snapshot_file` | `types`, `image`, `directory`, `request` | `log`, `snapshot`,
 //! `state_machine`, `statistics`, `storage` | `pre_vote`, `election_timer`, `peers`, `leadership`, `proposer` |
-//! `network`, `core` | `barrier`, `election` | `handle` | `bootstrap` | `service`, `membership`, `upgrade`, `offline`.
+//! `network`, `core` | `barrier`, `election` | `handle` | `bootstrap` | `service`, `membership`, `upgrade`, `offline`,
+//! `duty`.
 
 mod barrier;
 mod bootstrap;
@@ -12,6 +13,7 @@ mod cluster_tests;
 mod compat;
 mod core;
 mod directory;
+pub mod duty;
 mod election;
 mod election_timer;
 mod handle;

@@ -171,7 +171,17 @@ pub(super) fn control(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Backup(BackupStatement::ControlJob(ControlJob { kind, job, pause_s })))
 }
 
-fn pause_length(cursor: &mut Cursor<'_>) -> Result<u64> {
+/// If `words` follow, with or without EXPLAIN before them: consumes that EXPLAIN and says whether there was one.
+pub(super) fn eat_explain_of(cursor: &mut Cursor<'_>, words: &[&str]) -> Option<bool> {
+    let explain = cursor.is_one_of(&["EXPLAIN", "DESC", "DESCRIBE"]);
+    let follows = (usize::from(explain)..).zip(words).all(|(at, word)| cursor.is_nth(at, word));
+    if follows && explain {
+        cursor.skip();
+    }
+    follows.then_some(explain)
+}
+
+pub(super) fn pause_length(cursor: &mut Cursor<'_>) -> Result<u64> {
     if !cursor.eat("FOR") {
         return Ok(DEFAULT_PAUSE_S);
     }

@@ -16,8 +16,10 @@ pub mod ast;
 mod backup;
 mod broker_load;
 mod cluster;
+mod cluster_recovery;
 mod collections;
 mod compat;
+mod copy;
 mod create_table;
 mod cursor;
 mod database;
@@ -26,6 +28,7 @@ mod depth;
 mod escapes;
 pub mod grammar;
 mod insert;
+mod job;
 mod known;
 pub mod mask;
 pub mod names;
@@ -34,7 +37,6 @@ mod partition_by;
 mod query;
 mod recycle_bin;
 mod repository;
-mod resilience;
 mod rows;
 mod schedule;
 mod session;
@@ -70,6 +72,8 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
     with_one_statement(sql, |cursor| {
         if cursor.eat_all(&["SHOW", "RECOVERY", "POINTS"]) {
             show::recovery_points(cursor)
+        } else if job::starts(cursor) {
+            job::parse(cursor).map(AnyStatement::PauseJobs)
         } else if cursor.is("SET") {
             session::set_as_written(cursor).map(AnyStatement::Base)
         } else {
@@ -173,8 +177,10 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if matches!(first.as_str(), "SET" | "DELETE" | "UPDATE" | "SHOW") {
         cursor.check_cost()?;
     }
-    if let Some(statement) = resilience::parse(cursor)? {
-        return Ok(Statement::Resilience(statement));
+    for parse in [copy::parse, cluster_recovery::parse] {
+        if let Some(statement) = parse(cursor)? {
+            return Ok(Statement::Resilience(statement));
+        }
     }
     match first.as_str() {
         "SHOW" => show::parse(cursor),

@@ -5,18 +5,20 @@ use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
-    account, backup, broker_load, cluster, ddl, delete, filter, global, help, insert, names, node_config, notification,
-    privilege, query, recovery_points, recycle_bin, repository, resilience, restore, schedule, set, settings, show,
-    undo, variables, verify, view,
+    account, attachment, backup, broker_load, cluster, cluster_recovery, copy, ddl, delete, filter, global, help,
+    history, insert, job_control, names, node_config, notification, privilege, query, recovery_points, recycle_bin,
+    repository, restore, schedule, set, settings, show, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
 use coffer_fe_meta::error::{Error, Result, database_denied};
+use coffer_fe_meta::job_summary::Kind;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::authored_by;
 use coffer_fe_sql::ast::{
     AnyStatement, BackupStatement, ClusterStatement, DatabaseStatement, ObjectName, RecycleBinStatement,
-    RepositoryStatement, Rewrite, SessionStatement, Statement, TableLock, TableStatement, UndoStatement, ViewStatement,
+    RepositoryStatement, ResilienceStatement, Rewrite, SessionStatement, Statement, TableLock, TableStatement,
+    UndoStatement, ViewStatement,
 };
 
 /// Checks the session's privileges and runs one statement.
@@ -35,6 +37,7 @@ pub(crate) async fn execute_any(context: &Context, session: &mut Session, statem
             let rows = recovery_points::show(context, &repository, database.as_deref()).await?;
             filter::apply(rows, &filter).map(Answer::Rows)
         }
+        AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
         _ => Err(Error::bug("a statement has no executor")),
     }
 }
@@ -77,8 +80,8 @@ async fn run(context: &Context, session: &mut Session, statement: Statement) -> 
             None => run_session(context, session, statement).await,
         },
         Statement::Table(statement) => run_table(context, session, statement).await,
-        Statement::Undo(statement) => undo::execute(context, session, statement).await,
-        Statement::Resilience(statement) => Box::pin(resilience::execute(context, session, statement)).await,
+        Statement::Undo(statement) => run_undo(context, session, statement).await,
+        Statement::Resilience(statement) => Box::pin(run_resilience(context, session, statement)).await,
         Statement::View(statement) => run_view(context, session, statement).await,
     }
 }
@@ -98,7 +101,9 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
         BackupStatement::RestoreGlobal(restore) => global::restore(context, session, &restore, false).await,
         BackupStatement::ExplainRestoreGlobal(restore) => global::restore(context, session, &restore, true).await,
         BackupStatement::Verify(job) => verify::submit(context, &job).await,
-        BackupStatement::CancelVerify { repository, job } => verify::cancel(context, repository.as_deref(), job).await,
+        BackupStatement::CancelVerify { repository, job } => {
+            job_control::cancel(context, Kind::Verify, repository.as_deref(), job).await
+        }
         BackupStatement::ShowVerify { repository, filter } => verify::show(context, repository.as_deref(), &filter),
         BackupStatement::ExplainBackup(backup) => backup::explain_backup(context, session, &backup).await,
         BackupStatement::ExplainRestore(restore) => restore::explain_snapshot(context, session, &restore).await,
@@ -116,6 +121,36 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
         BackupStatement::ShowSnapshot { repository, label, timestamp } => {
             backup::show_snapshots(context, session, &repository, label.as_deref(), timestamp.as_deref()).await
         }
+    }
+}
+
+async fn run_undo(context: &Context, session: &Session, statement: UndoStatement) -> Result<Answer> {
+    match statement {
+        UndoStatement::ForceTruncate { table, partitions } => {
+            ddl::truncate(context, session, &table, &partitions, false).await
+        }
+        UndoStatement::ForceOverwrite(statement) => insert::rewrite_with(context, session, *statement, false).await,
+        UndoStatement::Attach(statement) => attachment::attach(context, &statement).await,
+        UndoStatement::ShowHistory { table, filter } => {
+            from_catalog(context, session, |state, _| filter::apply(history::show(state, session, &table)?, &filter))
+        }
+        UndoStatement::ShowArchive { repository, filter } => {
+            filter::apply(recovery_points::show_archive(context, &repository).await?, &filter).map(Answer::Rows)
+        }
+    }
+}
+
+async fn run_resilience(context: &Context, session: &Session, statement: ResilienceStatement) -> Result<Answer> {
+    match statement {
+        ResilienceStatement::Copy(statement) if statement.explain => copy::explain(context, &statement).await,
+        ResilienceStatement::Copy(statement) => copy::submit(context, &statement).await,
+        ResilienceStatement::ShowCopy { repository, filter } => {
+            filter::apply(copy::rows(context, repository.as_deref())?, &filter).map(Answer::Rows)
+        }
+        ResilienceStatement::CancelCopy { repository, job } => {
+            job_control::cancel(context, Kind::Copy, repository.as_deref(), job).await
+        }
+        ResilienceStatement::RestoreAll(statement) => cluster_recovery::restore_all(context, session, statement).await,
     }
 }
 

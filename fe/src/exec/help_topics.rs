@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 131] = files![
+pub(super) static FILES: [&str; 135] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -72,7 +72,9 @@ pub(super) static FILES: [&str; 131] = files![
     "lock-tables",
     "pause-backup",
     "pause-backup-schedule",
+    "pause-copy",
     "pause-restore",
+    "pause-verify",
     "prune-repository",
     "recover",
     "repair-snapshot",
@@ -81,7 +83,9 @@ pub(super) static FILES: [&str; 131] = files![
     "restore-global-snapshot",
     "resume-backup",
     "resume-backup-schedule",
+    "resume-copy",
     "resume-restore",
+    "resume-verify",
     "revoke",
     "run-backup-schedule",
     "select",

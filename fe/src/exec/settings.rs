@@ -7,7 +7,7 @@
 use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
-use coffer_fe_meta::command::{Command, ResilienceChange};
+use coffer_fe_meta::command::{Command, Extension};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_ENDED_JOBS_PER_DATABASE;
 use coffer_fe_sql::ast::Properties;
@@ -117,7 +117,7 @@ pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> R
 
 /// SET GLOBAL, which is stored in the metadata.
 pub(super) async fn set_global(context: &Context, name: &str, value: String) -> Result<Answer> {
-    let change = ResilienceChange::SetGlobalVariable { name: name.to_owned(), value };
+    let change = Extension::SetGlobalVariable { name: name.to_owned(), value };
     context.meta.propose(Command::Resilience { change: Box::new(change), now_ms: now_ms() }).await?;
     Ok(Answer::ok())
 }

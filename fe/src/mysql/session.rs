@@ -99,7 +99,7 @@ impl ClientSession {
     fn begin(&mut self, text: &str) {
         self.context
             .meta
-            .view(|state| exec::variables::adopt_globals(&mut self.session, &state.resilience.global_variables));
+            .view(|state| exec::variables::adopt_globals(&mut self.session, &state.extensions().global_variables));
         let session = &self.session;
         let (connection, user, database) = (session.connection, &session.user, session.database.as_deref());
         self.number = self.context.processes.update(connection, user, database, Some(text));

@@ -64,7 +64,8 @@ impl Leases {
         Ok(())
     }
 
-    pub(super) async fn renew(&self, source: &Repository, target: &Repository) -> Result<()> {
+    /// Extends the leases that have been taken. A running copy does so itself; call this while it is stopped.
+    pub async fn renew(&self, source: &Repository, target: &Repository) -> Result<()> {
         let held = self.held.lock().await;
         self.write_source(source, &held).await;
         self.write_target(target, &held, self.duration_ms).await

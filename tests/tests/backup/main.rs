@@ -16,6 +16,7 @@ mod incremental_storage;
 mod incremental_support;
 mod job_concurrency;
 mod job_faults;
+mod job_life_cycle;
 mod job_states;
 mod main_path;
 mod prune;

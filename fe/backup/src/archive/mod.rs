@@ -1,29 +1,26 @@
-//! Continuous backup: the leader's loop that writes each database's new changes to its archive once per interval.
+//! Continuous backup: the leader writes each database's new changes to its archive once per interval.
 
 mod batch;
-mod liveness;
 mod origins;
 mod upload;
 
 use crate::context::Context;
-use crate::repository::audit;
 use batch::Batch;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::archive::Archive;
-use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
-use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use futures::FutureExt;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::watch;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum databases whose changes are being written to one repository at once.
 const MAX_ROUNDS: usize = 16;
 /// Maximum delay before a failed round is repeated.
@@ -39,76 +36,56 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(120);
 /// A database and a schedule id.
 type Key = (DbId, String);
 
-pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    context
-        .meta
-        .while_leading(&shutdown, || async {
-            futures::join!(
-                write_changes(&context),
-                request_snapshots(&context),
-                audit::after_events(&context),
-                audit::watch_bases(&context)
-            );
-        })
-        .await;
+#[derive(Clone)]
+pub(crate) struct Rounds {
+    pub(crate) context: Context,
+    pub(crate) flushes: watch::Receiver<()>,
 }
 
-async fn write_changes(context: &Context) {
-    let (mut rounds, mut running) = (FuturesUnordered::new(), BTreeMap::new());
-    let mut started: BTreeMap<Key, Instant> = BTreeMap::new();
-    loop {
-        let due = context.meta.view(|state| {
-            started.retain(|(db, schedule), _| state.history.archive(*db, schedule).is_some());
-            due(state, &started)
-        });
-        for (key, repository) in due {
-            if !running.contains_key(&key) && running.values().filter(|id| **id == repository).count() < MAX_ROUNDS {
-                started.insert(key.clone(), Instant::now());
-                running.insert(key.clone(), repository);
-                rounds.push(round(context, key).boxed());
+impl Duty for Rounds {
+    type Key = Key;
+
+    /// Starts the archives that have something to write and have waited for their interval, longest wait first.
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Key>) {
+        if self.flushes.borrow_and_update().has_changed() {
+            plan.forget_starts();
+        }
+        let mut due = Vec::new();
+        for (db, id, archive) in state.history.archives() {
+            let Some(schedule) = state.schedules.get(id).filter(|schedule| !schedule.paused) else { continue };
+            let Some(interval) = schedule.spec.continuous_ms().map(Duration::from_millis) else { continue };
+            let (key, wait) =
+                ((db, id.clone()), if archive.error.is_some() { interval.min(RETRY_AFTER) } else { interval });
+            if plan.has_waited(&key, wait)
+                && (!archive.anchors.is_empty() || state.history.unarchived_since(db, archive).is_some())
+            {
+                due.push((plan.started_ms(&key), key, schedule.spec.repository));
             }
         }
-        tokio::select! {
-            Some(key) = rounds.next() => drop(running.remove(&key)),
-            () = context.flush_archives.notified() => started.clear(),
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+        due.sort();
+        let mut rounds: BTreeMap<RepositoryId, usize> = BTreeMap::new();
+        for schedule in plan.running().filter_map(|(_, id)| state.schedules.get(id)) {
+            *rounds.entry(schedule.spec.repository).or_default() += 1;
         }
-    }
-}
-
-/// The archives that have something to write and have waited for their interval, longest wait first.
-fn due(state: &State, started: &BTreeMap<Key, Instant>) -> Vec<(Key, RepositoryId)> {
-    let mut found = Vec::new();
-    for (db, id, archive) in state.history.archives() {
-        let Some(schedule) = state.schedules.get(id).filter(|schedule| !schedule.paused) else { continue };
-        let Some(interval) = schedule.spec.continuous_ms().map(Duration::from_millis) else { continue };
-        let (key, wait) =
-            ((db, id.clone()), if archive.error.is_some() { interval.min(RETRY_AFTER) } else { interval });
-        let has_work = !archive.anchors.is_empty() || state.history.unarchived_since(db, archive).is_some();
-        if has_work && started.get(&key).is_none_or(|last| last.elapsed() >= wait) {
-            found.push((key, schedule.spec.repository));
-        }
-    }
-    found.sort_by_key(|(key, _)| started.get(key).copied());
-    found
-}
-
-/// Writes records until the archive has every change that was made before this call.
-async fn round(context: &Context, key: Key) -> Key {
-    let last = context.meta.view(|state| Some(state.history.journal(key.0)?.entries_from(0).next_back()?.0));
-    let is_behind = |state: &State| {
-        let archive = state.history.archive(key.0, &key.1);
-        archive.is_some_and(|archive| archive.due_anchor().is_some() || archive.next_position() <= last)
-    };
-    loop {
-        match write_next(context, &key).await {
-            Ok(true) if context.meta.view(is_behind) => {}
-            Ok(_) => return key,
-            Err(error) => {
-                tracing::debug!(database = %key.0, %error, "a step of a continuous backup was not recorded");
-                return key;
+        for (_, key, repository) in due {
+            let count = rounds.entry(repository).or_default();
+            if *count < MAX_ROUNDS {
+                *count += 1;
+                plan.start(key);
             }
         }
+    }
+
+    /// Writes records until the archive has every change that was made before this call.
+    async fn run(self, key: Key, _: u64) -> Result<()> {
+        let context = self.context;
+        let last = context.meta.view(|state| Some(state.history.journal(key.0)?.entries_from(0).next_back()?.0));
+        let is_behind = |state: &State| {
+            let archive = state.history.archive(key.0, &key.1);
+            archive.is_some_and(|archive| archive.due_anchor().is_some() || archive.next_position() <= last)
+        };
+        while write_next(&context, &key).await? && context.meta.view(is_behind) {}
+        Ok(())
     }
 }
 
@@ -137,10 +114,19 @@ async fn store(context: &Context, state: &State, schedule: &Schedule, batch: Bat
         state.repositories.get(&schedule.spec.repository).ok_or_else(|| Error::bug("a schedule has no repository"))?;
     tokio::select! {
         stored = attempt(context, state, repository, batch.clone()).boxed() => return stored,
-        () = liveness::broker_lost(context, state, repository) => {}
+        () = broker_lost(context, state, repository) => {}
     }
     // Only once, so that a broker that keeps coming and going cannot prevent a long upload.
     attempt(context, state, repository, batch).boxed().await
+}
+
+/// Returns when one of the repository's brokers that is alive now counts as dead.
+async fn broker_lost(context: &Context, state: &State, repository: &Repository) {
+    let Access::Broker(name) = &repository.access else { return std::future::pending().await };
+    let alive = || context.backends.broker_addresses(state, name, "", 0).unwrap_or_default();
+    let before = alive();
+    let has_left = |now: Vec<String>| before.iter().any(|address| !now.contains(address));
+    context.backends.until(|| has_left(alive())).await;
 }
 
 async fn attempt(context: &Context, state: &State, repository: &Repository, mut batch: Batch) -> Result<ArchiveStep> {
@@ -164,39 +150,35 @@ async fn attempt(context: &Context, state: &State, repository: &Repository, mut 
     })
 }
 
-async fn request_snapshots(context: &Context) {
-    let mut requested: BTreeMap<Key, Instant> = BTreeMap::new();
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let wanted = context.meta.view(in_need_of_snapshot);
-        requested.retain(|key, at| wanted.contains(key) && at.elapsed() < SNAPSHOT_RETRY);
-        for key in wanted {
-            if !requested.contains_key(&key) && propose(context, &key, ArchiveStep::RequestSnapshot).await.is_ok() {
-                requested.insert(key, Instant::now());
+#[derive(Clone)]
+pub(crate) struct SnapshotRequests(pub(crate) Context);
+
+impl Duty for SnapshotRequests {
+    type Key = Key;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Key>) {
+        for schedule in state.schedules.values().filter(|schedule| schedule.spec.is_continuous() && !schedule.paused) {
+            let covered = state.databases.values();
+            for db in covered.filter(|db| schedule.spec.database.as_ref().is_none_or(|name| *name == db.name)) {
+                let archive = state.history.archive(db.id, &schedule.id);
+                if archive.is_none_or(|archive| needs_snapshot(archive, &db.name)) && state.has_own_objects(db) {
+                    plan.start_every((db.id, schedule.id.clone()), SNAPSHOT_RETRY);
+                }
             }
         }
     }
+
+    async fn run(self, key: Key, _: u64) -> Result<()> {
+        propose(&self.0, &key, ArchiveStep::RequestSnapshot).await
+    }
 }
 
-fn in_need_of_snapshot(state: &State) -> BTreeSet<Key> {
-    let is_in_need = |archive: &Archive, name: &str| {
-        // RESTORE DATABASE finds a database by the name in its snapshots.
-        let is_renamed = archive.newest_anchor().is_some_and(|anchor| anchor.database != name);
-        let is_long =
-            archive.segment.as_ref().is_some_and(|open| open.items >= SEGMENT_ITEMS || open.number >= SEGMENT_RECORDS);
-        !archive.has_base || is_renamed || is_long && archive.anchors.is_empty()
-    };
-    let mut found = BTreeSet::new();
-    for schedule in state.schedules.values().filter(|schedule| schedule.spec.is_continuous() && !schedule.paused) {
-        let covered =
-            state.databases.values().filter(|db| schedule.spec.database.as_ref().is_none_or(|name| *name == db.name));
-        let wanted = covered.filter(|db| {
-            state.has_own_objects(db)
-                && state.history.archive(db.id, &schedule.id).is_none_or(|archive| is_in_need(archive, &db.name))
-        });
-        found.extend(wanted.map(|db| (db.id, schedule.id.clone())));
-    }
-    found
+fn needs_snapshot(archive: &Archive, name: &str) -> bool {
+    // RESTORE DATABASE finds a database by the name in its snapshots.
+    let is_renamed = archive.newest_anchor().is_some_and(|anchor| anchor.database != name);
+    let is_long =
+        archive.segment.as_ref().is_some_and(|open| open.items >= SEGMENT_ITEMS || open.number >= SEGMENT_RECORDS);
+    !archive.has_base || is_renamed || is_long && archive.anchors.is_empty()
 }
 
 async fn propose(context: &Context, (db, schedule): &Key, step: ArchiveStep) -> Result<()> {

@@ -1,15 +1,14 @@
 //! Spares the upload of partitions that RESTORE or RECOVER brings, where the segment already has their rows.
 
 use super::batch::{Batch, Span};
-use super::liveness;
 use crate::context::Context;
-use crate::submit::restore::donors::cluster_hash;
+use crate::restore::submit::donors::cluster_hash;
 use coffer_fe_meta::catalog::history::Previous;
 use coffer_fe_meta::catalog::table::Partition;
 use coffer_fe_meta::catalog::transaction::TransactionState;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
-use coffer_proto::channel::{self, MAX_FILE_LIST_BYTES};
+use coffer_proto::channel::MAX_FILE_LIST_BYTES;
 use coffer_proto::ids::{BackendId, DbId, PartitionId};
 use coffer_proto::v1;
 use coffer_proto::v1::origins_client::OriginsClient;
@@ -58,15 +57,15 @@ async fn describe(context: &Context, state: &State, batch: &Batch) -> BTreeMap<u
         tablet.replicas.iter().for_each(|backend| wanted.entry(*backend).or_default().push(tablet.id.0));
     }
     let ask = |(backend, tablet_ids): (BackendId, Vec<u64>)| async move {
-        let backend = state.backends.get(&backend)?;
-        let mut client = OriginsClient::new(channel::connect(&backend.address()).ok()?)
-            .max_decoding_message_size(MAX_FILE_LIST_BYTES);
         let mut request = v1::ListOrigins::default();
         request.tablet_ids = tablet_ids;
-        liveness::call(context, backend, client.list(request)).await.ok()
+        let call = async |channel| {
+            OriginsClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES).list(request).await
+        };
+        context.backends.call(state.backends.get(&backend)?, call).await.ok()
     };
     let replies = join_all(wanted.into_iter().map(ask)).await;
-    let mut all: Vec<_> = replies.into_iter().flatten().flat_map(|reply| reply.tablets).collect();
+    let mut all: Vec<_> = replies.into_iter().flatten().flat_map(|reply| reply.into_inner().tablets).collect();
     // The last replica of a tablet wins.
     all.sort_by_key(|tablet| tablet.digest.is_some());
     all.into_iter().map(|tablet| (tablet.tablet_id, tablet)).collect()

@@ -1,11 +1,10 @@
 //! Has one replica of each tablet upload the files of a record, with one request per backend.
 
 use super::batch::Batch;
-use super::liveness;
 use crate::context::Context;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
-use coffer_proto::channel::{self, MAX_FILE_LIST_BYTES};
+use coffer_proto::channel::MAX_FILE_LIST_BYTES;
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1::versions_client::VersionsClient;
 use coffer_proto::{status, v1};
@@ -131,7 +130,7 @@ async fn request(
         segment: batch.record.segment.id.to_string(),
         tablets,
     };
-    let mut client =
-        VersionsClient::new(channel::connect(&found.address())?).max_decoding_message_size(MAX_FILE_LIST_BYTES);
-    liveness::call(context, found, client.archive(work)).await
+    let call =
+        async |channel| VersionsClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES).archive(work).await;
+    context.backends.call(found, call).await.map(tonic::Response::into_inner)
 }

@@ -7,17 +7,18 @@ mod definition;
 pub(crate) mod locate;
 
 use crate::context::Context;
-use crate::submit::restore::choose;
+use crate::restore::submit::choose;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::attachment::Attachment;
 use coffer_fe_meta::command::{Command, UndoChange};
 use coffer_fe_meta::duration::duration_ms;
 use coffer_fe_meta::error::{self, Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::history::exact_time;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_fe_sql::ast::AttachSnapshot;
 use coffer_proto::ids::DbId;
 use coffer_repo::{Content, Lease, PackPrefix, Repository, SnapshotId, SnapshotInfo, SnapshotMeta};
-use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use std::time::Duration;
 
@@ -26,8 +27,6 @@ const BACKUP_TIMESTAMP: &str = "backup_timestamp";
 const DEFAULT_LIFETIME_MS: u64 = 86_400_000;
 /// The lease outlasts the attachment by this much, for queries that are still running.
 const LEASE_MARGIN_MS: u64 = 600_000;
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const RELEASE_RETRY: Duration = Duration::from_secs(60);
 /// How long DROP DATABASE waits for the lease to be released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const REPOSITORY: &str = "the repository";
@@ -164,41 +163,27 @@ async fn release(context: &Context, db: DbId) -> Result<()> {
     context.meta.propose(Command::Undo(UndoChange::Detached { db })).await.map(drop)
 }
 
-/// Detaches expired snapshots and retries failed releases, whenever this frontend leads.
-pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    let select = |wanted: fn(&Attachment, bool) -> bool| -> Vec<DbId> {
-        context.meta.view(|state| {
-            state
-                .attachments
-                .iter()
-                .filter(|(db, one)| wanted(one, state.databases.contains_key(db)))
-                .map(|(db, _)| *db)
-                .collect()
-        })
-    };
-    let expire = || async {
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            for db in select(|attachment, exists| exists && attachment.expires_ms <= now_ms()) {
-                let outcome = detach(&context, db).await;
-                tracing::info!(database = %db, ?outcome, "an attached snapshot has expired");
+/// Detaches expired snapshots, and retries failed releases.
+#[derive(Clone)]
+pub(crate) struct Detachments(pub(crate) Context);
+
+impl Duty for Detachments {
+    type Key = DbId;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, DbId>) {
+        for (db, attachment) in &state.attachments {
+            if !state.databases.contains_key(db) || plan.has_reached(attachment.expires_ms) {
+                plan.start(*db);
             }
         }
-    };
-    let retry = || async {
-        loop {
-            for db in select(|_, exists| !exists) {
-                if let Err(error) = release(&context, db).await {
-                    tracing::warn!(database = %db, %error, "cannot release the lease of a detached snapshot");
-                }
-            }
-            tokio::time::sleep(RELEASE_RETRY).await;
+    }
+
+    async fn run(self, db: DbId, _: u64) -> Result<()> {
+        let Self(context) = self;
+        if context.meta.view(|state| state.databases.contains_key(&db)) {
+            context.meta.propose(Command::DropDatabase { db }).await?;
+            tracing::info!(database = %db, "an attached snapshot has expired");
         }
-    };
-    context
-        .meta
-        .while_leading(&shutdown, || async {
-            tokio::select! { () = expire() => {}, () = retry() => {} }
-        })
-        .await;
+        release(&context, db).await
+    }
 }

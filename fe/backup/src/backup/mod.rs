@@ -23,7 +23,7 @@ pub mod snapshot;
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::{AWAIT_HOLDER_MS, Facts, GIVE_UP_AFTER_MS, Health};
-use crate::job::common;
+use crate::job::common::{self, Allowance};
 use crate::job::links::{LINKS, Links};
 use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, Sweep, UploadPart};
@@ -33,6 +33,7 @@ use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
 use replicas::{Availability, Choice, Load, ReplicaSelector, rotated_replicas};
 use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
 
 const SNAPSHOT_BATCH: usize = 5_000;
 /// Maximum tablets per upload task, and so per manifest part. Each task has a fixed cost of a dozen requests and some
@@ -53,21 +54,14 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state.is_over() {
         return clean_up(job, memory, facts);
     }
-    let deadline = facts.deadline(job.timeout_s);
+    let allowance = Allowance { job: job.id, timeout_s: job.timeout_s, used_ms: job.used_ms };
     // The `__info_` object may have been written before a restart, so try the commit once before applying the timeout.
-    let late = facts.now_ms >= deadline;
-    let committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
-    if late && !committing {
-        let text = format!("backup job with label {} did not end within {} s", job.label, job.timeout_s);
-        return common::cancel(job.id, &common::timeout_error(text, memory), facts.now_ms);
-    }
-    if let Some(error) = &memory.fatal {
-        return common::cancel(job.id, error, facts.now_ms);
-    }
-    let tally = common::record_elapsed(job.id, job.used_ms, facts);
-    if !late && matches!(tally, Action::Propose(_)) {
-        return vec![tally];
-    }
+    let is_committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
+    let wake = match common::supervise(allowance, || format!("backup job with label {}", job.label), memory, facts) {
+        _ if is_committing && memory.fatal.is_none() && facts.now_ms >= facts.deadline(job.timeout_s) => Vec::new(),
+        ControlFlow::Break(proposal) => return proposal,
+        ControlFlow::Continue(wake) => wake,
+    };
     let mut actions = match &job.state {
         BackupState::Pending => advance(job, facts, BackupState::Snapshoting, None),
         BackupState::Snapshoting if awaits_last_snapshots(job, memory, facts) => Vec::new(),
@@ -87,8 +81,8 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         BackupState::UploadInfo { .. } => run_on_frontend(Key::Info, memory, facts),
         BackupState::Finished | BackupState::Cancelled => Vec::new(),
     };
-    if !late && !matches!(actions.first(), Some(Action::Propose(_))) {
-        actions.extend([Action::WakeAt(deadline), tally]);
+    if !matches!(actions.first(), Some(Action::Propose(_))) {
+        actions.extend(wake);
     }
     for action in &mut actions {
         if let Action::Propose(Command::AdvanceBackup { passed_over, .. }) = action {

@@ -1,13 +1,14 @@
 //! Has backends move and repair packs between two repositories.
 
 use crate::context::Context;
+use crate::job::batches;
 use crate::job::failpoint;
-use crate::verify::batches;
+use coffer_fe_meta::catalog::cluster::Backend;
 use coffer_fe_meta::catalog::copy::CopyProgress;
-use coffer_proto::channel::{self, MAX_FILE_LIST_BYTES};
+use coffer_proto::channel::MAX_FILE_LIST_BYTES;
 use coffer_proto::ids::{BackendId, JobId, RepositoryId};
+use coffer_proto::v1;
 use coffer_proto::v1::copies_client::CopiesClient;
-use coffer_proto::{status, v1};
 use coffer_repo::copy::{Damaged, Mover, PackCopy};
 use coffer_repo::verify::{PackContents, PackDamage};
 use coffer_stdx::{Error, Result};
@@ -28,31 +29,21 @@ pub(crate) struct Route<'a> {
 }
 
 impl Route<'_> {
-    /// The backend's address, and the request for it.
-    fn request(self, backend: BackendId, packs: &impl Serialize) -> Result<(String, v1::CopyPacks)> {
+    fn request(self, backend: &Backend, packs: &impl Serialize) -> Result<v1::CopyPacks> {
         let (context, packs) = (self.context, serde_json::to_string(packs).map_err(bad_json)?);
         let (source, target) = (context.repository(self.source)?, context.repository(self.target)?);
-        context.meta.view(|state| {
-            let found = state
-                .backends
-                .get(&backend)
-                .ok_or_else(|| Error::unavailable(format!("backend {backend} was dropped")))?;
-            let storage = |repository| {
-                let spec = context.backends.storage_spec(state, repository, &found.host, backend.0)?;
-                Ok::<_, Error>(Some(v1::StorageSpec {
-                    job_id: self.job.0,
-                    task_id: format!("copy/{}", self.job),
-                    ..spec
-                }))
-            };
-            let work = v1::CopyPacks {
-                source: storage(&source)?,
-                source_repository: source.remote_name.clone(),
-                target: storage(&target)?,
-                target_repository: target.remote_name.clone(),
-                packs,
-            };
-            Ok((found.address(), work))
+        let storage = |repository| {
+            let spec = context
+                .meta
+                .view(|state| context.backends.storage_spec(state, repository, &backend.host, backend.id.0))?;
+            Ok::<_, Error>(Some(v1::StorageSpec { job_id: self.job.0, task_id: format!("copy/{}", self.job), ..spec }))
+        };
+        Ok(v1::CopyPacks {
+            source: storage(&source)?,
+            source_repository: source.remote_name.clone(),
+            target: storage(&target)?,
+            target_repository: target.remote_name.clone(),
+            packs,
         })
     }
 
@@ -65,10 +56,12 @@ impl Route<'_> {
     ) -> Result<Vec<PackDamage>> {
         let pairs: Vec<_> =
             damage.iter().filter_map(|found| Some((packs.iter().find(|pack| pack.id == found.pack)?, found))).collect();
-        let (address, work) = self.request(backend, &pairs)?;
-        let mut client = CopiesClient::new(channel::connect(&address)?).max_decoding_message_size(MAX_FILE_LIST_BYTES);
-        let reply =
-            client.repair(work).await.map_err(|error| status::from_status(&error, &format!("backend {address}")))?;
+        let backend = self.context.backend(backend)?;
+        let work = self.request(&backend, &pairs)?;
+        let call = async |channel| {
+            CopiesClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES).repair(work).await
+        };
+        let reply = self.context.backends.call(&backend, call).await?;
         serde_json::from_str(&reply.into_inner().damage).map_err(bad_json)
     }
 }
@@ -145,18 +138,20 @@ impl BackendMover<'_> {
 
     /// `counted` is what this call has added to the job's progress.
     async fn send(&self, backend: BackendId, batch: &[PackCopy], counted: &mut u64) -> Result<Damaged> {
-        let (address, work) = self.route.request(backend, &batch)?;
-        let failed = |error| status::from_status(&error, &format!("backend {address}"));
-        let mut replies =
-            CopiesClient::new(channel::connect_bulk(&address)?).transfer(work).await.map_err(failed)?.into_inner();
-        while let Some(reply) = replies.message().await.map_err(failed)? {
-            let more = reply.bytes.saturating_sub(*counted);
-            *counted += more;
-            self.progress.send_modify(|progress| progress.bytes += more);
-            if let Some(damaged) = reply.damaged {
-                return serde_json::from_str(&damaged).map_err(bad_json);
+        let backend = self.route.context.backend(backend)?;
+        let work = self.route.request(&backend, &batch)?;
+        let call = |channel| async move {
+            let mut replies = CopiesClient::new(channel).transfer(work).await?.into_inner();
+            while let Some(reply) = replies.message().await? {
+                let more = reply.bytes.saturating_sub(*counted);
+                *counted += more;
+                self.progress.send_modify(|progress| progress.bytes += more);
+                if let Some(damaged) = reply.damaged {
+                    return Ok(damaged);
+                }
             }
-        }
-        Err(Error::unavailable(format!("backend {address} ended a copy without a result")))
+            Err(tonic::Status::unavailable("a copy ended without a result"))
+        };
+        serde_json::from_str(&self.route.context.backends.call(&backend, call).await?).map_err(bad_json)
     }
 }

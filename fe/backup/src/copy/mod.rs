@@ -2,23 +2,21 @@
 //! finds in the target what is done.
 
 pub(crate) mod backends;
-mod runner;
-mod scheduled;
+pub(crate) mod runner;
+pub(crate) mod scheduled;
 
 use crate::context::Context;
 use crate::repository::check_copy_target;
+use crate::restore::submit::choose;
 use crate::submit::backup::properties::{lower_keys, none_left, timeout};
-use crate::submit::restore::choose;
-use crate::supervisor::{job_error, supervise};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::copy::CopySpec;
-use coffer_fe_meta::command::{CopyEnd, Outcome, ResilienceChange};
-use coffer_fe_meta::state::State;
+use coffer_fe_meta::command::{Extension, Outcome};
 use coffer_fe_sql::ast::CopySnapshots;
 use coffer_proto::ids::JobId;
 use coffer_repo::Repository;
 use coffer_repo::copy::{Copier, Report};
-use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::time::Duration;
@@ -32,7 +30,7 @@ pub async fn submit(context: &Context, statement: &CopySnapshots) -> Result<JobI
             "Cannot copy: backends move the packs, and this cluster has none. Add one, or use cofferctl repository copy",
         ));
     }
-    let Outcome::Created(job) = context.propose(ResilienceChange::CreateCopy(spec)).await? else {
+    let Outcome::Created(job) = context.propose(Extension::CreateCopy(spec)).await? else {
         return Err(Error::bug("a new COPY job has no id"));
     };
     context.lease_attempts.wait(JobId(job)).await;
@@ -51,8 +49,8 @@ pub async fn explain(context: &Context, statement: &CopySnapshots) -> Result<Rep
 
 /// Fails with `Conflict` if the job is over.
 pub async fn cancel(context: &Context, job: JobId) -> Result<()> {
-    let end = CopyEnd { error: Some(job_error(&Error::cancelled("user cancelled"))), ..CopyEnd::default() };
-    context.propose(ResilienceChange::EndCopy { job, end }).await.map(drop)
+    let error = (&Error::cancelled("user cancelled")).into();
+    context.meta.propose(context.meta.view(|state| state.cancellation(job, error, now_ms()))).await.map(drop)
 }
 
 async fn prepare(context: &Context, statement: &CopySnapshots) -> Result<(CopySpec, [Repository; 2])> {
@@ -69,16 +67,4 @@ async fn prepare(context: &Context, statement: &CopySnapshots) -> Result<(CopySp
     }
     let labels = statement.label.clone().map(|label| vec![label]);
     Ok((CopySpec { source: source.id, target: target.id, labels, schedule: None, timeout_s }, opened))
-}
-
-pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    let running =
-        |state: &State, _| state.resilience.copies.values().filter(|job| !job.is_over()).map(|job| job.id).collect();
-    let lead = || async {
-        futures::join!(
-            supervise(&context, running, |context, job| runner::run(context, job).boxed()),
-            supervise(&context, scheduled::due, |context, id| scheduled::step(context, id).boxed())
-        );
-    };
-    context.meta.while_leading(&shutdown, lead).await;
 }

@@ -1,16 +1,18 @@
-//! Runs one COPY job on the leader.
+//! The task of a COPY job, and its leases.
 
 use super::backends::{BackendMover, Route};
 use crate::context::Context;
+use crate::job::common::WHOLE_JOB;
 use crate::job::lease::{self, LEASE_TIMEOUT};
-use crate::job::retry_policy::with_new_keys;
-use crate::supervisor::{job_error, until_timeout};
+use crate::job_context::JobContext;
 use coffer_fe_cluster::repositories::{JobTask, Purpose, within};
 use coffer_fe_meta::catalog::copy::{CopyJob, CopyProgress, CopyResult, GLOBAL_DB};
+use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
-use coffer_fe_meta::command::{CopyEnd, ResilienceChange};
+use coffer_fe_meta::command::{CopyEnd, Extension};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
+use coffer_proto::v1;
 use coffer_repo::Repository;
 use coffer_repo::copy::{Copier, Entry, Leases, Report};
 use coffer_stdx::error::Context as _;
@@ -18,6 +20,7 @@ use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -27,62 +30,60 @@ const MAX_DESCRIBED: usize = 20;
 /// Maximum pairs of a snapshot and a damaged pack that a job reports.
 const MAX_DAMAGE: usize = 1_000;
 
-struct Runner {
-    context: Context,
+/// The state of one copy under one leader. It outlives attempts and pauses.
+pub(crate) struct Copying {
     job: CopyJob,
     leases: Leases,
+    may_hold_leases: AtomicBool,
     progress: watch::Sender<CopyProgress>,
 }
 
-pub(super) async fn run(context: Context, id: JobId) -> Result<()> {
-    let Some(job) = context.meta.view(|state| state.resilience.copies.get(&id).cloned()) else { return Ok(()) };
-    let (is_writable, lease_ms) =
-        (!context.repository(job.spec.source)?.read_only, context.config.repository_lease_s.get() * 1_000);
-    let leases = context.meta.view(|state| {
-        let holder = format!("COPY job {id} of cluster {}", state.cluster_id);
-        Leases::new(&lease::unique(state, id, job.created_ms), holder, lease_ms, is_writable)
-    });
-    let runner = Runner { progress: watch::Sender::new(job.progress.clone()), context, job, leases };
-    let Runner { context, job, .. } = &runner;
-    let outcome = tokio::select! {
-        outcome = until_timeout(job.created_ms, job.spec.timeout_s, || runner.attempt().boxed()) => Some(outcome),
-        () = context.until(|state| state.resilience.copies.get(&id).is_none_or(CopyJob::is_over).then_some(())) => None,
-        () = runner.keep_saving_progress() => None,
-    };
-    let end = outcome.map(|outcome| match outcome {
-        Ok(report) => context.meta.view(|state| conclude(state, job, report)),
-        Err(error) => CopyEnd { error: Some(job_error(&error)), ..CopyEnd::default() },
-    });
-    runner.release(end.as_ref().is_some_and(|end| end.error.is_none())).await;
-    if let Some(end) = end {
-        runner.save_progress().await?;
-        context.propose(ResilienceChange::EndCopy { job: id, end }).await?;
-    }
-    context.lease_attempts.record(id);
-    Ok(())
-}
-
-impl Runner {
-    async fn open(&self, id: RepositoryId) -> Result<Repository> {
-        let (record, name) = (self.context.repository(id)?, format!("copy/{}", self.job.id));
-        let task = JobTask { job: self.job.id, name: &name, turn: 0, first_handle: &OnceLock::new() };
-        let opened = within("it", self.context.repositories().open(&record, Purpose::Read(task))).await;
-        opened.context(|| format!("open repository {}", record.name))
+impl Copying {
+    /// `None` for a job of another kind.
+    pub(crate) fn of(context: &Context, id: JobId) -> Option<Copying> {
+        context.meta.view(|state| {
+            let job = state.extensions().copies.get(&id)?.clone();
+            let is_writable = state.repositories.get(&job.spec.source).is_some_and(|source| !source.read_only);
+            let (name, holder) =
+                (lease::unique(state, id, job.created_ms), format!("COPY job {id} of cluster {}", state.cluster_id));
+            let leases = Leases::new(&name, holder, context.config.repository_lease_s.get() * 1_000, is_writable);
+            Some(Copying {
+                progress: watch::Sender::new(job.progress.clone()),
+                may_hold_leases: false.into(),
+                job,
+                leases,
+            })
+        })
     }
 
-    async fn attempt(&self) -> Result<Report> {
-        let spec = &self.job.spec;
-        let properties =
-            || [spec.source, spec.target].map(|id| self.context.repository(id).ok().map(|found| found.properties));
-        let before = properties();
-        let copied =
-            self.copy().await.map_err(|error| if properties() == before { error } else { with_new_keys(error) });
-        copied.inspect_err(|error| self.progress.send_modify(|progress| progress.retrying = Some(error.to_string())))
+    /// Copies what the target lacks, and ends the job.
+    pub(crate) async fn attempt(&self, runner: &JobContext) -> Result<()> {
+        let context = &runner.context;
+        let copied = tokio::select! {
+            copied = self.copy(context) => copied,
+            never = self.keep_saving_progress(runner) => never,
+        };
+        self.progress.send_modify(|progress| progress.retrying = copied.as_ref().err().map(ToString::to_string));
+        let saved = self.save_progress(context).await;
+        let report = copied?;
+        let end = saved.map(|()| context.meta.view(|state| conclude(state, &self.job, report)))?;
+        self.release(context, end.error.is_none()).await;
+        context.propose(Extension::EndCopy { job: self.job.id, end }).await.map(drop)
     }
 
-    async fn copy(&self) -> Result<Report> {
-        let spec = &self.job.spec;
-        let (source, target) = (self.open(spec.source).await?, self.open(spec.target).await?);
+    /// The source and the target.
+    async fn open(&self, context: &Context) -> Result<(Repository, Repository)> {
+        let open = async |id: RepositoryId| {
+            let (record, name) = (context.repository(id)?, format!("copy/{}", self.job.id));
+            let task = JobTask { job: self.job.id, name: &name, turn: 0, first_handle: &OnceLock::new() };
+            let opened = within("it", context.repositories().open(&record, Purpose::Read(task))).await;
+            opened.context(|| format!("open repository {}", record.name))
+        };
+        Ok((open(self.job.spec.source).await?, open(self.job.spec.target).await?))
+    }
+
+    async fn copy(&self, context: &Context) -> Result<Report> {
+        let (spec, (source, target)) = (&self.job.spec, self.open(context).await?);
         let copier = Copier::new(&source, &target, spec.labels.as_deref());
         // With labels, the mover learns the total soon enough without reading the manifests twice.
         if spec.labels.is_none() || self.progress.borrow().total_bytes > 0 {
@@ -92,38 +93,53 @@ impl Runner {
                 progress.bytes = progress.total_bytes - left;
             });
         }
-        let route = Route { context: &self.context, job: self.job.id, source: spec.source, target: spec.target };
+        let route = Route { context, job: self.job.id, source: spec.source, target: spec.target };
+        self.may_hold_leases.store(true, Ordering::Relaxed);
         copier.run(&BackendMover { route, progress: &self.progress }, &self.leases).boxed().await
     }
 
-    async fn save_progress(&self) -> Result<()> {
+    async fn save_progress(&self, context: &Context) -> Result<()> {
         let (job, progress) = (self.job.id, self.progress.borrow().clone());
-        if self
-            .context
-            .meta
-            .view(|state| state.resilience.copies.get(&job).is_some_and(|saved| saved.progress != progress))
-        {
-            self.context.propose(ResilienceChange::CopyProgress { job, progress }).await?;
+        let differs =
+            |state: &State| state.extensions().copies.get(&job).is_some_and(|saved| saved.progress != progress);
+        if context.meta.view(differs) {
+            context.propose(Extension::CopyProgress { job, progress }).await?;
         }
         Ok(())
     }
 
-    async fn keep_saving_progress(&self) {
+    /// Never returns.
+    async fn keep_saving_progress<T>(&self, runner: &JobContext) -> T {
         let mut changes = self.progress.subscribe();
         while changes.changed().await.is_ok() {
-            if let Err(error) = self.save_progress().await {
+            let CopyProgress { bytes: bytes_done, packs: files_done, .. } = *changes.borrow();
+            runner.report(self.job.id, WHOLE_JOB, &v1::Progress { bytes_done, files_done, ..Default::default() });
+            if let Err(error) = self.save_progress(&runner.context).await {
                 tracing::debug!(job = self.job.id.0, %error, "cannot record the progress of a copy");
             }
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
+        std::future::pending().await
     }
 
-    async fn release(&self, has_finished: bool) {
-        let spec = &self.job.spec;
+    /// Keeps the leases during a pause and between attempts.
+    pub(crate) async fn renew(&self, context: &Context) -> Result<()> {
+        if !self.may_hold_leases.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (source, target) = self.open(context).await?;
+        self.leases.renew(&source, &target).await
+    }
+
+    pub(crate) async fn release(&self, context: &Context, has_finished: bool) {
+        context.lease_attempts.record(self.job.id);
         let release = async {
-            self.leases.release(&self.open(spec.source).await?, &self.open(spec.target).await?, has_finished).await
+            let (source, target) = self.open(context).await?;
+            self.leases.release(&source, &target, has_finished).await
         };
-        if !matches!(tokio::time::timeout(LEASE_TIMEOUT, release).await, Ok(Ok(()))) {
+        if self.may_hold_leases.swap(false, Ordering::Relaxed)
+            && !matches!(tokio::time::timeout(LEASE_TIMEOUT, release).await, Ok(Ok(())))
+        {
             tracing::warn!(job = self.job.id.0, "other clusters see the leases of a copy until they expire");
         }
     }
@@ -132,7 +148,7 @@ impl Runner {
 /// The result of a job that has tried every snapshot. Pure.
 fn conclude(state: &State, job: &CopyJob, mut report: Report) -> CopyEnd {
     let mut end = CopyEnd::default();
-    if let Some(copies) = job.spec.schedule.as_ref().and_then(|id| state.resilience.schedule_copies.get(id)) {
+    if let Some(copies) = job.spec.schedule.as_ref().and_then(|id| state.extensions().schedule_copies.get(id)) {
         // Retention may expire a backup before its turn. That is a failure only if its database has no newer one.
         let existing = copies.pending.iter().filter(|(db, _)| **db == GLOBAL_DB || state.databases.contains_key(db));
         let newest = existing.filter_map(|(db, backups)| {
@@ -151,7 +167,7 @@ fn conclude(state: &State, job: &CopyJob, mut report: Report) -> CopyEnd {
     let damaged =
         report.entries.iter().filter(|entry| entry.failed_with(ErrorKind::Corrupt) && !entry.timestamp.is_empty());
     end.damage = damaged.flat_map(damage).take(MAX_DAMAGE).collect();
-    end.error = report.error().as_ref().map(job_error);
+    end.error = report.error().as_ref().map(JobError::from);
     let count =
         |actions: &[&str]| report.entries.iter().filter(|entry| actions.contains(&entry.action())).count() as u64;
     let failures =

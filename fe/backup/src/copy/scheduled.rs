@@ -1,56 +1,83 @@
 //! Starts the copies of schedules with `copy_to`, and the retention of those copies.
 
 use crate::context::Context;
+use crate::job::lease::is_active;
 use crate::repository::check_copy_target;
 use crate::schedule::properties::Options;
 use crate::schedule::retention_pass;
 use coffer_fe_meta::catalog::copy::{CopySpec, ScheduleCopies};
-use coffer_fe_meta::command::ResilienceChange;
+use coffer_fe_meta::catalog::schedule::Failure;
+use coffer_fe_meta::command::Extension;
 use coffer_fe_meta::state::State;
-use coffer_stdx::Result;
-use coffer_stdx::time::now_ms;
+use coffer_fe_raft::duty::{Duty, Plan};
+use coffer_proto::ids::JobId;
+use coffer_stdx::{Error, Result};
 use std::cmp::Reverse;
-use std::time::Duration;
 
 /// The wait after a failure, unless another backup finishes.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+const RETRY_MS: u64 = 60_000;
 const MAX_LABELS_PER_JOB: usize = 1_000;
 
-/// The ids of the schedules that have something to do.
-pub(super) fn due(state: &State, now_ms: u64) -> Vec<String> {
-    let is_due = |(id, copies): &(&String, &ScheduleCopies)| {
-        (copies.is_retention_due || needs_job(copies, now_ms))
-            && copies.job.and_then(|job| state.resilience.copies.get(&job)).is_none_or(|job| job.is_over())
-            && state.ledgers.get(id).is_none_or(|ledger| !ledger.is_paused_by_recovery())
-            && state.find_repository(&copies.target).is_some_and(|target| !target.read_only)
-    };
-    state.resilience.schedule_copies.iter().filter(is_due).map(|(id, _)| id.clone()).collect()
+#[derive(Clone)]
+pub(crate) struct ScheduledCopies(pub(crate) Context);
+
+/// A schedule runs one step at a time, and none beside its job. Each step names the schedule by id.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    /// Retention after this job.
+    Retain(String, Option<JobId>),
+    Copy(String),
 }
 
-fn needs_job(copies: &ScheduleCopies, now_ms: u64) -> bool {
+impl Duty for ScheduledCopies {
+    type Key = Step;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Step>) {
+        let starting = plan.running().filter(|step| matches!(step, Step::Copy(_))).count();
+        let mut room = state.room_for_copies(true).saturating_sub(starting);
+        let mut all: Vec<_> = state.extensions().schedule_copies.iter().collect();
+        // Job ids increase, so the schedule whose last job is oldest goes first.
+        all.sort_by_key(|(_, copies)| copies.job);
+        for (id, copies) in all {
+            let is_free = !plan.running().any(|(Step::Retain(other, _) | Step::Copy(other))| other == id)
+                && !copies.job.is_some_and(|job| is_active(state, job))
+                && state.ledgers.get(id).is_none_or(|ledger| !ledger.is_paused_by_recovery())
+                && state.find_repository(&copies.target).is_some_and(|target| !target.read_only);
+            let (retain, copy) = (Step::Retain(id.clone(), copies.job), Step::Copy(id.clone()));
+            if is_free && copies.is_retention_due && plan.is_ready(&retain) {
+                plan.start(retain);
+            } else if is_free && room > 0 && needs_job(copies, plan) && plan.is_ready(&copy) {
+                room -= 1;
+                plan.start(copy);
+            }
+        }
+    }
+
+    async fn run(self, step: Step, _: u64) -> Result<()> {
+        let Self(context) = self;
+        match step {
+            Step::Retain(id, _) => {
+                let is_complete = retention_pass::run_on_copies(&context, id).await?;
+                is_complete.then_some(()).ok_or_else(|| Error::conflict("the pass is incomplete"))
+            }
+            Step::Copy(id) => {
+                match context.meta.view(|state| next_job(state, &id, context.config.job_timeout_s.get()))? {
+                    Some(spec) => context.propose(Extension::CreateCopy(spec)).await.map(drop),
+                    None => Ok(()),
+                }
+            }
+        }
+    }
+}
+
+fn needs_job(copies: &ScheduleCopies, plan: &mut Plan<'_, Step>) -> bool {
     let has_waited =
-        copies.error.as_ref().is_none_or(|error| Duration::from_millis(now_ms.abs_diff(error.at_ms)) >= RETRY_AFTER);
-    !copies.pending.is_empty() && (copies.has_news || has_waited)
-}
-
-pub(super) async fn step(context: Context, id: String) -> Result<()> {
-    let is_retention_due = context
-        .meta
-        .view(|state| state.resilience.schedule_copies.get(&id).is_some_and(|copies| copies.is_retention_due));
-    if is_retention_due && !retention_pass::run_on_copies(&context, id.clone()).await? {
-        let work = context.until(|state| {
-            state.resilience.schedule_copies.get(&id).is_none_or(|copies| needs_job(copies, now_ms())).then_some(())
-        });
-        let _ = tokio::time::timeout(RETRY_AFTER, work).await;
-    }
-    match context.meta.view(|state| next_job(state, &id, context.config.job_timeout_s.get()))? {
-        Some(spec) => context.propose(ResilienceChange::CreateCopy(spec)).await.map(drop),
-        None => Ok(()),
-    }
+        |error: &Failure| error.at_ms >= plan.now_ms() + RETRY_MS || plan.has_reached(error.at_ms + RETRY_MS);
+    !copies.pending.is_empty() && (copies.has_news || copies.error.as_ref().is_none_or(has_waited))
 }
 
 fn next_job(state: &State, id: &String, default_timeout_s: u64) -> Result<Option<CopySpec>> {
-    let copies = state.resilience.schedule_copies.get(id).filter(|copies| needs_job(copies, now_ms()));
+    let copies = state.extensions().schedule_copies.get(id).filter(|copies| !copies.pending.is_empty());
     let Some((schedule, copies)) = state.schedules.get(id).zip(copies) else { return Ok(None) };
     let (source, target) = (&state.repositories[&schedule.spec.repository], state.repository(&copies.target)?);
     check_copy_target(source, target)?;

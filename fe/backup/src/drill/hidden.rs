@@ -1,10 +1,8 @@
 //! Fills and erases a drill's hidden database.
 
 use crate::context::Context;
-use crate::job::runtime_state::BAD_SNAPSHOT;
-use crate::submit::restore::propose;
-use crate::submit::restore::request::RestoreRequest;
-use crate::supervisor::job_error;
+use crate::restore::submit::propose;
+use crate::restore::submit::request::RestoreRequest;
 use coffer_fe_meta::catalog::drill::database_of;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::catalog::verify::VerifyJob;
@@ -34,7 +32,6 @@ pub(super) async fn restore(context: &Context, job: &VerifyJob, snapshot: Snapsh
         };
         restore.state.is_over().then(|| match &restore.error {
             None => Ok(()),
-            Some(error) if error.message.starts_with(BAD_SNAPSHOT) => Err(Error::corrupt(&*error.message)),
             Some(error) => {
                 Err(Error::new(ErrorKind::from_name(&error.kind).unwrap_or(ErrorKind::Bug), &*error.message))
             }
@@ -45,12 +42,12 @@ pub(super) async fn restore(context: &Context, job: &VerifyJob, snapshot: Snapsh
 
 /// Removes the database, bypassing the recycle bin and the trash. Idempotent. The files go first, because the catalog is
 /// the only list of them. A backend that is down drops its tablets when it returns.
-pub(super) async fn erase(context: &Context, job: JobId) -> Result<()> {
+pub(crate) async fn erase(context: &Context, job: JobId) -> Result<()> {
     let Some(db) = context.meta.view(|state| state.find_database(&database_of(job)).map(|found| found.id)) else {
         return Ok(());
     };
     if let Some(restore) = context.meta.view(|state| state.running_job(db)) {
-        let error = job_error(&Error::cancelled("its drill has ended or starts again"));
+        let error = (&Error::cancelled("its drill has ended or starts again")).into();
         match context.meta.propose(Command::CancelJob { job: restore.id, error, now_ms: now_ms() }).await {
             Err(error) if error.kind() != ErrorKind::Conflict => return Err(error),
             _ => context.until(|state| state.running_job(db).is_none().then_some(())).await,

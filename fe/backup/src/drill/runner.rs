@@ -1,18 +1,18 @@
-//! Runs one drill on the leader.
+//! The task of a drill.
 
 use super::batch::{self, Part};
 use super::compare::{Compared, Query, Verdict, compare};
 use super::hidden;
 use crate::context::Context;
+use crate::job::common::WHOLE_JOB;
 use crate::job::failpoint;
-use crate::job::lease::is_active;
-use crate::submit::restore::{choose, sizes};
-use crate::supervisor::{job_error, until_timeout};
+use crate::job_context::{JobContext, gone};
+use crate::restore::submit::{choose, sizes};
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
-use coffer_fe_meta::command::{Command, ResilienceChange, VerifyChange};
+use coffer_fe_meta::command::{Command, Extension, VerifyChange};
 use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
@@ -20,47 +20,53 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use tokio::time::Instant;
 
 /// Without a space limit, a drill uses the backends' free space divided by this.
 const FREE_SPACE_DIVISOR: u64 = 4;
 const MAX_LISTED_FAULTS: usize = 50;
-/// Each attempt may download a batch again, so a drill does not retry until its timeout.
-const MAX_ATTEMPTS: u32 = 6;
+/// Downloads cost money, so a drill gives up on one batch after this many instead of retrying until its timeout.
+const MAX_DOWNLOADS: u32 = 6;
+
+/// The state of one drill under one leader.
+pub(crate) struct Drilling {
+    query: Query,
+    /// How often the current batch was restored.
+    downloads: AtomicU32,
+}
+
+impl Drilling {
+    pub(crate) fn new(query: Query) -> Drilling {
+        Drilling { query, downloads: AtomicU32::new(0) }
+    }
+
+    /// Checks the remaining batches, erases the database and ends the job.
+    pub(crate) async fn attempt(&self, runner: &JobContext, id: JobId) -> Result<()> {
+        let context = &runner.context;
+        let found = context
+            .meta
+            .view(|state| state.verifications.get(&id).cloned().zip(state.extensions().drills.get(&id).cloned()));
+        let (job, drill) = found.ok_or_else(|| gone(id))?;
+        let outcome = Runner { context, shared: self, job: &job, drill }.run().await;
+        let erased = hidden::erase(context, id).await;
+        if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            // A drill opens its repository as RESTORE does, which fails if it is unmounted. A job waits for it instead.
+            runner.open(id, WHOLE_JOB, job.spec.repository).await?;
+        }
+        let end = match outcome.and_then(|drill| erased.map(|()| result(drill))) {
+            Ok(result) => Command::Verify { change: VerifyChange::Finish { job: id, result }, now_ms: now_ms() },
+            Err(error) if self.downloads.load(Ordering::Relaxed) < MAX_DOWNLOADS => return Err(error),
+            Err(error) => Command::CancelJob { job: id, error: (&error).into(), now_ms: now_ms() },
+        };
+        context.meta.propose(end).await.map(drop)
+    }
+}
 
 struct Runner<'a> {
     context: &'a Context,
-    query: &'a Query,
+    shared: &'a Drilling,
     job: &'a VerifyJob,
     drill: Drill,
-}
-
-/// Runs the drill unless it has ended, and erases its database either way.
-pub(super) async fn run(context: Context, query: Query, id: JobId) -> Result<()> {
-    let Some(job) = context.meta.view(|state| state.verifications.get(&id).filter(|job| !job.is_over()).cloned())
-    else {
-        return hidden::erase(&context, id).await;
-    };
-    let attempts = AtomicU32::new(1);
-    let attempt = || {
-        let drill = context.meta.view(|state| state.resilience.drills.get(&id).cloned()).unwrap_or_default();
-        let is_last = attempts.fetch_add(1, Ordering::Relaxed) >= MAX_ATTEMPTS;
-        let running = Runner { context: &context, query: &query, job: &job, drill }.run();
-        running.map(move |outcome| if is_last { Ok(outcome) } else { outcome.map(Ok) }).boxed()
-    };
-    let outcome = tokio::select! {
-        outcome = until_timeout(job.times.created, job.spec.timeout_s, attempt) => Some(outcome.flatten()),
-        () = context.until(|state| (!is_active(state, id)).then_some(())) => None,
-    };
-    hidden::erase(&context, id).await?;
-    let end = match outcome {
-        None => return Ok(()),
-        Some(Ok(drill)) => {
-            Command::Verify { change: VerifyChange::Finish { job: id, result: result(drill) }, now_ms: now_ms() }
-        }
-        Some(Err(error)) => Command::CancelJob { job: id, error: job_error(&error), now_ms: now_ms() },
-    };
-    context.meta.propose(end).await.map(drop)
 }
 
 fn result(drill: Drill) -> VerifyResult {
@@ -100,7 +106,9 @@ impl Runner<'_> {
                 measure(if is_scheduled { &batch } else { &all });
             if let Some(last) = batch.last() {
                 self.save().await?;
+                self.shared.downloads.fetch_add(1, Ordering::Relaxed);
                 self.check_batch(&info, &batch).boxed().await?;
+                self.shared.downloads.store(0, Ordering::Relaxed);
                 self.drill.next = last.partition.id + 1;
             }
             self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);
@@ -110,10 +118,7 @@ impl Runner<'_> {
     }
 
     async fn save(&self) -> Result<()> {
-        self.context
-            .propose(ResilienceChange::DrillProgress { job: self.job.id, drill: self.drill.clone() })
-            .await
-            .map(drop)
+        self.context.propose(Extension::DrillProgress { job: self.job.id, drill: self.drill.clone() }).await.map(drop)
     }
 
     /// Returns the bytes of each tablet too.
@@ -180,7 +185,7 @@ impl Runner<'_> {
                 continue;
             }
             let name = format!("{}.{}", info.database, part.name());
-            match compare(self.context, self.query, self.job, info, *part).await {
+            match compare(self.context, &self.shared.query, self.job, info, *part).await {
                 Ok(compared) => self.count(name, part.partition.id, compared),
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));

@@ -1,30 +1,51 @@
-//! Starts the drills of schedules with `drill_every`, one at a time.
+//! Starts the drills of schedules with `drill_every`, one at a time unless it is stalled or paused.
 
 use crate::context::Context;
-use crate::job::lease::is_active;
 use crate::schedule::properties::Options;
 use coffer_fe_meta::catalog::drill::{DRILL_EVERY, Drill};
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
-use coffer_fe_meta::command::ResilienceChange;
+use coffer_fe_meta::command::Extension;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::JobId;
+use coffer_fe_raft::duty::{Duty, Plan};
+use coffer_proto::ids::RepositoryId;
 use coffer_stdx::Result;
+use std::collections::BTreeSet;
 
 /// A failed drill is repeated after this long at the latest.
 const RETRY_MS: u64 = 3_600_000;
 
-pub(super) fn running(state: &State) -> impl Iterator<Item = JobId> {
-    state.resilience.drills.keys().copied().filter(|job| is_active(state, *job))
+#[derive(Clone)]
+pub(crate) struct ScheduledDrills(pub(crate) Context);
+
+impl Duty for ScheduledDrills {
+    type Key = ();
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, ()>) {
+        if next(state, plan.now_ms(), 0).is_some_and(|(due_ms, _)| plan.has_reached(due_ms)) {
+            plan.start(());
+        }
+    }
+
+    async fn run(self, (): (), now_ms: u64) -> Result<()> {
+        let Self(context) = self;
+        match context.meta.view(|state| next(state, now_ms, context.config.job_timeout_s.get())) {
+            Some((due_ms, create)) if due_ms <= now_ms => context.propose(create).await.map(drop),
+            _ => Ok(()),
+        }
+    }
 }
 
-/// The drill of the database that has waited longest, if one is due. Pure.
-pub(super) fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<ResilienceChange> {
-    if running(state).next().is_some() {
+/// The next drill and when it is due. Of those that are due, the database that has waited longest goes first. Pure.
+fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Extension)> {
+    if !state.has_room_for_drill(true) {
         return None;
     }
-    let mut due = Vec::new();
-    for schedule in state.schedules.values().filter(|one| !one.paused && one.spec.properties.contains_key(DRILL_EVERY))
-    {
+    let halted = state.extensions().drills.keys().filter_map(|job| state.job(*job)).filter(|job| job.is_active());
+    let halted: BTreeSet<RepositoryId> = halted.map(|job| job.repository()).collect();
+    let mut first: Option<((u64, Option<u64>), Extension)> = None;
+    for schedule in state.schedules.values().filter(|one| {
+        !one.paused && one.spec.properties.contains_key(DRILL_EVERY) && !halted.contains(&one.spec.repository)
+    }) {
         let Ok(Options { drill_every_ms: Some(every_ms), drill_space_limit, timeout_s, .. }) =
             Options::parse(&schedule.spec.properties)
         else {
@@ -35,11 +56,14 @@ pub(super) fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option
             let Some(backup) = schedule.targets.get(&database.name).and_then(|target| target.success.as_ref()) else {
                 continue;
             };
-            let record = state.resilience.drilled.get(&database.id).and_then(|records| records.get(&repository));
+            let record = state.extensions().drilled.get(&database.id).and_then(|records| records.get(&repository));
             let wait_ms =
                 if record.is_some_and(|record| record.error.is_some()) { every_ms.min(RETRY_MS) } else { every_ms };
             let last_ms = record.and_then(|record| record.scheduled_ms);
-            if !backup.had_tables || last_ms.is_some_and(|last_ms| now_ms.abs_diff(last_ms) < wait_ms) {
+            // A drill that lies far in the future was dated by a wrong clock.
+            let due_ms =
+                last_ms.filter(|last_ms| now_ms.abs_diff(*last_ms) < wait_ms).map_or(0, |last_ms| last_ms + wait_ms);
+            if !backup.had_tables || first.as_ref().is_some_and(|(rank, _)| *rank <= (due_ms, last_ms)) {
                 continue;
             }
             let mut drill = Drill::default();
@@ -50,15 +74,8 @@ pub(super) fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option
                 timeout_s.unwrap_or(default_timeout_s),
             );
             let spec = VerifySpec { repository, target, mode: VerifyMode::Full, share: Share::All, timeout_s };
-            due.push((last_ms, ResilienceChange::CreateDrill { spec, drill }));
+            first = Some(((due_ms, last_ms), Extension::CreateDrill { spec, drill }));
         }
     }
-    due.into_iter().min_by_key(|(last_ms, _)| *last_ms).map(|(_, create)| create)
-}
-
-pub(super) async fn start(context: Context) -> Result<()> {
-    match context.meta.view(|state| next(state, coffer_stdx::time::now_ms(), context.config.job_timeout_s.get())) {
-        Some(create) => context.propose(create).await.map(drop),
-        None => Ok(()),
-    }
+    first.map(|((due_ms, _), create)| (due_ms, create))
 }

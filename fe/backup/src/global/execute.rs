@@ -3,8 +3,8 @@
 use super::{Change, Content, Options, Plan};
 use crate::context::Context;
 use crate::repository::check_writable;
+use crate::restore::submit::choose;
 use crate::submit::backup::properties::{lower_keys, none_left};
-use crate::submit::restore::choose;
 use crate::submit::simulate;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, Who};

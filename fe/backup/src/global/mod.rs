@@ -125,7 +125,7 @@ impl Content {
         };
         content.databases =
             is_recoverable.then(|| state.databases.values().filter(|db| !state.is_transient(db)).map(saved).collect());
-        content.predecessors.clone_from(&state.resilience.predecessors);
+        content.predecessors.clone_from(&state.extensions().predecessors);
         Ok(content)
     }
 

@@ -1,12 +1,14 @@
-//! Planning helpers shared by all job kinds: starting tasks, cancellation and cleanup. Pure.
+//! Planning shared by all job kinds: failure, running time and timeout, starting tasks, and cleanup. Pure.
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::Command;
+use coffer_fe_meta::job_summary::JobSummary;
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_stdx::Error;
+use std::ops::ControlFlow;
 
 pub(crate) const TASKS_PER_BACKEND: usize = 4;
 
@@ -15,9 +17,53 @@ const FIRST_ELAPSED_RECORD_MS: u64 = 1_000;
 /// Maximum interval between records of a job's elapsed time.
 const MAX_ELAPSED_RECORD_INTERVAL_MS: u64 = 300_000;
 
+/// The only task of a copy or a drill. `Key` is closed, so they borrow the key of a verification's last task.
+pub(crate) const WHOLE_JOB: Key = Key::Conclude;
+
+/// The time that a job may run.
+pub(crate) struct Allowance {
+    pub(crate) job: JobId,
+    pub(crate) timeout_s: u64,
+    /// As recorded in the log.
+    pub(crate) used_ms: u64,
+}
+
+/// The first step in the plan of every active job. It breaks with a proposal that fails the job or records its running
+/// time, or continues with the wake-ups for those. `name` starts the timeout's message.
+pub(crate) fn supervise(
+    Allowance { job, timeout_s, used_ms }: Allowance,
+    name: impl FnOnce() -> String,
+    memory: &Memory,
+    facts: &Facts,
+) -> ControlFlow<Vec<Action>, Vec<Action>> {
+    if let Some(error) = &memory.fatal {
+        return ControlFlow::Break(cancel(job, error, facts.now_ms));
+    }
+    let deadline = facts.deadline(timeout_s);
+    if facts.now_ms >= deadline {
+        let error = timeout_error(format!("{} did not end within {timeout_s} s", name()), memory);
+        return ControlFlow::Break(cancel(job, &error, facts.now_ms));
+    }
+    match record_elapsed(job, used_ms, facts) {
+        record @ Action::Propose(_) => ControlFlow::Break(vec![record]),
+        wake => ControlFlow::Continue(vec![Action::WakeAt(deadline), wake]),
+    }
+}
+
+/// The planner of an active copy or drill. Its task resumes from what is stored, and proposes the job's end itself.
+pub(crate) fn plan_whole_job(job: &JobSummary<'_>, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let allowance = Allowance { job: job.id, timeout_s: job.timeout_s, used_ms: job.used_ms };
+    let mut actions = match supervise(allowance, || format!("{} job {}", job.kind.name(), job.id), memory, facts) {
+        ControlFlow::Break(proposal) => return proposal,
+        ControlFlow::Continue(wake) => wake,
+    };
+    start(memory, facts, Task { key: WHOLE_JOB, backend: None, tablets: Vec::new() }, &mut actions);
+    actions
+}
+
 /// Records the job's elapsed time whenever its time under this leader has doubled, or else schedules a wake-up. A
 /// failover thus loses at most half of the last leader's time, so jobs time out even under frequent leader changes.
-pub(crate) fn record_elapsed(job: JobId, written_ms: u64, facts: &Facts) -> Action {
+fn record_elapsed(job: JobId, written_ms: u64, facts: &Facts) -> Action {
     let here = facts.now_ms.saturating_sub(facts.began_ms);
     let written_here = written_ms.saturating_sub(facts.spent_ms);
     let due = written_here + written_here.clamp(FIRST_ELAPSED_RECORD_MS, MAX_ELAPSED_RECORD_INTERVAL_MS);
@@ -31,12 +77,11 @@ pub(crate) fn record_elapsed(job: JobId, written_ms: u64, facts: &Facts) -> Acti
 }
 
 pub(crate) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
-    let error = JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() };
-    vec![Action::Propose(Command::CancelJob { job, error, now_ms })]
+    vec![Action::Propose(Command::CancelJob { job, error: JobError::from(error), now_ms })]
 }
 
 /// Builds a job's timeout error. It includes the last task error, because TaskErrMsg is cleared when the job ends.
-pub(crate) fn timeout_error(text: String, memory: &Memory) -> Error {
+fn timeout_error(text: String, memory: &Memory) -> Error {
     let last = memory.tasks.values().filter(|task| task.error.is_some()).max_by_key(|task| task.retry_at);
     match last.and_then(|task| task.error.as_ref()) {
         Some(error) => Error::timeout(error.message()).while_doing(&format!("{text}; the last error of a task was")),

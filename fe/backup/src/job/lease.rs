@@ -38,7 +38,7 @@ pub(crate) fn content(state: &State, job: JobRef<'_>, bases: &[SnapshotId], dura
 /// A `Remover` for DROP SNAPSHOT and PRUNE. It lists the leases of this cluster's ended jobs, which can be ignored.
 pub fn remover(state: &State, now_ms: u64) -> Remover {
     let jobs = state.jobs().filter(|job| !job.is_active()).filter_map(|job| name(state, job));
-    let copies = state.resilience.copies.values().filter(|job| job.is_over());
+    let copies = state.extensions().copies.values().filter(|job| job.is_over());
     let copies = copies.flat_map(|job| coffer_repo::copy::Leases::names(&unique(state, job.id, job.created_ms)));
     Remover { now_ms, ended_leases: jobs.chain(copies).collect() }
 }
@@ -97,5 +97,5 @@ impl LeaseAttempts {
 }
 
 pub(crate) fn is_active(state: &State, job: JobId) -> bool {
-    state.job(job).is_some_and(|job| job.is_active())
+    state.job_summary(job).is_some_and(|job| job.is_active)
 }

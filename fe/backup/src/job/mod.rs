@@ -1,13 +1,17 @@
 //! The model that all job planners share: their inputs, their actions and the leader's state of a running job.
 
 pub mod action;
+pub(crate) mod batches;
 pub(crate) mod carried;
+pub(crate) mod clock;
 pub mod cluster_status;
 pub(crate) mod common;
 pub(crate) mod failpoint;
 pub(crate) mod lease;
 pub(crate) mod links;
 pub(crate) mod placement;
+pub mod progress;
+mod rate;
 pub(crate) mod retry_policy;
 pub mod runtime_state;
 pub(crate) mod stall;

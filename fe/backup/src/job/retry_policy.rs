@@ -8,7 +8,7 @@
 //!
 //! *Retry*: with exponential backoff up to 30 s, until the job times out; the error is shown meanwhile. *Fail*: the job
 //! is cancelled with this error. A verification reports bad data as its result, so any non-transient task error fails
-//! it.
+//! it. The same holds for a copy and a drill.
 //!
 //! A DENIED error counts as transient if the credentials were replaced after the task began ([`with_new_keys`]).
 
@@ -31,25 +31,6 @@ enum Class {
     /// A retry would fail in the same way.
     Permanent,
 }
-
-/// The class of each error kind. Tasks that the job cancels report no result, so a CANCELLED error has an outside
-/// cause and is retried.
-const CLASSES: [(ErrorKind, Class); 14] = [
-    (ErrorKind::Unavailable, Class::Transient),
-    (ErrorKind::Timeout, Class::Transient),
-    (ErrorKind::Limit, Class::Transient),
-    (ErrorKind::NotLeader, Class::Transient),
-    (ErrorKind::Cancelled, Class::Transient),
-    (ErrorKind::NotFound, Class::BadData),
-    (ErrorKind::Conflict, Class::BadData),
-    (ErrorKind::Corrupt, Class::BadData),
-    (ErrorKind::Invalid, Class::Permanent),
-    (ErrorKind::NotSupported, Class::Permanent),
-    (ErrorKind::AlreadyExists, Class::Permanent),
-    (ErrorKind::Denied, Class::Permanent),
-    (ErrorKind::NoSpace, Class::Permanent),
-    (ErrorKind::Bug, Class::Permanent),
-];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -76,9 +57,14 @@ pub(crate) fn with_new_keys(error: Error) -> Error {
     }
 }
 
+/// Tasks that the job cancels report no result, so a CANCELLED error has an outside cause and is retried.
 fn class(kind: ErrorKind) -> Class {
-    // A test checks that every kind has a row.
-    CLASSES.iter().find(|(row, _)| *row == kind).map_or(Class::Permanent, |(_, class)| *class)
+    use ErrorKind::*;
+    match kind {
+        Unavailable | Timeout | Limit | NotLeader | Cancelled => Class::Transient,
+        NotFound | Conflict | Corrupt => Class::BadData,
+        Invalid | NotSupported | AlreadyExists | Denied | NoSpace | Bug => Class::Permanent,
+    }
 }
 
 /// How the job reacts after `task` failed with `kind`. `failures` counts only non-transient errors.
@@ -104,9 +90,8 @@ mod tests {
     const B: BackendId = BackendId(1);
 
     #[test]
-    fn every_kind_has_one_row_consistent_with_is_transient() {
+    fn the_transient_class_agrees_with_is_transient() {
         for kind in ErrorKind::ALL {
-            assert_eq!(CLASSES.iter().filter(|(row, _)| *row == kind).count(), 1, "{kind}");
             assert_eq!(is_transient(kind), kind.is_transient() || kind == ErrorKind::Cancelled, "{kind}");
         }
     }

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const RETRY: Policy = Policy { attempts: u32::MAX, first_ms: 500, max_ms: 30_000 };
 const MAX_NAMED_REPLICAS: usize = 20;
 const MAX_REASON_CHARS: usize = 400;
-pub(crate) const BAD_SNAPSHOT: &str =
+const BAD_SNAPSHOT: &str =
     "A file of the snapshot is missing or damaged; run REPAIR SNAPSHOT, or restore another snapshot";
 
 /// The state of one task, from its first start until the job discards it.
@@ -294,7 +294,7 @@ fn check_result_kind(key: Key, fact: Fact) -> Result<Fact, Error> {
         Key::Download(_) => matches!(fact, Fact::Downloaded(_) | Fact::Restored(_)),
         Key::Inventory(_) => matches!(fact, Fact::Listed(_)),
         Key::Check(_) => matches!(fact, Fact::Checked(_)),
-        Key::Conclude => matches!(fact, Fact::Concluded(_)),
+        Key::Conclude => matches!(fact, Fact::Concluded(_) | Fact::Done),
         Key::Unlink(_) | Key::Info | Key::Prepare(_) | Key::Activate(_) | Key::Release(_) | Key::Leftovers => {
             fact == Fact::Done
         }

@@ -9,42 +9,39 @@ use super::message::Message;
 use crate::context::Context;
 use coffer_fe_meta::catalog::notification::Notification;
 use coffer_fe_meta::command::{Command, NotificationChange};
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
-use std::collections::HashMap;
-use std::time::Duration;
-use tokio_util::task::AbortOnDropHandle;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The delay after a failed attempt doubles from the first value up to the second.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
+#[derive(Clone)]
+pub(crate) struct Deliveries(pub(crate) Context);
 
-pub(super) async fn lead(context: &Context) {
-    let mut tasks: HashMap<String, AbortOnDropHandle<()>> = HashMap::new();
-    loop {
-        let hooks = context.meta.view(|state| state.notifications.hooks.clone());
-        tasks.retain(|id, task| hooks.contains_key(id) && !task.is_finished());
-        for hook in hooks.values().filter(|hook| !hook.outbox.is_empty()) {
-            let start = || AbortOnDropHandle::new(tokio::spawn(empty_outbox(context.clone(), hook.id.clone())));
-            tasks.entry(hook.id.clone()).or_insert_with(start);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+impl Duty for Deliveries {
+    /// The id of a notification.
+    type Key = String;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, String>) {
+        let hooks = &state.notifications.hooks;
+        plan.stop(|id| !hooks.contains_key(id));
+        hooks.values().filter(|hook| !hook.outbox.is_empty()).for_each(|hook| plan.start(hook.id.clone()));
     }
-}
 
-/// Delivers a notification's events in order, until none is left or the notification is dropped.
-async fn empty_outbox(context: Context, id: String) {
-    let mut delay = FIRST_RETRY;
-    while let Some(hook) = context.meta.view(|state| state.notifications.hooks.get(&id).cloned()) {
-        let Some((sequence, event)) = hook.outbox.iter().next() else { return };
-        let message = context.meta.view(|state| Message::of_event(&state.cluster_id, &hook, *sequence, event));
-        if deliver(&context, &hook, *sequence, &message).await.is_ok() {
-            delay = FIRST_RETRY;
-        } else {
-            tokio::time::sleep(delay).await;
-            delay = LONGEST_RETRY.min(delay * 2);
+    /// Delivers its events in order. Fails only if none was delivered, so that a delivery resets the backoff.
+    async fn run(self, id: String, _: u64) -> Result<()> {
+        let Self(context) = self;
+        let mut has_delivered = false;
+        while let Some(hook) = context.meta.view(|state| state.notifications.hooks.get(&id).cloned())
+            && let Some((sequence, event)) = hook.outbox.iter().next()
+        {
+            let message = context.meta.view(|state| Message::of_event(&state.cluster_id, &hook, *sequence, event));
+            match deliver(&context, &hook, *sequence, &message).await {
+                Ok(()) => has_delivered = true,
+                Err(_) if has_delivered => break,
+                Err(error) => return Err(error.while_doing(&format!("notify {}", hook.name))),
+            }
         }
+        Ok(())
     }
 }
 
@@ -58,10 +55,7 @@ async fn deliver(context: &Context, hook: &Notification, sequence: u64, message:
     let change = match &sent {
         Ok(()) => NotificationChange::Delivered { id, sequence, dropped: hook.dropped, now_ms: now_ms() },
         Err(error) if hook.error.as_ref().is_some_and(|last| last.message == error.message()) => return sent,
-        Err(error) => {
-            tracing::warn!(notification = hook.name, %error, "an event was not delivered; it will be sent again");
-            NotificationChange::Undelivered { id, error: error.message().to_owned(), now_ms: now_ms() }
-        }
+        Err(error) => NotificationChange::Undelivered { id, error: error.message().to_owned(), now_ms: now_ms() },
     };
     context.meta.propose(Command::Notification(change)).await?;
     sent

@@ -11,23 +11,46 @@ use coffer_fe_meta::command::{Command, NotificationChange};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::limits::MAX_EVENT_CHARS;
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::DbId;
+use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a poll waits for repositories, so that one that hangs does not delay the other reports.
+/// A check waits this long, to cover a burst of changes and to let a new leader reach its brokers.
+const CHECK_DELAY: Duration = Duration::from_secs(2);
+/// The time between checks without a log entry. A backup can become overdue, and another cluster can drop it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a check waits for repositories, so that one that hangs does not delay the other reports.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_DATABASES_PER_ENTRY: usize = 100;
 
-pub(super) async fn lead(context: &Context, monitor: &Monitor) {
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let Some(state) = context.meta.view(|state| (!state.notifications.is_empty()).then(|| state.clone())) else {
-            continue;
-        };
-        let health = monitor.current_within(context, &state, LOOKUP_TIMEOUT).await;
+#[derive(Clone)]
+pub(crate) struct Transitions {
+    pub(crate) context: Context,
+    pub(crate) monitor: Monitor,
+    /// The index of the last log entry when the last check started.
+    pub(crate) checked: u64,
+}
+
+impl Duty for Transitions {
+    type Key = ();
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, ()>) {
+        let applied = *self.context.meta.applied().borrow();
+        let interval = if applied == self.checked { IDLE_INTERVAL } else { Duration::ZERO };
+        if !state.notifications.is_empty() && plan.has_waited(&(), interval) {
+            self.checked = applied;
+            plan.start(());
+        }
+    }
+
+    async fn run(self, (): (), _: u64) -> Result<()> {
+        let Transitions { context, monitor, .. } = self;
+        tokio::time::sleep(CHECK_DELAY).await;
+        let state = context.meta.view(State::clone);
+        let health = monitor.current_within(&context, &state, LOOKUP_TIMEOUT).await;
         let (reported, failed, none) = (&state.notifications.reported, with_failure(&state), Problems::new());
         let dropped = reported.keys().filter(|db| !state.databases.contains_key(db));
         let mut changes: Vec<(DbId, Problems)> = dropped.map(|db| (*db, Problems::new())).collect();
@@ -48,10 +71,9 @@ pub(super) async fn lead(context: &Context, monitor: &Monitor) {
         }
         for databases in changes.chunks(MAX_DATABASES_PER_ENTRY) {
             let change = NotificationChange::Health { databases: databases.to_vec(), now_ms: now_ms() };
-            if let Err(error) = context.meta.propose(Command::Notification(change)).await {
-                tracing::warn!(%error, "cannot record a change in the health of backups; the next check tries again");
-            }
+            context.meta.propose(Command::Notification(change)).await?;
         }
+        Ok(())
     }
 }
 

@@ -3,9 +3,9 @@
 use super::choose::{Cluster, Evidence};
 use crate::context::Context;
 use crate::global::Change;
-use crate::submit::restore::request::RestoreRequest;
-use crate::submit::restore::search::{Found, Rules, Search};
-use crate::submit::restore::{prepare, propose};
+use crate::restore::submit::request::RestoreRequest;
+use crate::restore::submit::search::{Found, Rules, Search};
+use crate::restore::submit::{prepare, propose};
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::history::exact_time;

@@ -9,17 +9,17 @@ mod databases;
 use crate::context::Context;
 use crate::global::{self, Change, Content};
 use crate::repository::points::{self, Listing};
+use crate::restore::submit::as_of;
+use crate::restore::submit::properties::{self, parse_bool};
+use crate::restore::submit::search::{self, Search};
 use crate::submit::backup::properties::{lower_keys, none_left};
-use crate::submit::restore::as_of;
-use crate::submit::restore::properties::{self, parse_bool};
-use crate::submit::restore::search::{self, Search};
 use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, ROOT, Who};
 use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
-use coffer_fe_meta::catalog::resilience::Takeover;
-use coffer_fe_meta::command::{Command, ResilienceChange};
+use coffer_fe_meta::catalog::cluster_recovery::Takeover;
+use coffer_fe_meta::command::{Command, Extension};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
@@ -170,7 +170,7 @@ fn plan_accounts(
         }
     }
     let predecessors = content.predecessors.clone().into_iter().chain([(cluster.id.to_owned(), now_ms)]).collect();
-    let recover = ResilienceChange::RecoverCluster { restore: plan.restore, takeovers, predecessors };
+    let recover = Extension::RecoverCluster { restore: plan.restore, takeovers, predecessors };
     let command = Command::Resilience { change: Box::new(recover), now_ms };
     simulate(&mut state, &command)?;
     for name in

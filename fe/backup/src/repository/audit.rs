@@ -9,17 +9,17 @@ use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_fe_raft::duty::{Duty, Plan};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::points::Scope;
 use coffer_stdx::Result;
-use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How often an archive that does not grow is checked.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(900);
 
@@ -32,34 +32,47 @@ pub(crate) async fn audit(context: &Context, id: RepositoryId) -> Result<Vec<Str
 }
 
 /// Audits a repository after each verification that leaves it with damage, and after each correction of the clock.
-pub(crate) async fn after_events(context: &Context) {
-    let mut audited = BTreeMap::new();
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let state = context.meta.view(State::clone);
+#[derive(Clone)]
+pub(crate) struct AfterEvents(pub(crate) Context);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Events {
+    repository: RepositoryId,
+    damage_found_ms: Option<u64>,
+    /// The two ends of the clock's correction, and the number of running backups that it leaves misdated.
+    correction: Option<(u64, u64, usize)>,
+}
+
+impl Duty for AfterEvents {
+    type Key = Events;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Events>) {
+        let clock = state.history.clock();
         // A backup that began before the correction commits its wrong time afterwards.
-        let corrected = state.history.clock().correction.map(|step| {
+        let correction = clock.correction.map(|step| {
             let is_misdated = |job: &&BackupJob| {
-                job.times.created > now_ms() + MAX_SKEW_MS || state.history.clock().ids_while_behind.contains(&job.id.0)
+                job.times.created > plan.now_ms() + MAX_SKEW_MS || clock.ids_while_behind.contains(&job.id.0)
             };
-            (step, state.backups.values().filter(|job| !job.state.is_over()).filter(is_misdated).count())
+            let running = state.backups.values().filter(|job| !job.state.is_over());
+            (step.from_ms, step.to_ms, running.filter(is_misdated).count())
         });
-        for repository in state.repositories.values().filter(|repository| !repository.read_only) {
-            let damaged = state.repository_health.get(&repository.id).filter(|health| health.damaged_snapshots > 0);
-            let events = (damaged.map(|health| health.checked_ms), corrected);
-            if events == (None, None) || audited.get(&repository.id) == Some(&events) {
-                continue;
+        for repository in state.repositories.values().filter(|one| !one.read_only).map(|one| one.id) {
+            let damaged = state.repository_health.get(&repository).filter(|health| health.damaged_snapshots > 0);
+            let events = Events { repository, damage_found_ms: damaged.map(|health| health.checked_ms), correction };
+            if (damaged.is_some() || correction.is_some())
+                && plan.has_waited(&events, Duration::MAX)
+                && plan.running().all(|other| other.repository != repository)
+            {
+                plan.start(events);
             }
-            let outcome = match corrected {
-                Some(_) => mark_misdated(context, repository).await,
-                None => audit(context, repository.id).await.map(drop),
-            };
-            if let Err(error) = outcome {
-                tracing::warn!(repository = repository.name, %error, "cannot check the recovery points");
-                tokio::time::sleep(RETRY_AFTER).await;
-            } else {
-                audited.insert(repository.id, events);
-            }
+        }
+    }
+
+    async fn run(self, events: Events, _: u64) -> Result<()> {
+        let Self(context) = self;
+        match events.correction {
+            Some(_) => mark_misdated(&context, &context.repository(events.repository)?).await,
+            None => audit(&context, events.repository).await.map(drop),
         }
     }
 }
@@ -72,29 +85,39 @@ async fn mark_misdated(context: &Context, repository: &Repository) -> Result<()>
 }
 
 /// Audits a repository if a segment that this cluster writes has lost a record or its snapshot.
-pub(crate) async fn watch_bases(context: &Context) {
-    // When each segment was checked, by its backup's job and its last record.
-    let mut checked = BTreeMap::new();
-    let position = |archive: &Archive| {
-        archive.segment.as_ref().filter(|_| archive.has_base).map(|open| (open.anchor.job, open.number))
-    };
-    loop {
-        tokio::time::sleep(Duration::from_secs(context.config.repository_check_s.max(1))).await;
-        checked.retain(|_, at: &mut Instant| at.elapsed() < IDLE_CHECK_INTERVAL);
-        let state = context.meta.view(State::clone);
-        for repository in state.repositories.values() {
-            let mut due: Vec<_> = state.archives_in(repository.id).map(|(db, _, archive)| (db, archive)).collect();
-            due.retain(|(_, archive)| position(archive).is_some_and(|position| !checked.contains_key(&position)));
-            if due.is_empty() {
-                continue;
-            }
-            match within_more("the repository", READ_TIMEOUT, check(context, &state, repository, &due).boxed()).await {
-                Ok(()) => {
-                    checked.extend(due.iter().filter_map(|(_, archive)| Some((position(archive)?, Instant::now()))))
-                }
-                Err(error) => tracing::warn!(repository = repository.name, %error, "cannot check the archive"),
-            }
+#[derive(Clone)]
+pub(crate) struct Bases {
+    pub(crate) context: Context,
+    /// When each [`position`] was checked.
+    pub(crate) checked: Arc<Mutex<BTreeMap<(JobId, u64), Instant>>>,
+}
+
+/// The backup's job and the last record of the open segment.
+fn position(archive: &Archive) -> Option<(JobId, u64)> {
+    archive.segment.as_ref().filter(|_| archive.has_base).map(|open| (open.anchor.job, open.number))
+}
+
+impl Duty for Bases {
+    type Key = RepositoryId;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, RepositoryId>) {
+        for schedule in state.schedules.values().filter(|schedule| schedule.spec.is_continuous()) {
+            plan.start_every(schedule.spec.repository, Duration::from_secs(self.context.config.repository_check_s));
         }
+    }
+
+    async fn run(self, id: RepositoryId, _: u64) -> Result<()> {
+        let (repository, state) = (self.context.repository(id)?, self.context.meta.view(State::clone));
+        let mut due: Vec<_> = state.archives_in(id).map(|(db, _, archive)| (db, archive)).collect();
+        let mut checked = self.checked.lock().await;
+        checked.retain(|_, at| at.elapsed() < IDLE_CHECK_INTERVAL);
+        due.retain(|(_, archive)| position(archive).is_some_and(|position| !checked.contains_key(&position)));
+        if !due.is_empty() {
+            within_more("the repository", READ_TIMEOUT, check(&self.context, &state, &repository, &due).boxed())
+                .await?;
+            checked.extend(due.iter().filter_map(|(_, archive)| Some((position(archive)?, Instant::now()))));
+        }
+        Ok(())
     }
 }
 

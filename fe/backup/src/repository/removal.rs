@@ -10,7 +10,7 @@ use crate::context::Context;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
-use coffer_fe_meta::jobs::{JobKind, JobRef};
+use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
@@ -183,15 +183,16 @@ fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Resu
     }
     let same_place =
         |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));
-    let uses = |job: &JobRef<'_>| {
-        let is_drill = job.is_active() && state.resilience.drills.contains_key(&job.id());
-        job.label() == id.label()
-            && (is_drill || job.uses_snapshot() && job.timestamp() == id.timestamp())
-            && same_place(job.repository())
+    let uses = |job: &JobSummary<'_>| {
+        let is_user = match job.kind {
+            Kind::Drill | Kind::Copy => job.is_active,
+            _ => state.job(job.id).is_some_and(|job| job.uses_snapshot() && job.timestamp() == id.timestamp()),
+        };
+        job.label == id.label() && is_user && same_place(job.source.unwrap_or(job.repository).0)
     };
     // If several jobs use it, the message names a restore.
-    let user = state.jobs().filter(uses).min_by_key(|job| job.kind() != JobKind::Restore);
-    match user.map(|job| (job.kind().name(), job.id())) {
+    let user = state.all_jobs().filter(uses).min_by_key(|job| job.kind != Kind::Restore);
+    match user.map(|job| (if job.kind == Kind::Copy { "COPY" } else { job.kind.family().name() }, job.id)) {
         None => Ok(()),
         Some((kind, job)) => Err(Error::conflict(format!(
             "Snapshot '{}' is in use by {kind} job {job}. Can not drop it; wait for the job or cancel it",

@@ -1,4 +1,5 @@
-//! The RESTORE planner: `plan(job, memory, facts) -> actions`. Pure: no I/O, clock or randomness.
+//! RESTORE. [`submit`] turns a statement into a job, [`plan`] decides its steps without I/O, clock or randomness, and
+//! `tasks` runs them.
 //!
 //! PENDING -> SNAPSHOTING -> DOWNLOAD -> DOWNLOADING -> COMMIT -> COMMITTING -> FINISHED, or CANCELLED up to COMMIT.
 //!
@@ -15,10 +16,13 @@
 //! repeats the tasks that are not recorded as done.
 
 mod lost_backend;
+pub(crate) mod manifest_index;
+pub mod submit;
+pub(crate) mod tasks;
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::Facts;
-use crate::job::common;
+use crate::job::common::{self, Allowance};
 use crate::job::placement::Placement;
 pub use crate::job::placement::{Part, parts};
 use crate::job::runtime_state::{Memory, Readiness};
@@ -26,6 +30,7 @@ use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 /// After this many failures of a download, the other replicas stop waiting for it and read the repository themselves.
 const READER_FAILURES: u32 = 3;
@@ -40,20 +45,13 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state == RestoreState::Committing {
         return advance(job, facts, RestoreStep::Finished);
     }
-    let deadline = facts.deadline(job.timeout_s);
-    if facts.now_ms >= deadline {
-        let text = format!("restore job with label: {} did not end within {} s", job.label, job.timeout_s);
-        return common::cancel(job.id, &common::timeout_error(text, memory), facts.now_ms);
-    }
-    if let Some(error) = &memory.fatal {
-        return common::cancel(job.id, error, facts.now_ms);
-    }
-    let tally = common::record_elapsed(job.id, job.used_ms, facts);
-    if matches!(tally, Action::Propose(_)) {
-        return vec![tally];
-    }
+    let allowance = Allowance { job: job.id, timeout_s: job.timeout_s, used_ms: job.used_ms };
+    let mut wake =
+        match common::supervise(allowance, || format!("restore job with label: {}", job.label), memory, facts) {
+            ControlFlow::Break(proposal) => return proposal,
+            ControlFlow::Continue(wake) => wake,
+        };
     let placement = memory.placement.of(job);
-    let mut wake = vec![Action::WakeAt(deadline), tally];
     if let Some(actions) = lost_backend::replace(job, memory, &placement, facts, &mut wake) {
         return actions;
     }

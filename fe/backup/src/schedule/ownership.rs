@@ -23,7 +23,7 @@ pub(super) fn owns(state: &State, schedule: &Schedule, snapshot: &SnapshotSummar
 /// The labels of a lost cluster's snapshots that the schedule has taken over. There are none if that cluster has made
 /// a backup since the recovery, and none that is newer than, or of another database than, what was restored.
 pub(super) fn taken_over(state: &State, schedule: &Schedule, listed: &[Listed]) -> BTreeSet<String> {
-    let Some(takeover) = state.resilience.takeovers.get(&schedule.id).filter(|takeover| takeover.is_active) else {
+    let Some(takeover) = state.extensions().takeovers.get(&schedule.id).filter(|takeover| takeover.is_active) else {
         return BTreeSet::new();
     };
     let snapshots = listed.iter().filter_map(|one| one.summary.as_ref());
@@ -31,7 +31,7 @@ pub(super) fn taken_over(state: &State, schedule: &Schedule, listed: &[Listed]) 
     if tagged.clone().any(|one| one.backup_time_ms > takeover.recovered_ms) {
         return BTreeSet::new();
     }
-    let recovered = state.resilience.recovered.iter();
+    let recovered = state.extensions().recovered.iter();
     let by_name: BTreeMap<_, _> =
         recovered.filter_map(|(db, from)| Some((&state.databases.get(db)?.name, from))).collect();
     let is_covered = |one: &&SnapshotSummary| match by_name.get(&one.database) {

@@ -10,7 +10,7 @@ use coffer_fe_meta::catalog::cluster;
 use coffer_fe_meta::catalog::copy::GLOBAL_DB;
 use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule, Success};
-use coffer_fe_meta::command::{Command, ResilienceChange, ScheduleChange};
+use coffer_fe_meta::command::{Command, Extension, ScheduleChange};
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
 use coffer_fe_meta::state::State;
@@ -93,7 +93,7 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
 /// Applies the `copy_keep_` rules to a schedule's second repository. Returns whether the pass is complete.
 pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool> {
     let state = context.meta.view(State::clone);
-    let Some((schedule, copies)) = state.schedules.get(&id).zip(state.resilience.schedule_copies.get(&id)) else {
+    let Some((schedule, copies)) = state.schedules.get(&id).zip(state.extensions().schedule_copies.get(&id)) else {
         return Ok(true);
     };
     let (mut report, mut gone) = (Report::default(), Vec::new());
@@ -129,7 +129,7 @@ pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool>
     let (target, retry) =
         (copies.target.clone(), report.retry || !context.meta.view(|state| is_current(state, schedule)));
     let error = report.error.map(|error| format!("in repository {target}: {error}"));
-    context.propose(ResilienceChange::CopiesRetained { schedule: id, target, gone, error, retry }).await.map(|_| !retry)
+    context.propose(Extension::CopiesRetained { schedule: id, target, gone, error, retry }).await.map(|_| !retry)
 }
 
 /// Expires these snapshots, and then prunes the repository.
@@ -261,7 +261,7 @@ fn is_current(state: &State, schedule: &Schedule) -> bool {
 
 /// Fails while a drill has found wrong rows: an older snapshot may be the last with the right ones.
 fn check_drills(state: &State, schedule: &Schedule, database: &str) -> Result<()> {
-    let records = state.find_database(database).and_then(|found| state.resilience.drilled.get(&found.id));
+    let records = state.find_database(database).and_then(|found| state.extensions().drilled.get(&found.id));
     if records.and_then(|records| records.get(&schedule.spec.repository)).is_none_or(|record| !record.had_wrong_rows) {
         return Ok(());
     }

@@ -2,12 +2,11 @@
 
 use crate::context::Context;
 use coffer_fe_meta::catalog::table::{Partition, Tablet};
-use coffer_fe_meta::state::State;
 use coffer_proto::ids::BackendId;
+use coffer_proto::v1;
 use coffer_proto::v1::row_counts_client::RowCountsClient;
-use coffer_proto::{channel, status, v1};
 use coffer_repo::{Repository, SnapshotId, SnapshotInfo, TabletRecord};
-use coffer_stdx::{Error, Result};
+use coffer_stdx::Result;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +22,7 @@ const ATTEMPTS: usize = 3;
 pub(super) type Rows = BTreeMap<u64, u64>;
 
 /// Counts the rows of `partitions` at their visible versions. Leaves out those that cannot be counted in time.
-pub(super) async fn count(context: &Context, state: &State, mut partitions: Vec<Partition>) -> Rows {
+pub(super) async fn count(context: &Context, mut partitions: Vec<Partition>) -> Rows {
     let mut rows = Rows::new();
     let counting = async {
         let mut failed = BTreeSet::new();
@@ -34,7 +33,7 @@ pub(super) async fn count(context: &Context, state: &State, mut partitions: Vec<
                 batch.push(partition);
             }
             for _ in 0..ATTEMPTS {
-                rows.extend(count_batch(context, state, &batch, &mut failed).await);
+                rows.extend(count_batch(context, &batch, &mut failed).await);
                 batch.retain(|partition| !rows.contains_key(&partition.id.0));
             }
         }
@@ -46,7 +45,7 @@ pub(super) async fn count(context: &Context, state: &State, mut partitions: Vec<
 }
 
 /// Asks one replica of each tablet, preferably not on the backends that have `failed`.
-async fn count_batch(context: &Context, state: &State, batch: &[Partition], failed: &mut BTreeSet<BackendId>) -> Rows {
+async fn count_batch(context: &Context, batch: &[Partition], failed: &mut BTreeSet<BackendId>) -> Rows {
     let (mut rows, mut work) = (Rows::new(), BTreeMap::<BackendId, BTreeMap<u64, v1::ScanTicket>>::new());
     for partition in batch {
         let choose = |tablet: &Tablet| {
@@ -60,7 +59,7 @@ async fn count_batch(context: &Context, state: &State, batch: &[Partition], fail
             ticket.tablets.push(v1::TabletVersion { tablet_id: tablet.id.0, version: partition.visible_version });
         }
     }
-    let replies = join_all(work.iter().map(|(backend, tickets)| ask(state, *backend, tickets))).await;
+    let replies = join_all(work.iter().map(|(backend, tickets)| ask(context, *backend, tickets))).await;
     for ((backend, tickets), reply) in work.iter().zip(replies) {
         let reply =
             reply.inspect_err(|error| tracing::info!(%backend, %error, "cannot count rows")).unwrap_or_default();
@@ -76,12 +75,15 @@ async fn count_batch(context: &Context, state: &State, batch: &[Partition], fail
     rows
 }
 
-async fn ask(state: &State, backend: BackendId, tickets: &BTreeMap<u64, v1::ScanTicket>) -> Result<v1::RowsCounted> {
-    let address = state.backends.get(&backend).ok_or_else(|| Error::not_found("the backend was dropped"))?.address();
+async fn ask(
+    context: &Context,
+    backend: BackendId,
+    tickets: &BTreeMap<u64, v1::ScanTicket>,
+) -> Result<v1::RowsCounted> {
     let mut request = v1::CountRows::default();
     request.partitions.extend(tickets.values().cloned());
-    let reply = RowCountsClient::new(channel::connect(&address)?).count(request).await;
-    reply.map(tonic::Response::into_inner).map_err(|error| status::from_status(&error, &format!("backend {address}")))
+    let call = async |channel| RowCountsClient::new(channel).count(request).await;
+    context.backends.call(&context.backend(backend)?, call).await.map(tonic::Response::into_inner)
 }
 
 /// Estimates a snapshot's rows, ignoring DELETEs. Where keys are merged, only a tablet's largest rowset counts.

@@ -1,6 +1,8 @@
-//! The leader's loop for backup schedules. Each step is its own task, so a slow repository does not stall the loop.
+//! Runs the steps of backup schedules. Each step is its own task, so a slow repository delays no other.
 
-use super::planner::{Planner, Step, Task};
+pub use crate::compat::in_runner::*;
+
+use super::planner::{self, Step, Task};
 use super::{retention_pass, rotation, statement};
 use crate::context::Context;
 use crate::global;
@@ -9,77 +11,37 @@ use coffer_fe_meta::catalog::schedule::GLOBAL;
 use coffer_fe_meta::command::{Command, ScheduleChange, VerifyChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
-use coffer_stdx::shutdown::Shutdown;
+use coffer_fe_raft::duty::{Duty, Plan};
+use coffer_stdx::retry::Policy;
 use coffer_stdx::time::now_ms;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum concurrent retention passes. Further ones, at most one per schedule, wait in arrival order.
-const MAX_RETENTION_PASSES: usize = 4;
+#[derive(Clone)]
+pub(crate) struct Schedules(pub(crate) Context);
 
-/// Run the schedules whenever this frontend leads, until `shutdown`.
-pub async fn run(context: Context, shutdown: Shutdown) {
-    let supervise = || async {
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            lead(&context).await;
-        }
-    };
-    context.meta.while_leading(&shutdown, supervise).await;
-}
+impl Duty for Schedules {
+    type Key = Task;
 
-/// Plans and runs schedule tasks. Leaving this function aborts the tasks in progress.
-async fn lead(context: &Context) {
-    let began = Instant::now();
-    let elapsed_ms = || began.elapsed().as_millis() as u64;
-    let passes = Arc::new(Semaphore::new(MAX_RETENTION_PASSES));
-    let mut planner = Planner::default();
-    let mut tasks: JoinSet<(Task, bool)> = JoinSet::new();
-    loop {
-        if let Some(state) = context.meta.view(|state| (!state.schedules.is_empty()).then(|| State::clone(state))) {
-            let planned_ms = now_ms();
-            for task in planner.plan(&state, planned_ms, elapsed_ms()) {
-                tasks.spawn(perform(context.clone(), task, planned_ms, Arc::clone(&passes)));
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Task>) {
+        planner::start_due(state, plan);
+    }
+
+    async fn run(self, task: Task, planned_ms: u64) -> Result<()> {
+        let Self(context) = self;
+        let is_complete = match &task.step {
+            Step::Advance { revision, fire } => {
+                let change = ScheduleChange::Advance { revision: *revision, fire: *fire };
+                return propose(&context, &task, change, planned_ms).await;
             }
-        }
-        let mut ended = tokio::select! {
-            Some(first) = tasks.join_next() => Some(first),
-            () = tokio::time::sleep(POLL_INTERVAL) => None,
+            Step::Start { database, ticket } => start(&context, &task, database, *ticket, planned_ms).await?,
+            Step::Verify => verify(&context, &task, planned_ms).await?,
+            Step::Retain { .. } => retention_pass::run(&context, task.schedule.clone()).await?,
         };
-        while let Some(result) = ended {
-            match result {
-                Ok((task, complete)) => planner.ended(task, complete, elapsed_ms()),
-                Err(error) => {
-                    tracing::error!(%error, "a backup schedule task panicked; planning starts again");
-                    return;
-                }
-            }
-            ended = tasks.try_join_next();
-        }
+        is_complete.then_some(()).ok_or_else(|| Error::conflict("the step is incomplete"))
     }
-}
 
-/// Runs one step of a schedule. Returns the task and whether it is complete; if not, the planner retries it.
-async fn perform(context: Context, task: Task, planned_ms: u64, passes: Arc<Semaphore>) -> (Task, bool) {
-    let result = match &task.step {
-        Step::Advance { revision, fire } => {
-            let change = ScheduleChange::Advance { revision: *revision, fire: *fire };
-            propose(&context, &task, change, planned_ms).await.map(|()| true)
-        }
-        Step::Start { database, ticket } => start(&context, &task, database, *ticket, planned_ms).await,
-        Step::Verify => verify(&context, &task, planned_ms).await,
-        Step::Retain { .. } => {
-            let _permit = passes.acquire().await;
-            retention_pass::run(&context, task.schedule.clone()).await
-        }
-    };
-    if let Err(error) = &result {
-        tracing::debug!(?task, %error, "a backup schedule step was not recorded");
+    fn backoff(task: &Task) -> Policy {
+        planner::backoff(task)
     }
-    (task, result.unwrap_or(false))
 }
 
 /// Submit a queued run or record why that failed. Returns false if the run stays queued.

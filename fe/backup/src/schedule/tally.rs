@@ -65,7 +65,7 @@ pub(crate) async fn take(context: &Context, open: &Repository, job: &BackupJob) 
         found => found,
     };
     let mut rows = previous.as_ref().map(|one| one.unchanged(&state, job, &one.rows())).unwrap_or_default();
-    rows.extend(row_counts::count(context, &state, uncounted(&state, job, &rows)).await);
+    rows.extend(row_counts::count(context, uncounted(&state, job, &rows)).await);
     let mut tally = Tally::default();
     tally.rows = Vec::from_iter(
         snapshot::by_name(job)

@@ -1,4 +1,5 @@
-//! Drives jobs while this frontend is the leader: plan, execute, wait for an event, and plan again.
+//! The life cycle of a job of any kind: plan, execute, wait for an event, and plan again. The driver also sits out
+//! pauses, and runs the job's lease renewal and stall watchdog.
 //!
 //! Each job has one tokio task until it is cleaned up. It wakes when the job record changes, a task ends, a backend
 //! goes up or down, or the plan's wake-up time arrives; it does not poll. A proposal is followed by the next plan at
@@ -9,111 +10,44 @@
 use super::runner::Runner;
 use super::watchdog;
 use crate::backup::snapshot;
-use crate::context::Context;
 use crate::job::action::{Action, Event, Key};
 use crate::job::cluster_status::{Facts, Health};
-use crate::job::failpoint;
 use crate::job::runtime_state::Memory;
 use crate::job::stall::StallDetector;
-use crate::status::progress::ProgressBoard;
+use crate::job::{common, failpoint};
 use crate::{backup, restore, verify};
 use coffer_fe_cluster::backends::Presence;
-use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
+use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError, RestoreState, UploadPart};
 use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_fe_meta::feature_version;
+use coffer_fe_meta::job_summary::Kind;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
-use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::error::Reason;
 use coffer_stdx::time::now_ms;
-use coffer_stdx::{Error, ErrorKind};
-use std::collections::{BTreeMap, HashMap};
+use coffer_stdx::{Error, ErrorKind, Result};
+use std::collections::HashMap;
 use std::time::Duration;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Delay before replanning after a failed proposal.
 const REPLAN_AFTER: Duration = Duration::from_millis(500);
-const SWEEP_RETRY_MS: u64 = 10_000;
 
-/// Starts and stops drivers as leadership changes, until shutdown.
-pub(crate) async fn supervise(context: Context, board: ProgressBoard, shutdown: Shutdown) {
-    context.meta.while_leading(&shutdown, || lead(&context, &board, &shutdown)).await;
-}
-
-/// Starts a driver for each job that is not yet cleaned up. Dropping the future stops them all.
-async fn lead(context: &Context, board: &ProgressBoard, shutdown: &Shutdown) {
-    let mut applied = context.meta.applied();
-    let token = shutdown.token();
-    let _stop_drivers = token.clone().drop_guard();
-    let mut driven: BTreeMap<JobId, tokio::task::JoinHandle<()>> = BTreeMap::new();
-    loop {
-        applied.borrow_and_update();
-        let (due, mut next_sweep) = context.meta.view(|state| sweeps(state, now_ms()));
-        for job in due {
-            // A failed proposal is retried on the next event or after a delay.
-            if let Err(error) = context.meta.propose(Command::Sweep { job }).await {
-                tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
-                next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
-            }
-        }
-        driven.retain(|_, driver| !driver.is_finished());
-        for job in context.meta.view(open_jobs) {
-            driven.entry(job).or_insert_with(|| {
-                spawn_driver(Runner::new(context.clone(), board.clone()), job, token.clone(), shutdown)
-            });
-        }
-        tokio::select! {
-            changed = applied.changed() => if changed.is_err() { return },
-            () = sleep_until(next_sweep) => (),
-        }
-    }
-}
-
-/// Sleeps until a wall-clock time, or forever if it is `None`.
-async fn sleep_until(at_ms: Option<u64>) {
-    match at_ms {
-        Some(at) => tokio::time::sleep(Duration::from_millis(at.saturating_sub(now_ms()))).await,
-        None => std::future::pending().await,
-    }
-}
-
-fn spawn_driver(
-    runner: Runner,
-    job: JobId,
-    token: CancellationToken,
-    shutdown: &Shutdown,
-) -> tokio::task::JoinHandle<()> {
-    let board = runner.board.clone();
-    let driver = Driver::new(runner, job);
-    shutdown.spawn(async move {
-        token.run_until_cancelled(driver.run()).await;
-        board.forget(job);
-    })
-}
-
-/// The cancelled backups whose repeated repository cleanup (sweep) is due, and the time of the next one after that.
-fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
-    let planned = state.backups.values().filter(|job| job.cleaned).filter_map(|job| match job.sweep {
-        Sweep::At(at) => Some((job.id, at)),
-        Sweep::No | Sweep::Over => None,
-    });
-    let (due, later): (Vec<_>, Vec<_>) = planned.partition(|(_, at)| *at <= now_ms);
-    (due.into_iter().map(|(job, _)| job).collect(), later.into_iter().map(|(_, at)| at).min())
-}
-
-fn open_jobs(state: &State) -> Vec<JobId> {
-    let open = state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id);
-    open.filter(|job| !state.resilience.drills.contains_key(job)).collect()
+/// Runs until the job is cleaned up.
+pub(super) async fn drive(runner: Runner, job: JobId) -> Result<()> {
+    Driver::new(runner.clone(), job).run().await;
+    runner.clean_up(job).await
 }
 
 /// A summary of a job record, compared to detect changes that need a new plan: state, progress count, cleanup flag.
 type Stamp = (u8, usize, bool);
 
 fn stamp(state: &State, job: JobId) -> Option<Stamp> {
-    match state.job(job)? {
+    let Some(record) = state.job(job) else { return state.job_summary(job).map(|copy| (0, 0, !copy.is_active)) };
+    match record {
         JobRef::Backup(job) => {
             let done = match &job.state {
                 BackupState::Uploading { parts } => {
@@ -135,12 +69,6 @@ fn stamp(state: &State, job: JobId) -> Option<Stamp> {
     }
 }
 
-/// The pause that holds a job now. The steps before the transfer go on, because a backup must link its files while
-/// their versions exist.
-fn holding_pause(state: &State, job: JobId) -> Option<Pause> {
-    state.pause(job).copied().filter(|_| state.job(job).is_some_and(JobRef::is_transferring))
-}
-
 struct Driver {
     runner: Runner,
     job: JobId,
@@ -152,9 +80,15 @@ struct Driver {
     spent_ms: u64,
 }
 
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.runner.context.board.forget(self.job);
+    }
+}
+
 impl Driver {
     fn new(runner: Runner, job: JobId) -> Driver {
-        let spent = |state: &State| state.job(job).map(JobRef::used_ms);
+        let spent = |state: &State| state.job_summary(job).map(|job| job.used_ms);
         Driver {
             spent_ms: runner.context.meta.view(spent).unwrap_or_default(),
             began_ms: runner.clock.now_ms(),
@@ -184,7 +118,7 @@ impl Driver {
             self.memory.repository_away();
         }
         for key in self.handles.keys().filter(|key| matches!(key, Key::Upload(_) | Key::Download(_))) {
-            self.memory.stored(*key, self.runner.board.files_done(self.job, *key));
+            self.memory.stored(*key, self.runner.context.board.files_done(self.job, *key));
         }
     }
 
@@ -203,18 +137,18 @@ impl Driver {
             self.pause_at_failpoint(failpoint::BEFORE).await;
             applied.borrow_and_update();
             changes.borrow_and_update();
-            if let Some(pause) = self.runner.context.meta.view(|state| holding_pause(state, self.job)) {
+            if let Some(pause) = self.runner.context.meta.view(|state| state.holding_pause(self.job)) {
                 self.sit_out(pause, &mut applied).await;
                 continue;
             }
             let facts = self.facts();
             self.record_progress(&facts);
-            let Some((actions, seen)) = self.plan(&facts) else { return };
+            let Some((actions, seen)) = self.plan(&facts) else { return self.running.shutdown().await };
             let Some(wake_ms) = self.execute(actions, seen).await else { continue };
             self.pause_at_failpoint(failpoint::BEGUN).await;
             let (meta, job) = (self.runner.context.meta.clone(), self.job);
             let moved_on =
-                move || meta.view(|state| stamp(state, job) != Some(seen) || holding_pause(state, job).is_some());
+                move || meta.view(|state| stamp(state, job) != Some(seen) || state.holding_pause(job).is_some());
             let sleep = Duration::from_millis(wake_ms.saturating_sub(self.runner.clock.now_ms()));
             tokio::select! {
                 Some(ended) = self.running.join_next_with_id(), if !self.running.is_empty() => {
@@ -236,8 +170,8 @@ impl Driver {
         let (meta, job) = (self.runner.context.meta.clone(), self.job);
         self.handles.drain().for_each(|(_, handle)| handle.abort());
         self.memory.tasks.clear();
-        self.runner.board.end_transfer(job);
-        self.runner.board.publish(job, &self.memory, None);
+        self.runner.context.board.end_transfer(job);
+        self.runner.context.board.publish(job, &self.memory, None);
         self.spent_ms += self.runner.clock.now_ms().saturating_sub(self.began_ms);
         // If this leader's clock is behind that of the one that paused the job, the pause starts over.
         let left = Duration::from_millis(pause.until_ms.saturating_sub(now_ms().max(pause.since_ms)));
@@ -251,7 +185,7 @@ impl Driver {
             tracing::info!(job = job.0, "the job's pause expired");
         };
         tokio::select! {
-            () = changed(applied, || meta.view(|state| holding_pause(state, job)) != Some(pause)) => (),
+            () = changed(applied, || meta.view(|state| state.holding_pause(job)) != Some(pause)) => (),
             () = expire => (),
         }
         self.began_ms = self.runner.clock.now_ms();
@@ -262,7 +196,7 @@ impl Driver {
     async fn pause_at_failpoint(&self, when: &str) {
         let (meta, job) = (&self.runner.context.meta, self.job);
         failpoint::wait(&self.runner.context.config.job_hold_dir, when, || {
-            meta.view(|state| state.job(job).map(JobRef::state_name))
+            meta.view(|state| state.job_summary(job).map(|job| job.state))
         })
         .await;
     }
@@ -270,8 +204,11 @@ impl Driver {
     /// Plans the next actions; `None` once the job no longer needs a driver.
     fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Stamp)> {
         self.runner.context.meta.view(|state| {
-            let (actions, moved) = match state.job(self.job).filter(|job| !job.is_cleaned())? {
-                JobRef::Backup(job) => {
+            let summary = state.job_summary(self.job)?;
+            let (mut actions, moved) = match state.job(self.job).filter(|_| summary.kind != Kind::Drill) {
+                None => (summary.is_active.then(|| common::plan_whole_job(&summary, &self.memory, facts))?, None),
+                Some(job) if job.is_cleaned() => return None,
+                Some(JobRef::Backup(job)) => {
                     let moved = match &job.state {
                         BackupState::Uploading { parts } => {
                             // Count finished uploads whether or not they are recorded yet.
@@ -284,23 +221,31 @@ impl Driver {
                     };
                     (backup::plan(job, &self.memory, facts), moved)
                 }
-                JobRef::Restore(job) => {
+                Some(JobRef::Restore(job)) => {
                     let moved = matches!(job.state, RestoreState::Downloading { .. })
                         .then(|| self.memory.downloaded.values().sum());
-                    let mut actions = restore::plan(job, &self.memory, facts);
-                    if let [Action::Propose(Command::CancelJob { .. })] = &actions[..]
-                        && let Some(error) = &self.memory.fatal
-                        && let Some(damage) = verify::unrecorded::of_failure(state, job.id, error)
-                    {
-                        actions.insert(0, Action::Propose(damage));
-                    }
-                    (actions, moved)
+                    (restore::plan(job, &self.memory, facts), moved)
                 }
-                JobRef::Verify(job) => (verify::plan(job, &self.memory, facts), None),
+                Some(JobRef::Verify(job)) => (verify::plan(job, &self.memory, facts), None),
             };
-            self.runner.board.publish(self.job, &self.memory, moved);
+            if let [Action::Propose(Command::CancelJob { error, now_ms, .. })] = &actions[..] {
+                actions = self.failure(state, error.clone(), *now_ms);
+            }
+            self.runner.context.board.publish(self.job, &self.memory, moved);
             Some((actions, stamp(state, self.job)?))
         })
+    }
+
+    /// The proposals that end the job with `error`, after recording the damage that it has found.
+    fn failure(&self, state: &State, mut error: JobError, now_ms: u64) -> Vec<Action> {
+        let damage = self.memory.fatal.as_ref().filter(|fatal| fatal.reason() == Some(Reason::SnapshotDamaged));
+        // A drill tells a damaged snapshot from other failures of its restore by this kind.
+        if damage.is_some() && state.job_summary(self.job).is_some_and(|job| job.parent.is_some()) {
+            ErrorKind::Corrupt.name().clone_into(&mut error.kind);
+        }
+        tracing::warn!(job = self.job.0, kind = %error.kind, error = %error.message, "a job fails");
+        let found = damage.and_then(|damage| verify::unrecorded::of_failure(state, self.job, damage));
+        found.into_iter().chain([state.cancellation(self.job, error, now_ms)]).map(Action::Propose).collect()
     }
 
     fn facts(&self) -> Facts {
@@ -312,7 +257,7 @@ impl Driver {
                 backends,
                 committing.map_or(0, |job| state.unsettled(job)),
                 repository,
-                state.rules < feature_version::WHOLE_BIN,
+                feature_version::check(state, &Command::JobTime { job: self.job, used_ms: 0 }).is_err(),
             )
         });
         let repository_away = repository.is_some_and(|id| self.runner.context.backends.repository_fault(id).is_some());
@@ -388,7 +333,7 @@ impl Driver {
             }
         }
         // Publish started tasks now, because the next plan may not come until a long transfer ends.
-        self.runner.board.publish(self.job, &self.memory, None);
+        self.runner.context.board.publish(self.job, &self.memory, None);
         (!proposed).then_some(wake)
     }
 
@@ -417,7 +362,7 @@ impl Driver {
             return;
         }
         self.handles.remove(&key);
-        self.memory.stored(key, self.runner.board.files_done(self.job, key));
+        self.memory.stored(key, self.runner.context.board.files_done(self.job, key));
         let event = outcome.unwrap_or_else(|error| Event {
             key,
             now_ms: self.runner.clock.now_ms(),
@@ -444,9 +389,6 @@ fn log_command(job: JobId, command: &Command) {
     match command {
         Command::AdvanceBackup { from, to, .. } => tracing::info!(job = job.0, %from, to = to.name(), "backup goes on"),
         Command::AdvanceRestore { from, to, .. } => tracing::info!(job = job.0, %from, ?to, "restore goes on"),
-        Command::CancelJob { error, .. } => {
-            tracing::warn!(job = job.0, kind = %error.kind, error = %error.message, "a job fails");
-        }
         Command::JobCleaned { .. } => tracing::info!(job = job.0, "job cleanup finished"),
         other => tracing::debug!(job = job.0, ?other, "a job records progress"),
     }

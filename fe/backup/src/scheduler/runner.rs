@@ -5,67 +5,80 @@
 
 mod commit;
 mod leasing;
-mod restore;
 mod verify;
 
-use super::clock::Clock;
 use crate::context::Context;
+use crate::copy::runner::Copying;
+use crate::drill::Query;
+use crate::drill::runner::Drilling;
 use crate::job::action::{Event, Fact, Key, Task};
 use crate::job::retry_policy::with_new_keys;
 use crate::job::runtime_state::Memory;
-use crate::job::stall::StallDetector;
-use crate::status::progress::ProgressBoard;
+use crate::job_context::{JobContext, failures, gone, unexpected};
+use crate::restore::tasks::{self as restore, Restoring};
 use coffer_fe_cluster::protection;
-use coffer_fe_cluster::repositories::{JobTask, Purpose};
 use coffer_fe_cluster::timeouts::Timeouts;
-use coffer_fe_meta::catalog::cluster;
-use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart, RestoreJob};
+use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
-use coffer_proto::ids::{BackendId, JobId, RepositoryId, TabletId};
+use coffer_proto::ids::{BackendId, JobId, TabletId};
+use coffer_proto::v1;
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
-use coffer_proto::{status, v1};
-use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
 use commit::{with_longer_timeout, with_timeout};
+use futures::FutureExt;
 use futures::future::join_all;
 use leasing::Leasing;
-#[cfg(test)]
-pub(crate) use restore::restore_tablets;
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::ops::Deref;
+use std::sync::Arc;
 use tracing::Instrument;
 
 /// Runs the tasks of one job. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Runner {
-    pub(crate) context: Context,
-    pub(crate) board: ProgressBoard,
-    pub(crate) clock: Clock,
-    stall: Arc<Mutex<StallDetector>>,
+    common: JobContext,
     shared: Arc<SharedByTasks>,
 }
 
 /// State shared by the tasks of one job under one leader.
 #[derive(Default)]
 struct SharedByTasks {
-    first_handle: OnceLock<Repository>,
     leasing: Leasing,
-    restore: restore::Restoring,
+    restore: Restoring,
     verification: verify::Verification,
+    copy: Option<Copying>,
+    drill: Option<Drilling>,
+}
+
+impl Deref for Runner {
+    type Target = JobContext;
+
+    fn deref(&self) -> &JobContext {
+        &self.common
+    }
 }
 
 impl Runner {
-    pub(crate) fn new(context: Context, board: ProgressBoard) -> Runner {
-        let clock = Clock::start();
-        let stall = Arc::new(Mutex::new(StallDetector::new(Timeouts::current().stall_ms, clock.now_ms())));
-        Runner { context, board, clock, stall, shared: Arc::default() }
+    /// `drill` is set if the job is one.
+    pub(crate) fn new(context: Context, job: JobId, drill: Option<Query>) -> Runner {
+        let (copy, drill) = (Copying::of(&context, job), drill.map(Drilling::new));
+        Runner {
+            common: JobContext::new(context),
+            shared: Arc::new(SharedByTasks { copy, drill, ..Default::default() }),
+        }
     }
 
-    pub(crate) fn stall_detector(&self) -> MutexGuard<'_, StallDetector> {
-        // Poisoning is harmless: the detector only affects what is reported.
-        self.stall.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Removes what an ended copy or drill has left. The other kinds plan their cleanup as tasks.
+    pub(crate) async fn clean_up(&self, job: JobId) -> Result<()> {
+        if let Some(copy) = &self.shared.copy {
+            copy.release(&self.context, false).await;
+        }
+        match self.shared.drill {
+            Some(_) => crate::drill::hidden::erase(&self.context, job).await,
+            None => Ok(()),
+        }
     }
 
     /// Empty planner state that shares this runner's placement cache.
@@ -93,13 +106,13 @@ impl Runner {
             (Key::Snapshot(backend), _) => self.snapshot(job, backend, &task).await,
             (Key::Upload(part), Some(backend)) => self.upload(job, backend, part, &task).await,
             (Key::Unlink(_), _) => self.unlink(job, &task).await,
-            (Key::Prepare(backend), _) => self.prepare(job, backend, &task).await,
-            (Key::Download(part), Some(backend)) => self.download(job, backend, part, &task).await,
-            (Key::Activate(backend), _) => self.activate(job, backend, &task).await,
+            (Key::Prepare(backend), _) => restore::prepare(self, job, backend, &task).await,
+            (Key::Download(part), Some(backend)) => self.shared.restore.download(self, job, backend, part, &task).await,
+            (Key::Activate(backend), _) => restore::activate(self, job, backend, &task).await,
             (Key::Release(backend), _) => {
                 let running = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];
                 self.context.backends.settled(backend, &running.map(|kind| format!("{kind}/{job}/"))).await;
-                self.purge(job, backend).await?;
+                restore::purge(&self.context, job, backend).await?;
                 let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
                 let id = format!("release/{job}/{}", self.context.backends.unique());
                 self.send(job, task.key, backend, id, work).await.map(|_| Fact::Done)
@@ -113,76 +126,29 @@ impl Runner {
             (Key::Leftovers, _) => with_timeout(self.remove_leftovers(job)).await.map(|()| Fact::Done),
             (Key::Inventory(from), _) => self.inventory(job, from).await,
             (Key::Check(batch), Some(backend)) => self.check(job, backend, batch).await,
-            (Key::Conclude, _) => self.conclude(job).await,
+            (Key::Conclude, _) => match (&self.shared.copy, &self.shared.drill) {
+                (Some(copy), _) => copy.attempt(self).boxed().await.map(|()| Fact::Done),
+                (_, Some(drill)) => drill.attempt(self, job).boxed().await.map(|()| Fact::Done),
+                (None, None) => self.conclude(job).await,
+            },
             (Key::Upload(_) | Key::Download(_) | Key::Check(_), None) => Err(Error::bug("a task for no backend")),
         }
     }
 
-    async fn send(&self, job: JobId, key: Key, backend: BackendId, id: String, work: Work) -> Result<Option<Output>> {
-        let report = |progress: &v1::Progress| {
-            self.board.report(job, key, progress);
-            self.stall_detector().report(key, progress, self.clock.now_ms());
-        };
-        self.context.backends.run_with_progress(backend, id, work, report).await
-    }
-
-    fn properties(&self, job: JobId) -> Option<BTreeMap<String, String>> {
+    /// The properties of the job's repositories.
+    fn properties(&self, job: JobId) -> Vec<BTreeMap<String, String>> {
         self.context.meta.view(|state| {
-            let repository = state.job(job)?.repository();
-            state.repositories.get(&repository).map(|repository| repository.properties.clone())
+            let used = state.job_summary(job).into_iter().flat_map(|job| job.repositories());
+            used.filter_map(|id| Some(state.repositories.get(&id)?.properties.clone())).collect()
         })
     }
 
     fn uses_object_lock(&self, job: JobId) -> bool {
-        self.properties(job).is_some_and(|properties| properties.contains_key(protection::LOCK_RETENTION))
+        self.properties(job).iter().any(|properties| properties.contains_key(protection::LOCK_RETENTION))
     }
 
     fn backup(&self, job: JobId) -> Result<BackupJob> {
         self.context.meta.view(|state| state.backups.get(&job).cloned()).ok_or_else(|| gone(job))
-    }
-
-    fn restore<R>(&self, job: JobId, look: impl FnOnce(&RestoreJob) -> R) -> Result<R> {
-        self.context.meta.view(|state| state.restores.get(&job).map(look)).ok_or_else(|| gone(job))
-    }
-
-    fn repository(&self, id: RepositoryId) -> Result<cluster::Repository> {
-        self.context.repository(id)
-    }
-
-    /// The storage spec through which `backend` reaches a repository for a task, and the repository's remote name.
-    fn storage(
-        &self,
-        job: JobId,
-        key: Key,
-        repository: RepositoryId,
-        backend: BackendId,
-    ) -> Result<(v1::StorageSpec, String)> {
-        let found = self.repository(repository)?;
-        self.context.meta.view(|state| {
-            let host = state.backends.get(&backend).map_or(self.context.config.host.as_str(), |b| &b.host);
-            // Pass the task number to choose the broker: it is unique within the job, so tasks spread over brokers.
-            let spec = self.context.backends.storage_spec(state, &found, host, u64::from(part_of(key)))?;
-            // Tag every broker request, including the backend's, with the job and task.
-            let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
-            Ok((spec, found.remote_name.clone()))
-        })
-    }
-
-    async fn open(&self, job: JobId, key: Key, repository: RepositoryId) -> Result<Repository> {
-        let name = key.name_of(job);
-        let task = JobTask { job, name: &name, turn: part_of(key), first_handle: &self.shared.first_handle };
-        let purpose = match key {
-            Key::Meta => Purpose::Write(task),
-            Key::Info => Purpose::Commit(task),
-            Key::Leftovers => Purpose::Cleanup(task),
-            _ => Purpose::Read(task),
-        };
-        self.context.repositories().open(&self.repository(repository)?, purpose).await
-    }
-
-    async fn open_for_lease(&self, job: JobId, repository: RepositoryId) -> Result<Repository> {
-        let task = JobTask { job, name: &format!("lease/{job}"), turn: 0, first_handle: &self.shared.first_handle };
-        self.context.repositories().open(&self.repository(repository)?, Purpose::Write(task)).await
     }
 
     async fn snapshot(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
@@ -270,38 +236,8 @@ impl Runner {
     }
 }
 
-/// The number of an upload, download or check task; 0 for other tasks.
-fn part_of(key: Key) -> u32 {
-    if let Key::Upload(part) | Key::Download(part) | Key::Check(part) = key { part } else { 0 }
-}
-
 /// The first tablet of a snapshot task that is not among the failures.
 fn first_made(task: &Task, failures: &[(TabletId, Error)]) -> Option<TabletId> {
     let mut tablets = task.tablets.iter().map(|(tablet, _)| *tablet);
     tablets.find(|tablet| failures.iter().all(|(failed, _)| failed != tablet))
-}
-
-fn gone(job: JobId) -> Error {
-    Error::cancelled(format!("job {job} is gone"))
-}
-
-fn unexpected(backend: BackendId, task: &str, output: Option<&Output>) -> Error {
-    let what = match output {
-        None => "nothing",
-        Some(Output::Tablets(_)) => "TabletsDone",
-        Some(Output::Snapshot(_)) => "SnapshotMade",
-        Some(Output::Uploaded(_)) => "Uploaded",
-        Some(Output::Downloaded(_)) => "Downloaded",
-        Some(Output::Estimated(_)) => "Estimated",
-        Some(Output::PacksChecked(_)) => "PacksChecked",
-    };
-    Error::bug(format!("backend {backend} answered {task} with {what}"))
-}
-
-fn failures(failures: Vec<v1::TabletFailure>) -> Vec<(TabletId, Error)> {
-    let failure = |failure: v1::TabletFailure| {
-        let error = failure.error.as_ref().map_or_else(|| Error::bug("no reason given"), status::from_wire);
-        (TabletId(failure.tablet_id), error)
-    };
-    failures.into_iter().map(failure).collect()
 }

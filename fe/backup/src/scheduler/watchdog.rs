@@ -1,10 +1,12 @@
-//! Records in the metadata when a backup or restore stalls, and when it makes progress again.
+//! Records in the metadata when a job stalls, and when it makes progress again.
 
 use super::runner::Runner;
+use crate::context::Context;
 use crate::job::action::Key;
-use crate::job::common::TASKS_PER_BACKEND;
+use crate::job::common::{TASKS_PER_BACKEND, WHOLE_JOB};
+use crate::job::lease::is_active;
+use crate::job::progress::{JobProgress, ProgressBoard, TaskProgress};
 use crate::job::stall::{Surroundings, Verdict};
-use crate::status::progress::{JobProgress, ProgressBoard, TaskProgress};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::{protection, rate_hours};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
@@ -13,6 +15,7 @@ use coffer_fe_meta::catalog::job_condition::{ConditionChange, Stall};
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
+use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
@@ -27,9 +30,13 @@ const UNREPORTED_BYTES: u64 = 64 << 20;
 /// A low estimate of how fast a commit rewrites manifests, which reports no progress.
 const COMMITTED_FILES_PER_MS: u64 = 20;
 
-/// Runs until it is dropped.
+/// How long a copy, verification or drill may be silent without an error. Each compares metadata or rows for long
+/// stretches, which report no progress.
+const COMPARING_MS: u64 = 3_600_000;
+
+/// Runs until the job ends.
 pub(super) async fn run(runner: Runner, job: JobId) {
-    loop {
+    while runner.context.meta.view(|state| is_active(state, job)) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(change) = runner.context.meta.view(|state| next_change(&runner, state, job)) else { continue };
         match &change {
@@ -43,16 +50,32 @@ pub(super) async fn run(runner: Runner, job: JobId) {
 }
 
 fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionChange> {
-    let job = state.job(id).filter(|job| job.is_active() && job.database().is_some())?;
-    if state.rules < feature_version::UNATTENDED || (state.pause(id).is_some() && job.is_transferring()) {
-        return None;
+    let job = state.job_summary(id).filter(|job| job.is_active && state.holding_pause(id).is_none())?;
+    feature_version::check(state, &Command::JobCondition { job: id, change: ConditionChange::Progress }).ok()?;
+    // While a drill restores, that job's watchdog decides.
+    let is_part = |other: &JobSummary<'_>| other.is_active && other.parent == Some(id);
+    if let Some(part) = (job.kind == Kind::Drill).then(|| state.all_jobs().find(is_part)).flatten() {
+        runner.stall_detector().succeeded(WHOLE_JOB, runner.clock.now_ms());
+        return match (job.stall, part.stall) {
+            (None, Some(stall)) => Some(ConditionChange::Stall(stall.clone())),
+            (Some(_), None) => Some(ConditionChange::Progress),
+            _ => None,
+        };
     }
-    let (backends, progress) = (&runner.context.backends, runner.board.job(id)?);
+    let (backends, progress) = (&runner.context.backends, runner.context.board.job(id)?);
     let dead = awaited_dead_backend(backends, state, &progress);
     let awaits_backend = dead.is_some();
-    let mut surroundings = surroundings(backends, state, job, &progress)?;
+    let mut surroundings = match state.job(id).filter(|_| job.database.is_some()) {
+        Some(job) => surroundings(&runner.context, state, job, &progress)?,
+        None => {
+            // A drill that compares rows needs no repository.
+            let fault =
+                job.repositories().find_map(|id| backends.repository_fault(id)).filter(|_| job.kind != Kind::Drill);
+            let fault = fault.map(|fault| Error::unavailable(fault.message));
+            Surroundings { fault, report_lag_ms: COMPARING_MS, ..Surroundings::default() }
+        }
+    };
     surroundings.fault = dead.or(surroundings.fault);
-    surroundings.is_queued = is_queued(&runner.board, state, job, &progress);
     let clock_ms = runner.clock.now_ms();
     let verdict = runner.stall_detector().verdict(&surroundings, clock_ms);
     // Messages name changing objects, so only another kind of stall is worth a log entry.
@@ -67,7 +90,7 @@ fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionCha
         Verdict::Stalled { error, .. } if is_known(&error) => None,
         Verdict::Stalled { since_ms, error } => Some(ConditionChange::Stall(Stall {
             since_ms: now_ms().saturating_sub(clock_ms.saturating_sub(since_ms)),
-            error: JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() },
+            error: JobError::from(&error),
             awaits_backend,
         })),
     }
@@ -97,7 +120,7 @@ fn awaited_dead_backend(backends: &Backends, state: &State, progress: &JobProgre
     Some(Error::unavailable(format!("Backend {} is not alive; start it. {}", status.address, status.error)))
 }
 
-fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &JobProgress) -> Option<Surroundings> {
+fn surroundings(context: &Context, state: &State, job: JobRef<'_>, progress: &JobProgress) -> Option<Surroundings> {
     let repository = state.repositories.get(&job.repository())?;
     let running = || progress.tasks.iter().filter(|(_, task)| task.running);
     // With Object Lock, the commit makes requests for every pack.
@@ -105,7 +128,7 @@ fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &
     let is_unmetered = |key: &Key| {
         matches!(key, Key::Snapshot(_) | Key::Prepare(_) | Key::Activate(_)) || (locks && *key == Key::Info)
     };
-    let unreachable = backends.repository_fault(repository.id).filter(|_| needs_repository(job));
+    let unreachable = context.backends.repository_fault(repository.id).filter(|_| needs_repository(job));
     let (bytes, direction): (u64, fn(RateLimits) -> u64) = match job {
         JobRef::Backup(job) => (job.bytes, |limits| limits.upload),
         JobRef::Restore(job) => (job.bytes, |limits| limits.download),
@@ -125,7 +148,7 @@ fn surroundings(backends: &Backends, state: &State, job: JobRef<'_>, progress: &
     Some(Surroundings {
         fault: unreachable.map(|fault| Error::unavailable(fault.message)),
         report_lag_ms: lowest_rate(state, repository, direction).map_or(0, lag).saturating_add(manifests_ms),
-        is_queued: false,
+        is_queued: is_queued(&context.board, state, job, progress),
         is_unmetered: running().any(|(key, _)| is_unmetered(key)),
     })
 }

@@ -3,14 +3,14 @@
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
 use super::cause::Cause;
-use super::{archive, resilience, runs};
+use super::{archive, copies, drills, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::clock::{MAX_SKEW_MS, Step};
+use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
-use coffer_fe_meta::catalog::resilience::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::jobs::JobRef;
@@ -174,7 +174,7 @@ pub(super) fn supplements(state: &State, database: &Database, newest: &Newest) -
 /// The newest copy of a database by each of its schedules.
 pub(super) fn copies(state: &State, database: &Database) -> Vec<Candidate> {
     let newest = |schedule: &Schedule| {
-        let copies = state.resilience.schedule_copies.get(&schedule.id)?;
+        let copies = state.extensions().schedule_copies.get(&schedule.id)?;
         let ((backup, timestamp), repository) =
             (copies.newest.get(&database.id)?.clone(), state.find_repository(&copies.target)?.id);
         Some(Candidate { finished_ms: backup.finished_ms, repository, label: backup.label, timestamp })
@@ -299,9 +299,9 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     let mut found = Vec::new();
     for schedule in schedules(state, database) {
         let subject = format!("The copy of schedule {}", schedule.spec.name);
-        if let Some((cause, text)) = resilience::copy_problem(state, schedule, Some(database.id), now_ms) {
+        if let Some((cause, text)) = copies::copy_problem(state, schedule, Some(database.id), now_ms) {
             found.push(Finding::new(Status::Warning, cause, format!("{subject} {text}")));
-        } else if resilience::copy_lag_ms(state, schedule, Some(database.id), now_ms) > Some(0) {
+        } else if copies::copy_lag_ms(state, schedule, Some(database.id), now_ms) > Some(0) {
             found.push(Finding::note(Status::Ok, format!("{subject} does not have the newest backup yet")));
         }
     }
@@ -311,7 +311,7 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
             format!("The copy of {} in repository {repository} is gone or unreadable; use COPY SNAPSHOT", copy.label);
         found.push(Finding::new(Status::Warning, Cause::Incomplete, text));
     }
-    if let Some(error) = resilience::last_drill(state, database.id).and_then(|record| record.error.as_ref()) {
+    if let Some(error) = drills::last_drill(state, database.id).and_then(|record| record.error.as_ref()) {
         found.push(Finding::new(Status::Warning, Cause::Failing, format!("A restore drill failed: {}", error.message)));
     }
     if database.pauses_partition_drops() {

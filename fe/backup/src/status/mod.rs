@@ -2,11 +2,13 @@
 
 pub mod archive;
 pub mod cause;
+pub mod copies;
 pub mod coverage;
+pub mod drills;
 pub mod health;
 pub(crate) mod last_jobs;
 mod newest;
-pub mod progress;
-mod rate;
-pub mod resilience;
 pub mod runs;
+
+pub use crate::compat::in_status::*;
+pub use crate::job::progress;

@@ -1,7 +1,8 @@
-//! Validates backup and restore requests, computes their job records and proposes them.
+//! Validates backup requests, computes their job records and proposes them. Restores share its helpers.
 
 pub mod backup;
-pub mod restore;
+
+pub use crate::compat::in_submit::*;
 
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::command::{Command, Outcome};
@@ -10,7 +11,7 @@ use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 
 /// Doris' repository name for a backup that stays on the backends.
-const KEEP_ON_LOCAL: &str = "__keep_on_local__";
+pub(crate) const KEEP_ON_LOCAL: &str = "__keep_on_local__";
 
 /// Applies a command to a copy of the catalog, and fails as proposing it would.
 pub(crate) fn simulate(copy: &mut State, command: &Command) -> Result<Outcome> {

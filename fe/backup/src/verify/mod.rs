@@ -1,6 +1,5 @@
 //! VERIFY and REPAIR jobs. Everything but `submit` is pure; `scheduler::runner::verify` does the work.
 
-pub(crate) mod batches;
 mod planner;
 pub mod request;
 pub(crate) mod result;

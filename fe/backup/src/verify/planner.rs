@@ -2,13 +2,14 @@
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::Facts;
-use crate::job::common::{self, TASKS_PER_BACKEND};
+use crate::job::common::{self, Allowance, TASKS_PER_BACKEND};
 use crate::job::runtime_state::{Memory, Readiness};
 use crate::job::verify_state::Listing;
 use coffer_fe_meta::catalog::verify::{Checkpoint, VerifyJob};
 use coffer_fe_meta::command::{Command, VerifyChange};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 /// A checkpoint is written once this many more bytes have been checked, or a hundredth of the job if that is more.
 const CHECKPOINT_BYTES: u64 = 1 << 30;
@@ -18,22 +19,14 @@ const MAX_RECORDED_SUSPECTS: usize = 10_000;
 /// The next actions of a job that is not over.
 pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let propose = |change| vec![Action::Propose(Command::Verify { change, now_ms: facts.now_ms })];
-    if let Some(error) = &memory.fatal {
-        return common::cancel(job.id, error, facts.now_ms);
-    }
-    if let Some(result) = &memory.verifying.result {
+    if let Some(result) = memory.verifying.result.as_ref().filter(|_| memory.fatal.is_none()) {
         return propose(VerifyChange::Finish { job: job.id, result: result.clone() });
     }
-    let deadline = facts.deadline(job.spec.timeout_s);
-    if facts.now_ms >= deadline {
-        let text = format!("verify job {} did not end within {} s", job.id, job.spec.timeout_s);
-        return common::cancel(job.id, &common::timeout_error(text, memory), facts.now_ms);
-    }
-    let tally = common::record_elapsed(job.id, job.used_ms, facts);
-    if matches!(tally, Action::Propose(_)) {
-        return vec![tally];
-    }
-    let mut actions = vec![Action::WakeAt(deadline), tally];
+    let allowance = Allowance { job: job.id, timeout_s: job.spec.timeout_s, used_ms: job.used_ms };
+    let mut actions = match common::supervise(allowance, || format!("verify job {}", job.id), memory, facts) {
+        ControlFlow::Break(proposal) => return proposal,
+        ControlFlow::Continue(wake) => wake,
+    };
     let here = |key| Task { key, backend: None, tablets: Vec::new() };
     let Some(listing) = &memory.verifying.listing else {
         let from = job.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.position);

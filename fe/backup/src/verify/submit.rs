@@ -3,7 +3,7 @@
 use super::request;
 use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::command::{Command, Outcome, ResilienceChange, VerifyChange};
+use coffer_fe_meta::command::{Command, Extension, Outcome, VerifyChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Verify;
 use coffer_proto::ids::JobId;
@@ -35,7 +35,7 @@ pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobI
         )));
     }
     let created = match drill {
-        Some(drill) => context.propose(ResilienceChange::CreateDrill { spec, drill }).await?,
+        Some(drill) => context.propose(Extension::CreateDrill { spec, drill }).await?,
         None => context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms: now_ms() }).await?,
     };
     match created {

@@ -12,6 +12,7 @@ use crate::rate_hours::limits_at;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_fe_meta::state::State;
+use coffer_proto::channel::{self, Channels};
 use coffer_proto::ids::{BackendId, TransactionId};
 use coffer_proto::v1;
 use coffer_stdx::time::now_ms;
@@ -21,6 +22,7 @@ use tokio::sync::broadcast;
 
 /// Capacity of the event buffer for slow receivers.
 const EVENTS_KEPT: usize = 1_024;
+const MAX_CHANNELS: usize = 1_024;
 
 /// A change in a backend's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub(super) struct Hub {
     pub(super) config: Arc<Config>,
     pub(super) registry: Registry,
     pub(super) tasks: Tasks,
+    /// For calls beside the control stream.
+    pub(super) channels: Channels,
     pub(super) brokers: Brokers,
     pub(super) rates: Rates,
     pub(super) health: Health,
@@ -65,6 +69,7 @@ impl Hub {
             keyring,
             registry: Registry::default(),
             tasks: Tasks::default(),
+            channels: Channels::new(channel::connect_bulk, MAX_CHANNELS),
             brokers: Brokers::default(),
             rates: Rates::default(),
             health: Health::default(),

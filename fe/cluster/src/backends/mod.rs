@@ -7,7 +7,8 @@
 //!
 //! A backend answers a repeated task id with its earlier result, so reuse an id only for identical work, and otherwise
 //! use [`Backends::unique`]. [`Backends::run`] sends a task, resends it after a reconnect and returns its result;
-//! dropping the future cancels it. Concurrent runs of one id share a single task.
+//! dropping the future cancels it. Concurrent runs of one id share a single task. Work that has a gRPC service
+//! of its own goes through [`Backends::call`].
 //!
 //! If this process crashes, backends finish their work and keep the results only as files. The next leader runs the
 //! same ids again and gets the same results.
@@ -41,18 +42,19 @@ pub use replica_locks::CopyGuard;
 
 use crate::config::Config;
 use crate::keyring::Keyring;
-use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::cluster::{Backend, Repository};
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, RepositoryId, TabletId};
-use coffer_proto::v1;
+use coffer_proto::{status, v1};
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, Result};
 use hub::Hub;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
+use tonic::transport::Channel;
 
 /// How long a task waits for a disconnected backend before it fails.
 pub const DEAD_AFTER: Duration = Duration::from_secs(15);
@@ -268,6 +270,39 @@ impl Backends {
                 () = handle.changed() => (),
                 _ = changes.changed() => (),
                 () = sleep(timeout) => return Err(self.not_alive_error(backend)),
+            }
+        }
+    }
+
+    /// Calls one of a backend's gRPC services. Like a task, the call stops when the future is dropped. It fails with
+    /// `Unavailable` as soon as the backend's heartbeats stop, long before the connection would time out.
+    pub async fn call<T, F>(&self, backend: &Backend, request: impl FnOnce(Channel) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, tonic::Status>>,
+    {
+        let (address, channels) = (backend.address(), &self.hub.channels);
+        let name = format!("backend {address}");
+        let reply = tokio::select! {
+            reply = request(channels.to(&address)?) => reply,
+            () = self.until(|| !self.alive(backend.id)) => {
+                channels.renew(&address);
+                return Err(Error::unavailable(format!("{name} stopped answering; see SHOW BACKENDS")));
+            }
+        };
+        reply.map_err(|error| {
+            if status::is_transport(&error) {
+                channels.renew(&address);
+            }
+            status::from_status(&error, &name)
+        })
+    }
+
+    /// Waits until `has_happened`, which is asked again whenever a backend or broker goes up or down.
+    pub async fn until(&self, has_happened: impl Fn() -> bool) {
+        let mut changes = self.changes();
+        while !has_happened() {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
             }
         }
     }

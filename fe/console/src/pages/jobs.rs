@@ -1,4 +1,4 @@
-//! The backups, restores and verifications of all databases, with filters.
+//! The jobs of all kinds and databases, with filters.
 
 use crate::cluster::Table;
 use crate::console::Visit;
@@ -11,8 +11,8 @@ use maud::{Markup, html};
 
 /// The form fields, which are also the filters of `SHOW PROC '/jobs/list'`.
 const FILTERS: [&str; 5] = ["database", "kind", "activity", "repository", "label"];
-const KINDS: [(&str, &str); 4] =
-    [("BACKUP", "Backup"), ("RESTORE", "Restore"), ("VERIFY", "Verify"), ("REPAIR", "Repair")];
+const KINDS: [(&str, &str); 5] =
+    [("BACKUP", "Backup"), ("RESTORE", "Restore"), ("VERIFY", "Verify"), ("REPAIR", "Repair"), ("COPY", "Copy")];
 const OUTCOMES: [(&str, &str); 8] = [
     (UNFINISHED, "Not ended"),
     ("STALLED", "Stalled"),

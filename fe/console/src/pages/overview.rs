@@ -36,7 +36,7 @@ struct Check {
 const STANDBYS: &str = "SHOW PROC '/standbys'";
 const CHECKS: [Check; 5] = [
     Check {
-        statement: "SHOW PROC '/jobs/list/activity=STALLED'",
+        statement: "SHOW PROC '/jobs/list/activity=STALLED/kind=BACKUP,RESTORE,VERIFY,REPAIR,COPY'",
         applies: |row| row.get("Activity") == "STALLED",
         name: |row| Job(row).title(),
         title: "Stalled jobs",

@@ -3,6 +3,8 @@
 use crate::catalog::cluster::{Access, Backend, Repository, User};
 use crate::command::{NewRepository, Outcome};
 use crate::error::{Error, Result};
+use crate::feature_version;
+use crate::job_summary::Kind;
 use crate::limits;
 use crate::state::State;
 use coffer_proto::ids::{BackendId, RepositoryId};
@@ -81,8 +83,13 @@ pub(super) fn drop_brokers(state: &mut State, name: &str, addresses: &[String]) 
 }
 
 fn check_broker_unused(state: &State, broker: &str) -> Result<()> {
-    let user = state.repositories.values().find(|one| one.access == Access::Broker(broker.to_owned()));
-    match user.and_then(|repository| state.running_job_on(repository.id).map(|job| (repository, job))) {
+    let users = state.repositories.values().filter(|one| one.access == Access::Broker(broker.to_owned()));
+    // Earlier versions looked only at the first repository, and overlooked copies.
+    let sees_all = state.rules >= feature_version::LIFE_CYCLE;
+    let job_on = |repository| {
+        state.all_jobs().find(|job| job.is_active && job.uses(repository) && (sees_all || job.kind != Kind::Copy))
+    };
+    match users.take(if sees_all { usize::MAX } else { 1 }).find_map(|one| Some((one, job_on(one.id)?))) {
         Some((repository, job)) => Err(Error::conflict(format!(
             "broker {broker} is in use by repository {} for job {}; wait for it or cancel it",
             repository.name, job.id
@@ -124,18 +131,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     super::schedule::check_repository_unused(state, repository)?;
     super::attachment::check_repository_unused(state, repository)?;
     super::copy::check_repository_unused(state, repository)?;
-    if let Some(job) = state.verifications.values().find(|job| !job.is_over() && job.spec.repository == repository) {
-        return Err(Error::conflict(format!(
-            "Cannot drop the repository: job {} is verifying it; wait for the job or use CANCEL VERIFY",
-            job.id
-        )));
-    }
-    if let Some(job) = state.running_job_on(repository) {
-        return Err(Error::conflict(format!(
-            "Backup or restore job is running on this repository. Can not drop it: label = {} jobId = {}",
-            job.label, job.id
-        )));
-    }
+    check_no_job_uses(state, repository)?;
     let unclean = state.jobs().find(|job| job.repository() == repository && job.is_cleaning_repository());
     if let Some(job) = unclean.filter(|_| !leave) {
         return Err(Error::conflict(format!(
@@ -150,6 +146,24 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     state.resilience.drilled.values_mut().for_each(|records| _ = records.remove(&repository));
     state.unrecorded_damage.remove(&repository);
     Ok(Outcome::Done)
+}
+
+fn check_no_job_uses(state: &State, repository: RepositoryId) -> Result<()> {
+    let users = state.all_jobs().filter(|job| job.is_active && job.uses(repository));
+    // Every release names the same job, because the state remembers the answers to requests.
+    let Some(job) = users.min_by_key(|job| (job.kind != Kind::Copy, job.database.is_some())) else { return Ok(()) };
+    let (id, label) = (job.id, job.label);
+    Err(Error::conflict(match job.kind {
+        Kind::Copy => format!("Cannot drop the repository: COPY job {id} uses it; wait for the job or use CANCEL COPY"),
+        Kind::Verify | Kind::Repair | Kind::Drill => {
+            format!("Cannot drop the repository: job {id} is verifying it; wait for the job or use CANCEL VERIFY")
+        }
+        Kind::Backup | Kind::Restore => {
+            format!(
+                "Backup or restore job is running on this repository. Can not drop it: label = {label} jobId = {id}"
+            )
+        }
+    }))
 }
 
 pub(super) fn set_user(state: &mut State, name: &str, user: &User) -> Result<Outcome> {

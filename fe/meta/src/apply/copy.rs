@@ -22,7 +22,7 @@ pub(super) fn create(state: &mut State, spec: &CopySpec, now_ms: u64) -> Result<
     };
     let (source_name, target_name) = (name(&spec.source)?, name(&spec.target)?);
     let running = || state.resilience.copies.values().filter(|job| !job.is_over());
-    if running().filter(|job| job.spec.schedule.is_some() == spec.schedule.is_some()).count() >= MAX_RUNNING_COPIES {
+    if state.room_for_copies(spec.schedule.is_some()) == 0 {
         return Err(Error::limit(format!(
             "a cluster runs at most {MAX_RUNNING_COPIES} COPY jobs at a time; wait for one or use CANCEL COPY"
         )));
@@ -63,13 +63,14 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
     job.progress.retrying = None;
     let tried = job.spec.labels.take_if(|_| job.spec.schedule.is_some()).filter(|_| end.result.is_some());
     let job = job.clone();
+    job_condition::after_step(state, id);
     if state.repositories.get(&job.spec.source).is_some_and(|source| !source.read_only) {
         job_condition::note_damage(state, job.spec.source, &end.damage, &[]);
     }
     let copies = job.spec.schedule.as_ref().and_then(|id| state.resilience.schedule_copies.get(id));
     let is_repeated_failure = end.error.is_some() && copies.is_some_and(|copies| copies.error.is_some());
     if !is_repeated_failure {
-        notification::copy_ended(state, &job, now_ms);
+        notification::after_job_step(state, id);
     }
     if let Some(schedule) = &job.spec.schedule {
         record_outcome(state, schedule, &job, end, &tried.into_iter().flatten().collect());
@@ -190,11 +191,5 @@ pub(super) fn check_repository_unused(state: &State, repository: RepositoryId) -
             schedule.spec.name
         )));
     }
-    match state.resilience.copies.values().find(|job| !job.is_over() && job.uses(repository)) {
-        None => Ok(()),
-        Some(job) => Err(Error::conflict(format!(
-            "Cannot drop the repository: COPY job {} uses it; wait for the job or use CANCEL COPY",
-            job.id
-        ))),
-    }
+    Ok(())
 }

@@ -1,50 +1,29 @@
-//! How the result of a restore drill reaches its database.
+//! Starts restore drills and records their progress.
 
+use super::verify;
 use crate::catalog::drill::Drill;
-use crate::catalog::schedule::Failure;
-use crate::catalog::verify::VerifyJob;
-use crate::error::{Error, ErrorKind, Result};
+use crate::catalog::verify::{Checkpoint, VerifySpec};
+use crate::command::VerifyChange;
+use crate::error::{Error, Result};
 use crate::limits::MAX_RUNNING_DRILLS;
 use crate::state::State;
+use coffer_proto::ids::JobId;
 
-/// Each drill takes disk space, so few run at once, and a scheduled one waits for all others.
-pub(super) fn check_room_for(state: &State, drill: &Drill) -> Result<()> {
-    let running = state.resilience.drills.keys().filter(|job| state.job(**job).is_some_and(|job| job.is_active()));
-    if running.count() < if drill.schedule.is_some() { 1 } else { MAX_RUNNING_DRILLS } {
-        return Ok(());
+pub(super) fn create(state: &mut State, spec: &VerifySpec, drill: &Drill, now_ms: u64) -> Result<JobId> {
+    if !state.has_room_for_drill(drill.schedule.is_some()) {
+        return Err(Error::limit(format!(
+            "a cluster runs at most {MAX_RUNNING_DRILLS} restore drills at a time; wait for one or use CANCEL VERIFY"
+        )));
     }
-    Err(Error::limit(format!(
-        "a cluster runs at most {MAX_RUNNING_DRILLS} restore drills at a time; wait for one or use CANCEL VERIFY"
-    )))
+    let job = verify::create(state, spec, now_ms)?;
+    state.resilience.drills.insert(job, drill.clone());
+    Ok(job)
 }
 
-pub(super) fn record_outcome(state: &mut State, job: &VerifyJob, drill: &Drill) {
-    state.resilience.drilled.retain(|db, _| state.databases.contains_key(db));
-    let Some(db) = drill.db.filter(|_| drill.schedule.is_some() || job.result.is_some()) else { return };
-    let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
-    let at_ms = job.times.finished;
-    record.scheduled_ms = drill.schedule.as_ref().map(|_| at_ms).or(record.scheduled_ms);
-    let problem = match (drill.damage.first(), &job.error) {
-        (Some(fault), _) => format!("{}: {}", fault.object, fault.problem),
-        (None, Some(error)) if error.kind == ErrorKind::Cancelled.name() => return,
-        (None, Some(error)) => error.message.clone(),
-        (None, None) => {
-            let recovery_ms =
-                (u128::from(drill.restore_ms) * u128::from(drill.snapshot_bytes)).checked_div(drill.bytes.into());
-            record.passed_ms = at_ms;
-            record.recovery_ms = recovery_ms.and_then(|ms| ms.try_into().ok()).or(record.recovery_ms);
-            // A later snapshot may share the wrong rows, so only a comparison clears them.
-            if drill.timestamp >= record.failed_timestamp
-                && (!record.had_wrong_rows || drill.rows_compared == drill.rows_restored)
-            {
-                (record.error, record.had_wrong_rows) = (None, false);
-            }
-            record.next = if drill.schedule.is_some() { drill.next } else { record.next };
-            return;
-        }
-    };
-    record.error = Some(Failure::new(&format!("job {}: {problem}", job.id), at_ms));
-    record.failed_timestamp = drill.timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
-    record.had_wrong_rows |= drill.damage.iter().any(|fault| !fault.partitions.is_empty());
-    record.next = drill.first_faulty.unwrap_or(record.next);
+pub(super) fn record_progress(state: &mut State, job: JobId, drill: &Drill, now_ms: u64) -> Result<()> {
+    let (position, checked_bytes, total_bytes) = (drill.bytes, drill.bytes, drill.planned_bytes);
+    let checkpoint = Checkpoint { position, checked_bytes, total_bytes, ..Checkpoint::default() };
+    verify::change(state, &VerifyChange::Checkpoint { job, checkpoint }, now_ms)?;
+    state.resilience.drills.insert(job, drill.clone());
+    Ok(())
 }

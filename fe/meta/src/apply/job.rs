@@ -191,6 +191,10 @@ pub(super) fn upload_done(state: &mut State, id: JobId, part: u32, manifest: &Ma
 
 /// Record a job's running time. It only increases, so duplicate or late reports change nothing.
 pub(super) fn record_used_time(state: &mut State, id: JobId, used_ms: u64) -> Result<Outcome> {
+    if let Some(copy) = state.resilience.copies.get_mut(&id) {
+        copy.used_ms = used_ms.max(copy.used_ms);
+        return Ok(Outcome::Done);
+    }
     let known = match job_mut(state, id)? {
         JobMut::Backup(job) => &mut job.used_ms,
         JobMut::Restore(job) => &mut job.used_ms,

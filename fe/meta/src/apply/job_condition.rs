@@ -1,11 +1,13 @@
 //! Stalls, pauses and resumes jobs, and cancels a scheduled backup in favour of another job.
 
-use crate::catalog::job::{BackupState, JobError, RestoreState};
+use super::notification;
+use crate::catalog::job::{BackupState, JobError};
 use crate::catalog::job_condition::{ConditionChange, JobCondition, Pause, Stall};
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::UnrecordedDamage;
 use crate::command::Outcome;
 use crate::error::{Error, ErrorKind, Result};
+use crate::job_summary::JobSummary;
 use crate::jobs::JobRef;
 use crate::limits;
 use crate::state::State;
@@ -15,12 +17,13 @@ use coffer_proto::ids::{JobId, RepositoryId};
 const MAX_UNRECORDED_DAMAGE: usize = 2_000;
 
 pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> Result<Outcome> {
-    let job = state.job(id).filter(|job| job.is_active());
+    let job = state.job_summary(id).filter(|job| job.is_active);
     let job = job.ok_or_else(|| Error::conflict(format!("Job {id} has ended; see SHOW BACKUP or SHOW RESTORE")))?;
+    let (was_stalled, (repository, _)) = (job.stall.is_some(), job.repository);
     let mut condition = state.job_conditions.get(&id).cloned().unwrap_or_default();
     match change {
         // A report that was on its way when the job was paused.
-        ConditionChange::Stall(_) if condition.pause.is_some() && job.is_transferring() => {}
+        ConditionChange::Stall(_) if condition.pause.is_some() && job.can_wait => {}
         ConditionChange::Stall(stall) => {
             let message = stall.error.message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect();
             let error = JobError { kind: stall.error.kind.clone(), message };
@@ -29,19 +32,22 @@ pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> 
         }
         ConditionChange::Progress => condition.stall = None,
         ConditionChange::Pause(pause) => {
-            check_pausable(job)?;
+            check_pausable(&job)?;
             let extended = |known| Pause { since_ms: pause.since_ms, until_ms: pause.until_ms, ..known };
             condition.pause = Some(condition.pause.map_or(*pause, extended));
             condition.stall = None;
         }
         ConditionChange::Resume => condition.pause = None,
         ConditionChange::Expire { until_ms } => drop(condition.pause.take_if(|pause| pause.until_ms == *until_ms)),
-        ConditionChange::Damage { found, recorded } => note_damage(state, job.repository(), found, recorded),
+        ConditionChange::Damage { found, recorded } => note_damage(state, repository, found, recorded),
     }
     if condition == JobCondition::default() {
         state.job_conditions.remove(&id);
     } else {
         state.job_conditions.insert(id, condition);
+    }
+    if let (ConditionChange::Stall(_), false) = (change, was_stalled) {
+        notification::job_stalled(state, id);
     }
     Ok(Outcome::Done)
 }
@@ -60,20 +66,13 @@ pub(super) fn note_damage(
     state.unrecorded_damage.set(repository, Some(known).filter(|known| !known.is_empty()));
 }
 
-/// The steps after the transfer are short, and a restore blocks loads during them.
-fn check_pausable(job: JobRef<'_>) -> Result<()> {
-    let is_early = match job {
-        JobRef::Backup(job) => job.state.step() < BackupState::SaveMeta { manifests: Vec::new() }.step(),
-        JobRef::Restore(job) => job.state.step() < RestoreState::Commit.step(),
-        JobRef::Verify(_) => false,
-    };
-    if is_early {
+fn check_pausable(job: &JobSummary<'_>) -> Result<()> {
+    if !job.is_committing {
         return Ok(());
     }
     Err(Error::conflict(format!(
         "Cannot pause job {}: it has finished its transfer and is in state {}; wait for it or cancel it",
-        job.id(),
-        job.state_name()
+        job.id, job.state
     )))
 }
 
@@ -87,7 +86,7 @@ pub(super) fn check_may_advance(state: &State, id: JobId) -> Result<()> {
 
 /// Call after a job changed state. A step is progress, and an ended job is not paused.
 pub(super) fn after_step(state: &mut State, id: JobId) {
-    match state.pause(id).copied().filter(|_| state.job(id).is_some_and(JobRef::is_active)) {
+    match state.pause(id).copied().filter(|_| state.job_summary(id).is_some_and(|job| job.is_active)) {
         Some(pause) => state.job_conditions.insert(id, JobCondition { pause: Some(pause), ..JobCondition::default() }),
         None => state.job_conditions.remove(&id),
     };

@@ -10,10 +10,13 @@ mod attachment;
 mod backup_history;
 mod catalog;
 mod cluster;
+mod cluster_recovery;
 mod columns;
 mod copy;
 mod decommission;
 mod drill;
+mod drill_outcome;
+mod extension;
 #[cfg(test)]
 mod fixtures;
 mod frontends;
@@ -27,14 +30,12 @@ mod partition;
 mod recover;
 mod recovery;
 mod recycle_bin;
+mod recycled_rows;
 mod repository;
-mod resilience;
 mod restore;
 mod schedule;
 mod standby;
-mod takeover;
 mod transaction;
-mod undo;
 mod verify;
 mod view;
 mod write;
@@ -143,8 +144,8 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::RestoreGlobal { restore, now_ms } => global::restore(state, restore, *now_ms),
         Command::Notification(change) => notification::change(state, change),
         Command::Define(definition) => define(state, definition),
-        Command::Undo(change) => undo::change(state, change),
-        Command::Resilience { change, now_ms } => resilience::change(state, change, *now_ms),
+        Command::Undo(change) => extension::undo(state, change),
+        Command::Resilience { change, now_ms } => extension::change(state, change, *now_ms),
         Command::Stamped { now_ms, author, command } => {
             journal::observe(state, command, Some((*now_ms, author)), change)
         }

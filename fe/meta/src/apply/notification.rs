@@ -2,15 +2,14 @@
 //!
 //! An event is queued by the same log entry that causes it, so a fail-over cannot lose it.
 
-use crate::catalog::copy::CopyJob;
-use crate::catalog::drill;
 use crate::catalog::notification::{Event, EventKind, Notification, Notifications, Problems, Subject};
 use crate::catalog::schedule::{Failure, GLOBAL};
 use crate::command::{NotificationChange, Outcome};
 use crate::error::{Error, ErrorKind, Result};
+use crate::job_summary::{JobSummary, Kind};
 use crate::jobs::JobRef;
-use crate::limits;
 use crate::state::State;
+use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, JobId};
 
 pub(super) fn change(state: &mut State, change: &NotificationChange) -> Result<Outcome> {
@@ -104,8 +103,8 @@ fn of_database(name: &str) -> Subject {
 
 /// Call after a job changed state. Announces its end, unless it was cancelled on purpose.
 pub(super) fn after_job_step(state: &mut State, id: JobId) {
-    let job = state.job(id).filter(|job| !job.is_active() && !state.notifications.is_empty());
-    let Some(event) = job.and_then(|job| end_of(state, job, false)) else { return };
+    let job = state.job_summary(id).filter(|job| !job.is_active && !state.notifications.is_empty());
+    let Some(event) = job.and_then(|job| end_of(state, &job, false)) else { return };
     // Damage must not pass unnoticed by a notification that asks only for failures.
     let as_failure = Event { kind: EventKind::Failed, ..event.clone() };
     for hook in state.notifications.hooks.values_mut() {
@@ -116,48 +115,29 @@ pub(super) fn after_job_step(state: &mut State, id: JobId) {
 
 /// Announces that a metadata recovery cancelled a job.
 pub(super) fn job_interrupted(state: &mut State, id: JobId) {
-    if let Some(event) = state.job(id).and_then(|job| end_of(state, job, true)) {
+    if let Some(event) = state.job_summary(id).and_then(|job| end_of(state, &job, true)) {
         publish(state, &event);
     }
 }
 
-fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Event> {
-    let (label, some) = (job.label(), |text: &String| Some(text.clone()));
-    let (what, times, error, warnings, subject) = match job {
-        JobRef::Backup(job) => {
-            let schedule = job.schedule.as_ref().map(|run| run.name.clone());
-            let subject = Subject { repository: some(&job.repository_name), schedule, ..of_database(&job.db_name) };
-            let what = format!("Backup {label} of database {} to repository {}", job.db_name, job.repository_name);
-            (what, &job.times, &job.error, job.warnings.first(), subject)
-        }
-        JobRef::Restore(job) if drill::job_of(&job.db_name).is_some() => return None,
-        JobRef::Restore(job) => {
-            let subject = Subject { repository: some(&job.repository_name), ..of_database(&job.db_name) };
-            let what =
-                format!("Restore of {label} from repository {} into database {}", job.repository_name, job.db_name);
-            (what, &job.times, &job.error, job.warnings.first(), subject)
-        }
-        JobRef::Verify(job) => {
-            let schedule = job.schedule().and_then(|id| state.schedules.get(id)).map(|one| one.spec.name.clone());
-            let drill = state.resilience.drills.get(&job.id);
-            let (kind, schedule) =
-                drill.map_or(("Verification", schedule), |drill| ("Restore drill", drill.schedule.clone()));
-            let subject = Subject { repository: some(&job.repository_name), schedule, ..Subject::default() };
-            let warning = job.result.as_ref().and_then(|result| result.warnings.first());
-            (
-                format!("{kind} {} of repository {}", job.id, job.repository_name),
-                &job.times,
-                &job.error,
-                warning,
-                subject,
-            )
-        }
+/// Announces a stall, unless the health of a database covers it, as it does for backups, restores and scheduled copies.
+pub(super) fn job_stalled(state: &mut State, id: JobId) {
+    let is_covered = |job: &JobSummary<'_>| job.database.is_some() || job.kind == Kind::Copy && job.schedule.is_some();
+    let Some((job, stall)) =
+        state.job_summary(id).filter(|job| !is_covered(job)).and_then(|job| Some((job, job.stall?)))
+    else {
+        return;
     };
-    let damaged = match job {
-        JobRef::Verify(job) => job.result.as_ref().map_or(0, |result| result.damaged_objects),
-        JobRef::Backup(_) | JobRef::Restore(_) => 0,
-    };
-    let (kind, text) = match (error, warnings) {
+    let text = format!("{} is stalled: {}", title(&job), stall.error.message);
+    let event = Event::new(EventKind::Stalled, stall.since_ms, &text, subject(state, &job));
+    publish(state, &event);
+}
+
+fn end_of(state: &State, job: &JobSummary<'_>, cancel_is_failure: bool) -> Option<Event> {
+    let (what, damaged) = (title(job), job.damaged_objects);
+    let warning = job.warnings.first().filter(|_| job.kind != Kind::Copy || state.rules >= feature_version::LIFE_CYCLE);
+    let (kind, text) = match (job.error, warning) {
+        _ if job.parent.is_some() => return None,
         (Some(error), _) if error.kind == ErrorKind::Cancelled.name() && !cancel_is_failure => return None,
         (Some(error), _) => (EventKind::Failed, format!("{what} failed: {}", error.message)),
         (None, _) if damaged > 0 => {
@@ -166,40 +146,38 @@ fn end_of(state: &State, job: JobRef<'_>, cancel_is_failure: bool) -> Option<Eve
         (None, Some(warning)) => (EventKind::Finished, format!("{what} finished with a warning: {warning}")),
         (None, None) => (EventKind::Finished, format!("{what} finished")),
     };
-    let label = (!label.is_empty()).then(|| label.to_owned());
-    let subject = Subject { job_kind: Some(job.kind().name().to_owned()), job_id: Some(job.id()), label, ..subject };
-    Some(Event::new(kind, times.finished, &text, subject))
+    Some(Event::new(kind, job.finished_ms, &text, subject(state, job)))
 }
 
-pub(super) fn copy_ended(state: &mut State, job: &CopyJob, now_ms: u64) {
-    let what = format!("Copy {} from repository {} to {}", job.id, job.source_name, job.target_name);
-    let (kind, text) = match &job.error {
-        Some(error) if error.kind == ErrorKind::Cancelled.name() => return,
-        Some(error) => (EventKind::Failed, format!("{what} failed: {}", error.message)),
-        None => (EventKind::Finished, format!("{what} finished")),
-    };
-    let subject = Subject {
-        job_kind: Some("copy".to_owned()),
+fn title(job: &JobSummary<'_>) -> String {
+    let (id, label, (_, repository)) = (job.id, job.label, job.repository);
+    let (database, source) = (job.database.map_or("", |(_, name)| name), job.source.map_or("", |(_, name)| name));
+    match job.kind {
+        Kind::Backup => format!("Backup {label} of database {database} to repository {repository}"),
+        Kind::Restore => format!("Restore of {label} from repository {repository} into database {database}"),
+        Kind::Verify | Kind::Repair => format!("Verification {id} of repository {repository}"),
+        Kind::Drill => format!("Restore drill {id} of repository {repository}"),
+        Kind::Copy => format!("Copy {id} from repository {source} to {repository}"),
+    }
+}
+
+fn subject(state: &State, job: &JobSummary<'_>) -> Subject {
+    let verified = state.verifications.get(&job.id).and_then(|job| job.schedule());
+    let is_dropped = verified.is_some_and(|schedule| !state.schedules.contains_key(schedule));
+    Subject {
+        database: job.database.map(|(_, name)| name.to_owned()),
+        repository: Some(job.repository.1.to_owned()),
+        schedule: job.schedule.filter(|_| !is_dropped).map(str::to_owned),
+        job_kind: Some(job.kind.family().name().to_owned()),
         job_id: Some(job.id),
-        label: job.label().cloned(),
-        repository: Some(job.target_name.clone()),
-        schedule: job.schedule_name.clone(),
-        ..Subject::default()
-    };
-    publish(state, &Event::new(kind, now_ms, &text, subject));
+        label: Some(job.label.to_owned()).filter(|label| !label.is_empty()),
+    }
 }
 
 /// Announces the losses that a scheduled backup has found.
 pub(super) fn shrunk(state: &mut State, id: JobId, news: &str) {
     let Some(job) = state.backups.get(&id) else { return };
-    let subject = Subject {
-        repository: Some(job.repository_name.clone()),
-        schedule: job.schedule.as_ref().map(|run| run.name.clone()),
-        job_kind: Some(JobRef::Backup(job).kind().name().to_owned()),
-        job_id: Some(id),
-        label: Some(job.label.clone()),
-        ..of_database(&job.db_name)
-    };
+    let subject = subject(state, &state.summarize(JobRef::Backup(job)));
     let text = format!("Database {} has shrunk: {news}", job.db_name);
     let event = Event::new(EventKind::Shrunk, job.times.created, &text, subject);
     publish(state, &event);

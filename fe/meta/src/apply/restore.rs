@@ -3,13 +3,13 @@
 use super::catalog::known_database;
 use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
 use super::job_condition::give_way;
-use super::{recycle_bin, takeover};
+use super::{cluster_recovery, recycle_bin};
+use crate::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
 use crate::catalog::map::Map;
 use crate::catalog::partition_retention;
 use crate::catalog::recycle_bin::Dropped;
-use crate::catalog::resilience::{Provenance, RECOVERS_CLUSTER};
 use crate::catalog::table::{Partition, Table, reserve_periods};
 use crate::catalog::view::View;
 use crate::command::{NewRestore, Outcome, RestoreStep};
@@ -245,7 +245,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     if let Some(job) = state.restores.get_mut(&id) {
         job.warnings.extend(warnings);
     }
-    provenance.into_iter().for_each(|from| takeover::database_recovered(state, db, from));
+    provenance.into_iter().for_each(|from| cluster_recovery::database_recovered(state, db, from));
     dispose(state, id, gone, now_ms)
 }
 

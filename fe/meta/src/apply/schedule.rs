@@ -1,7 +1,7 @@
 //! Changes to backup schedules, and how jobs, renames and repositories affect them.
 
 use super::job::create_backup;
-use super::{archive, copy, notification, takeover};
+use super::{archive, cluster_recovery, copy, notification};
 use crate::catalog::job::{BackupState, ScheduledRun};
 use crate::catalog::ledger::Ledger;
 use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
@@ -88,7 +88,7 @@ fn resume(state: &mut State, id: &str, now_ms: u64) -> Result<()> {
         schedule.paused = false;
         schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
     }
-    takeover::schedule_resumed(state, &id.to_owned());
+    cluster_recovery::schedule_resumed(state, &id.to_owned());
     let was_recovered = is_paused_by_recovery(state, id);
     with_ledger(state, id, |ledger| ledger.paused_by_recovery = false);
     if was_recovered && state.ledgers.get(&id.to_owned()).is_some_and(Ledger::is_retention_late) {

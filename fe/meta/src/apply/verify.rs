@@ -1,7 +1,7 @@
 //! VERIFY and REPAIR jobs, and how their results reach their schedule and repository.
 
 use super::job::{keep_newest, unknown};
-use super::{drill, notification};
+use super::{drill_outcome, job_condition, notification};
 use crate::catalog::job::JobTimes;
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::{Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
@@ -25,6 +25,7 @@ pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> R
         VerifyChange::Finish { job: id, result } => {
             let job = active(state, *id)?;
             (job.state, job.times.finished, job.result) = (VerifyState::Finished, now_ms, Some(result.clone()));
+            job_condition::after_step(state, *id);
             notification::after_job_step(state, *id);
             record_outcome(state, *id);
         }
@@ -97,7 +98,7 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let Some(job) = state.verifications.get(&id).cloned() else { return };
     let at_ms = job.times.finished;
     if let Some(found) = state.resilience.drills.get(&id).cloned() {
-        drill::record_outcome(state, &job, &found);
+        drill_outcome::record(state, &job, &found);
     } else if let Some(result) = &job.result {
         let health = state.repository_health.entry(job.spec.repository).or_default();
         (health.checked_ms, health.damaged_snapshots) = (at_ms, result.damaged_snapshots);

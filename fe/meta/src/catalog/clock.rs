@@ -93,6 +93,11 @@ impl Clock {
         self.read_ms == 0
     }
 
+    /// When [`Clock::needs_tick`] becomes true, unless the clock is set.
+    pub fn next_tick_ms(&self) -> u64 {
+        self.read_ms + TICK_MS
+    }
+
     /// Whether the leader should log its time.
     pub fn needs_tick(&self, now_ms: u64) -> bool {
         now_ms >= self.read_ms + TICK_MS || now_ms + MAX_SKEW_MS < self.read_ms

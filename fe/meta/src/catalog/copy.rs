@@ -41,6 +41,13 @@ pub struct CopyJob {
     pub result: Option<CopyResult>,
     /// Why the target may lack a snapshot.
     pub error: Option<JobError>,
+    /// Milliseconds of the timeout used so far; 0 before feature version 15.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) used_ms: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,6 +17,12 @@ pub struct JobError {
     pub message: String,
 }
 
+impl From<&coffer_stdx::Error> for JobError {
+    fn from(error: &coffer_stdx::Error) -> JobError {
+        JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() }
+    }
+}
+
 /// When each job milestone was reached, in Unix milliseconds; 0 until then.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTimes {

@@ -1,4 +1,4 @@
-//! Stalls and pauses of backup and restore jobs. They are replicated, so a new leader and every follower know them.
+//! Stalls and pauses of jobs. They are replicated, so a new leader and every follower know them.
 
 use crate::catalog::job::JobError;
 use crate::catalog::verify::UnrecordedDamage;
@@ -74,6 +74,9 @@ pub enum Activity {
 }
 
 impl Activity {
+    /// The activities of a job that has not ended.
+    pub const UNFINISHED: &[Activity] = &[Activity::Running, Activity::Paused, Activity::Stalled];
+
     pub fn name(self) -> &'static str {
         match self {
             Activity::Running => "RUNNING",

@@ -136,7 +136,7 @@ pub struct Subject {
     pub database: Option<String>,
     pub repository: Option<String>,
     pub schedule: Option<String>,
-    /// `backup`, `restore` or `verify`.
+    /// `backup`, `restore`, `verify` or `copy`.
     pub job_kind: Option<String>,
     pub job_id: Option<JobId>,
     pub label: Option<String>,

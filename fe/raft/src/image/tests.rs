@@ -559,3 +559,4 @@ fn a_removed_or_reordered_section_is_detected() {
 
 mod rules_13;
 mod rules_14;
+mod rules_15;

@@ -2,6 +2,7 @@
 
 use super::Statement;
 use super::clauses::RowFilter;
+use super::job::PauseJobs;
 
 /// Every statement that the frontend runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -12,7 +13,12 @@ pub enum AnyStatement {
     Base(Statement),
     /// SHOW RECOVERY POINTS ON repository [FOR DATABASE database]
     #[non_exhaustive]
-    ShowRecoveryPoints { repository: String, database: Option<String>, filter: RowFilter },
+    ShowRecoveryPoints {
+        repository: String,
+        database: Option<String>,
+        filter: RowFilter,
+    },
+    PauseJobs(PauseJobs),
 }
 
 impl AnyStatement {
@@ -24,6 +30,7 @@ impl AnyStatement {
         match self {
             AnyStatement::Base(statement) => statement.is_show(),
             AnyStatement::ShowRecoveryPoints { .. } => true,
+            AnyStatement::PauseJobs(_) => false,
         }
     }
 }

@@ -2,24 +2,28 @@
 
 mod account;
 mod any;
+mod attachment;
 mod backup;
 mod broker_load;
 mod clauses;
 mod cluster;
+mod cluster_recovery;
+mod copy;
 mod database;
 mod dml;
+mod groups;
+mod job;
 mod notification;
 mod recycle_bin;
 mod repository;
-mod resilience;
 mod schedule;
 mod session;
 mod table;
-mod undo;
 mod view;
 
 pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
 pub use any::AnyStatement;
+pub use attachment::AttachSnapshot;
 pub use backup::{
     AlterSnapshot, Backup, BackupStatement, Cancel, ControlJob, DropSnapshot, GlobalSnapshot, Objects, Restore,
     RestoreDatabase, TableRef, Verify,
@@ -27,19 +31,21 @@ pub use backup::{
 pub use broker_load::{BrokerLoad, FileGroup, LoadStatement};
 pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};
 pub use cluster::{AlterSystem, ClusterStatement, NodeConfig};
+pub use cluster_recovery::RestoreAll;
+pub use copy::CopySnapshots;
 pub use database::DatabaseStatement;
 pub use dml::{Assignment, Delete, Insert, OverwriteScope, Rewrite, Selection};
+pub use groups::{ResilienceStatement, UndoStatement};
+pub use job::PauseJobs;
 pub use notification::NotificationStatement;
 pub use recycle_bin::{BinKind, Recover, RecycleBinStatement};
 pub use repository::{CreateRepository, RepositoryAccess, RepositoryStatement};
-pub use resilience::{CopySnapshots, ResilienceStatement, RestoreAll};
 pub use schedule::{CreateSchedule, ScheduleStatement, ScheduleTiming, ScheduleUnit};
 pub use session::{SessionStatement, TableLock};
 pub use table::{
     AddPartitions, BoundText, ColumnChange, CreateTable, Index, PartitionBy, PartitionDef, PartitionValues, Place,
     StepUnit, TableChange, TableStatement,
 };
-pub use undo::{AttachSnapshot, UndoStatement};
 pub use view::{CreateView, ViewStatement};
 
 pub use coffer_fe_meta::catalog::name::ObjectName;

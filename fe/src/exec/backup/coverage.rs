@@ -8,7 +8,7 @@ use crate::exec::session::Session;
 use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
-use coffer_fe_backup::status::resilience;
+use coffer_fe_backup::status::{copies, drills};
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
@@ -62,12 +62,9 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
     let next_run = coverage::schedules(state, database).filter(|one| !one.paused).filter_map(timing::next_slot).min();
     let tablets = database.tables.values().flat_map(Table::tablets).map(|(_, tablet)| tablet);
     let copy = coverage::schedules(state, database).filter_map(|schedule| {
-        Some((
-            resilience::copy_lag_ms(state, schedule, Some(database.id), now_ms)?,
-            schedule.spec.properties.get(COPY_TO)?,
-        ))
+        Some((copies::copy_lag_ms(state, schedule, Some(database.id), now_ms)?, schedule.spec.properties.get(COPY_TO)?))
     });
-    let (copy, drill) = (copy.max(), resilience::last_drill(state, database.id));
+    let (copy, drill) = (copy.max(), drills::last_drill(state, database.id));
     let cells = vec![
         Some(database.name.clone()),
         Some(status.name().to_owned()),

@@ -85,7 +85,18 @@ pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kin
 /// PAUSE or RESUME.
 pub(in crate::exec) async fn control_job(context: &Context, session: &Session, control: &ControlJob) -> Result<Answer> {
     let job = context.meta.view(|state| running_job(state, session.database.as_deref(), &control.job, control.kind))?;
-    let (change, done) = match control.pause_s {
+    let (change, done) = condition_change(context, job, control.pause_s);
+    context.meta.propose(Command::JobCondition { job, change }).await?;
+    Ok(Answer::Done(done))
+}
+
+/// The change for PAUSE of a job of any kind, or for RESUME if `pause_s` is `None`, and the statement's answer.
+pub(in crate::exec) fn condition_change(
+    context: &Context,
+    job: JobId,
+    pause_s: Option<u64>,
+) -> (ConditionChange, Done) {
+    match pause_s {
         Some(seconds) => {
             let (progress, since_ms) = (context.jobs.progress(job).unwrap_or_default(), now_ms());
             let until_ms = since_ms + seconds * 1_000;
@@ -99,9 +110,7 @@ pub(in crate::exec) async fn control_job(context: &Context, session: &Session, c
             let warnings = was_running.then(|| format!("job {job} was not paused")).into_iter().collect();
             (ConditionChange::Resume, Done { warnings, ..Done::default() })
         }
-    };
-    context.meta.propose(Command::JobCondition { job, change }).await?;
-    Ok(Answer::Done(done))
+    }
 }
 
 fn blocked_loads(state: &State, job: JobId) -> Option<String> {

@@ -8,6 +8,7 @@ use coffer_fe_backup::{JobProgress, TaskProgress};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::error::{ErrorKind, Result};
+use coffer_fe_meta::job_summary::JobSummary;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
@@ -84,8 +85,8 @@ pub(in crate::exec) fn progress_of(context: &Context, state: &State, job: JobId)
 }
 
 /// The Cause cell: why a job is not running, or did not finish.
-pub(in crate::exec) fn cause(state: &State, job: JobRef<'_>) -> String {
-    match (job.error(), state.stall(job.id()), state.pause(job.id())) {
+pub(in crate::exec) fn cause(job: &JobSummary<'_>) -> String {
+    match (job.error, job.stall, job.pause) {
         (Some(error), _, _) => error.message.clone(),
         (None, Some(stall), _) => {
             format!("No progress since {} UTC: {}", text::time(stall.since_ms), stall.error.message)
@@ -93,6 +94,12 @@ pub(in crate::exec) fn cause(state: &State, job: JobRef<'_>) -> String {
         (None, None, Some(pause)) => format!("Paused until {} UTC", text::time(pause.until_ms)),
         (None, None, None) => String::new(),
     }
+}
+
+/// The cells `Activity` and `Cause`.
+pub(in crate::exec) fn condition(state: &State, job: JobId) -> [Option<String>; 2] {
+    let job = state.job_summary(job);
+    [job.map(|job| job.activity().name().to_owned()), job.as_ref().map(cause)]
 }
 
 fn row(context: &Context, state: &State, job: &BackupJob) -> Vec<Option<String>> {
@@ -132,7 +139,7 @@ fn row(context: &Context, state: &State, job: &BackupJob) -> Vec<Option<String>>
         Some(job.new_bytes().to_string()),
         Some(job.reused_bytes().to_string()),
         Some(state.job_activity(JobRef::Backup(job)).name().to_owned()),
-        Some(cause(state, JobRef::Backup(job))),
+        Some(cause(&state.summarize(JobRef::Backup(job)))),
     ]
 }
 

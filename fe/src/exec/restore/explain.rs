@@ -1,9 +1,9 @@
 //! EXPLAIN RESTORE: formats the plan of a restore as result rows.
 
 use crate::exec::answer::RowSet;
-use coffer_fe_backup::submit::restore::changes::{self, Action, Change, Object};
-use coffer_fe_backup::submit::restore::prepare::Prepared;
-use coffer_fe_backup::submit::restore::sizes::once;
+use coffer_fe_backup::restore::submit::changes::{self, Action, Change, Object};
+use coffer_fe_backup::restore::submit::prepare::Prepared;
+use coffer_fe_backup::restore::submit::sizes::once;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::history::exact_time;
 

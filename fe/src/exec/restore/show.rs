@@ -146,7 +146,7 @@ fn row(context: &Context, state: &State, job: &RestoreJob) -> Vec<Option<String>
         Some(restored.peer_copied.to_string()),
         Some(restored.reused.to_string()),
         Some(state.job_activity(JobRef::Restore(job)).name().to_owned()),
-        Some(cause(state, JobRef::Restore(job))),
+        Some(cause(&state.summarize(JobRef::Restore(job)))),
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::schedule::{statement, timing};
-use coffer_fe_backup::status::{archive, resilience, runs};
+use coffer_fe_backup::status::{archive, copies, runs};
 use coffer_fe_meta::catalog::copy::ScheduleCopies;
 use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
@@ -56,7 +56,7 @@ pub(super) fn rows(state: &State) -> RowSet {
             text::time(schedule.created_ms),
             state.ledger(schedule).map_or(0, |ledger| ledger.unowned()).to_string(),
             seconds(lag_ms(state, schedule)),
-            seconds(resilience::copy_lag_ms(state, schedule, None, now_ms())),
+            seconds(copies::copy_lag_ms(state, schedule, None, now_ms())),
         ]);
     }
     set.rows.sort();
@@ -71,13 +71,13 @@ fn lag_ms(state: &State, schedule: &Schedule) -> Option<u64> {
 }
 
 fn activity(state: &State, schedule: &Schedule) -> &'static str {
-    let copies = state.resilience.schedule_copies.get(&schedule.id);
+    let copies = state.extensions().schedule_copies.get(&schedule.id);
     let is_copying = |copies: &ScheduleCopies| {
         copies.has_news
-            || copies.job.and_then(|job| state.resilience.copies.get(&job)).is_some_and(|job| !job.is_over())
+            || copies.job.and_then(|job| state.extensions().copies.get(&job)).is_some_and(|job| !job.is_over())
     };
     let mut drills =
-        state.resilience.drills.iter().filter(|(_, drill)| drill.schedule.as_ref() == Some(&schedule.spec.name));
+        state.extensions().drills.iter().filter(|(_, drill)| drill.schedule.as_ref() == Some(&schedule.spec.name));
     if schedule.targets.values().filter_map(|target| state.job(target.job?)).any(|job| job.is_active()) {
         "RUNNING"
     } else if schedule.targets.values().any(|target| target.ticket.is_some()) {
@@ -120,8 +120,9 @@ fn errors(state: &State, schedule: &Schedule) -> String {
             archive::problem(state, schedule, db, now_ms()).map(|(_, text)| format!("the archive of {name} {text}")),
         );
     }
-    lines.extend(resilience::copy_problem(state, schedule, None, now_ms()).map(|(_, text)| format!("the copy {text}")));
-    for (db, records) in state.resilience.drilled.iter().filter(|_| schedule.spec.properties.contains_key(DRILL_EVERY))
+    lines.extend(copies::copy_problem(state, schedule, None, now_ms()).map(|(_, text)| format!("the copy {text}")));
+    for (db, records) in
+        state.extensions().drilled.iter().filter(|_| schedule.spec.properties.contains_key(DRILL_EVERY))
     {
         let database = state.databases.get(db).filter(|found| schedule.targets.contains_key(&found.name));
         if let Some((database, error)) =

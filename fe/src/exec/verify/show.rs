@@ -1,17 +1,18 @@
 //! SHOW VERIFY.
 
 use crate::exec::answer::{Answer, RowSet};
-use crate::exec::backup::show::{status, time};
+use crate::exec::backup::show::{condition, status, time};
 use crate::exec::context::Context;
 use crate::exec::filter;
 use coffer_fe_backup::JobProgress;
+use coffer_fe_backup::job::action::Key;
 use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::verify::{Share, VerifyJob, VerifyMode, VerifyResult, VerifyTarget};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RowFilter;
 
-const COLUMNS: [&str; 22] = [
+const COLUMNS: [&str; 24] = [
     "JobId",
     "Repository",
     "SnapshotName",
@@ -34,13 +35,16 @@ const COLUMNS: [&str; 22] = [
     "Warnings",
     "RowsRestored",
     "RowsCompared",
+    "Activity",
+    "Cause",
 ];
 
 pub(in crate::exec) fn show(context: &Context, repository: Option<&str>, filter: &RowFilter) -> Result<Answer> {
     let (state, mut set) = (context.meta.view(State::clone), RowSet::new(COLUMNS));
     for job in super::jobs(&state, repository)? {
         let progress = context.jobs.progress(job.id).filter(|_| !job.is_over()).unwrap_or_default();
-        set.rows.push(row(job, state.resilience.drills.get(&job.id), &progress)?);
+        let cells = row(job, state.extensions().drills.get(&job.id), &progress)?;
+        set.rows.push(cells.into_iter().chain(condition(&state, job.id)).collect());
     }
     filter::apply(set, filter).map(Answer::Rows)
 }
@@ -57,8 +61,12 @@ fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result
     let result = job.result.as_ref();
     let count = |of: fn(&VerifyResult) -> u64| result.map(|result| of(result).to_string());
     let damage = result.map(|result| serde_json::to_string(&result.damage)).transpose();
-    let errors: Vec<String> =
-        progress.tasks.iter().filter_map(|(key, task)| Some(format!("[{key}: {}]", task.error.as_ref()?))).collect();
+    let name = |key: &Key| if drill.is_some() { "drill".to_owned() } else { key.to_string() };
+    let errors: Vec<String> = progress
+        .tasks
+        .iter()
+        .filter_map(|(key, task)| Some(format!("[{}: {}]", name(key), task.error.as_ref()?)))
+        .collect();
     let mode = match job.spec.mode {
         _ if drill.is_some() => "RESTORE",
         VerifyMode::Quick => "QUICK",

@@ -3,11 +3,12 @@
 //! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses
 //! writes, and a full backup's uncommitted uploads are not pruned for a week even without a lease.
 
+use super::Runner;
 use super::commit::with_timeout;
-use super::{Runner, SharedByTasks, gone};
 use crate::backup::bases::{Bases, Candidates};
 use crate::job::carried::Carried;
 use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
+use crate::job_context::gone;
 use crate::verify::unrecorded;
 use coffer_fe_meta::catalog::job::BackupState;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -15,8 +16,9 @@ use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::Result;
 use futures::FutureExt;
 use futures::future::try_join_all;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
+use tokio::time::Instant;
 
 /// Renewals per lease duration.
 const RENEWALS: u32 = 6;
@@ -45,7 +47,10 @@ impl Runner {
             Ok(None) => with_timeout(self.write_lease(job, None)).await,
             leased => leased.map(drop),
         };
-        self.context.lease_attempts.record(job);
+        // A copy takes its leases when it knows its snapshots.
+        if self.shared.copy.is_none() {
+            self.context.lease_attempts.record(job);
+        }
         loop {
             let mut pause = Duration::from_secs(self.context.config.repository_lease_s.get()) / RENEWALS;
             if let Err(error) = outcome {
@@ -92,7 +97,7 @@ impl Runner {
     async fn lease_bases(&self, id: JobId) -> Result<Bases> {
         let job = self.backup(id)?;
         if let Some(opened) = self.context.handover.take(&job.pack_prefix) {
-            self.shared.first_handle.get_or_init(|| opened);
+            self.first_handle.get_or_init(|| opened);
         }
         let repository = self.open_for_lease(id, job.repository).await?;
         let candidates = self.context.meta.view(|state| Candidates::of(state, &job));
@@ -139,6 +144,9 @@ impl Runner {
     }
 
     async fn write_lease(&self, id: JobId, new_bases: Option<Vec<SnapshotId>>) -> Result<()> {
+        if let Some(copy) = &self.shared.copy {
+            return copy.renew(&self.context).await;
+        }
         let Some((repository, name)) = self.lease_location(id) else { return Ok(()) };
         let mut held = self.shared.leasing.held.lock().await;
         if held.released || !self.context.meta.view(|state| is_active(state, id)) {
@@ -172,8 +180,7 @@ impl Runner {
         }
         self.context.lease_attempts.record_unreleased(id, name.clone());
         // Use fresh shared state, so that the retry task does not keep the job's manifest index in memory.
-        let shared = SharedByTasks { first_handle: self.shared.first_handle.clone(), ..SharedByTasks::default() };
-        tokio::spawn(Runner { shared: shared.into(), ..self.clone() }.retry_release(id, repository, name));
+        tokio::spawn(Runner { shared: Default::default(), ..self.clone() }.retry_release(id, repository, name));
     }
 
     /// Retries a failed release until the lease expires, because the lease blocks deletions by other clusters.

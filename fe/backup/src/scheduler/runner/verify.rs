@@ -1,18 +1,20 @@
 //! The tasks of VERIFY and REPAIR. The leader reads the metadata, and backends read and rewrite the packs.
 
-use super::{Runner, gone, unexpected};
+use super::Runner;
 use crate::copy::backends::Route;
 use crate::job::action::{Fact, Key};
+use crate::job::batches;
 use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::verify_state::{Batch, Listing};
-use crate::verify::{batches, request, result, unrecorded};
+use crate::job_context::{gone, unexpected};
+use crate::verify::{request, result, unrecorded};
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::v1::{self, PackCheck};
 use coffer_repo::PackId;
-use coffer_repo::verify::{Examiner, Inventory, PackContents, PackDamage, Stamp, Verified};
+use coffer_repo::verify::{Conclusion, Examiner, Inventory, PackContents, PackDamage, Stamp, Verified};
 use coffer_stdx::{Error, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -111,7 +113,8 @@ impl Runner {
         let examiner = BackendExaminer { runner: self, job: &job, unavailable: Mutex::default() };
         let if_stored = self.context.meta.view(|state| unrecorded::of_stored(state, &job));
         let repository = self.open(id, Key::Conclude, job.spec.repository).await?;
-        let mut report = repository.conclude(&inventory, suspects, &examiner, stamp).await?;
+        let Conclusion { mut report, was_refused, .. } =
+            repository.conclusion(&inventory, suspects, &examiner, stamp).await?;
         if read_only {
             report.warnings.push("The repository is READ ONLY, so SHOW SNAPSHOT does not show this result".to_owned());
         }
@@ -121,9 +124,9 @@ impl Runner {
             report.warnings.extend(unavailable.map(warn));
         }
         let repaired = self.shared.verification.repaired.lock().await.len() as u64;
-        let (is_stored, result) = (!report.failed_to_store(), result::of(report, repaired));
+        let result = result::of(report, repaired);
         let unstored = |state: &_| unrecorded::of_unstored(state, id, &result, coffer_stdx::time::now_ms());
-        if let Some(change) = if is_stored { if_stored } else { self.context.meta.view(unstored) } {
+        if let Some(change) = if was_refused { self.context.meta.view(unstored) } else { if_stored } {
             self.context.meta.propose(change).await?;
         }
         Ok(Fact::Concluded(result))

@@ -1,11 +1,11 @@
 //! The golden image of feature version 13: a schedule that was recovered, its copies, and a drill.
 
 use super::*;
+use coffer_fe_meta::catalog::cluster_recovery::{Provenance, Takeover};
 use coffer_fe_meta::catalog::copy::{CopyResult, CopySpec};
 use coffer_fe_meta::catalog::drill::Drill;
-use coffer_fe_meta::catalog::resilience::{Provenance, Takeover};
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
-use coffer_fe_meta::command::{CopyEnd, GlobalRestore, ResilienceChange, RestoredSchedule, VerifyChange};
+use coffer_fe_meta::command::{CopyEnd, Extension, GlobalRestore, RestoredSchedule, VerifyChange};
 use coffer_proto::ids::JobId;
 
 fn sample_of_rules_13() -> State {
@@ -28,10 +28,7 @@ fn sample_of_rules_13() -> State {
     let takeover = Takeover { schedule_id: text("a0"), global_ms: 200, recovered_ms: now_ms, is_active: false };
     let (restore, takeovers) =
         (GlobalRestore { schedules, ..GlobalRestore::default() }, [(text("a1"), takeover)].into());
-    run(
-        &mut state,
-        ResilienceChange::RecoverCluster { restore, takeovers, predecessors: [(text("lost"), 220)].into() },
-    );
+    run(&mut state, Extension::RecoverCluster { restore, takeovers, predecessors: [(text("lost"), 220)].into() });
     state.resilience.recovered.insert(job.db, Provenance { cluster_id: text("lost"), database_id: 7, at_ms: 210 });
     for ticket in [1, 2] {
         for change in
@@ -47,20 +44,20 @@ fn sample_of_rules_13() -> State {
         schedule: Some(text("a1")),
         timeout_s: 9,
     };
-    let copy = run(&mut state, ResilienceChange::CreateCopy(spec));
+    let copy = run(&mut state, Extension::CreateCopy(spec));
     let end = CopyEnd {
         result: Some(CopyResult::default()),
         copied: [(text("g1"), job.timestamp)].into(),
         ..CopyEnd::default()
     };
-    run(&mut state, ResilienceChange::EndCopy { job: copy, end });
-    let change = ResilienceChange::SetGlobalVariable { name: text("show_dialect"), value: text("starrocks") };
+    run(&mut state, Extension::EndCopy { job: copy, end });
+    let change = Extension::SetGlobalVariable { name: text("show_dialect"), value: text("starrocks") };
     apply(&mut state, &Command::Resilience { change: Box::new(change), now_ms }).into_result().unwrap();
     let (target, mut drill) = (VerifyTarget::Snapshot { label: job.label, timestamp: None }, Drill::default());
     (drill.db, drill.bytes, drill.snapshot_bytes, drill.restore_ms) = (Some(job.db), 10, 40, 7);
     let spec = VerifySpec { repository, target, mode: VerifyMode::Full, share: Share::All, timeout_s: 9 };
     let change = VerifyChange::Finish {
-        job: run(&mut state, ResilienceChange::CreateDrill { spec, drill }),
+        job: run(&mut state, Extension::CreateDrill { spec, drill }),
         result: Default::default(),
     };
     apply(&mut state, &Command::Verify { change, now_ms }).into_result().unwrap();

@@ -3,11 +3,10 @@
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use crate::exec::{backup, privilege, restore, verify};
+use crate::exec::{backup, copy, privilege, restore, verify};
 use coffer_fe_meta::catalog::job_condition::Activity;
-use coffer_fe_meta::catalog::verify::{VerifyMode, VerifyTarget};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_fe_meta::jobs::{JobKind, JobRef};
+use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RowFilter;
 use std::cmp::Reverse;
@@ -16,10 +15,10 @@ use std::collections::hash_map::Entry;
 
 const DEFAULT_ROWS: usize = 100;
 const MAX_ROWS: usize = 1_000;
-const KINDS: [&str; 4] = ["BACKUP", "RESTORE", "VERIFY", "REPAIR"];
+const KINDS: [&str; 6] = ["BACKUP", "RESTORE", "VERIFY", "REPAIR", "DRILL", "COPY"];
 const ACTIVITIES: [&str; 8] = ["RUNNING", "PAUSED", "STALLED", "FINISHED", "DAMAGED", "FAILED", "CANCELLED", "YIELDED"];
 const OWN_COLUMNS: [&str; 8] = ["JobId", "Kind", "DbName", "Label", "Repository", "Schedule", "Activity", "Cause"];
-/// The columns that are copied from the job's row in SHOW BACKUP, SHOW RESTORE or SHOW VERIFY.
+/// The columns that are copied from the job's row in SHOW BACKUP, SHOW RESTORE, SHOW VERIFY or SHOW COPY.
 const COPIED_COLUMNS: [&str; 16] = [
     "State",
     "Status",
@@ -87,66 +86,59 @@ impl<'a> Filter<'a> {
     }
 
     fn accepts(&self, listed: &Listed<'_>) -> bool {
-        self.id.is_none_or(|id| id == listed.job.id().0)
+        let job = &listed.job;
+        let is_of_kind = match self.kinds.is_empty() {
+            // Programs written against 0.2.0 do not expect copies.
+            true => job.kind != Kind::Copy || self.id.is_some(),
+            false => self.kinds.iter().any(|kind| *kind == listed.kind || kind.eq_ignore_ascii_case(job.kind.name())),
+        };
+        let uses = |name| job.source.into_iter().chain([job.repository]).any(|(_, used)| used == name);
+        is_of_kind
+            && self.id.is_none_or(|id| id == job.id.0)
             && self.database.is_none_or(|name| Some(name) == listed.database)
-            && self.repository.is_none_or(|name| name == listed.repository)
-            && (self.kinds.is_empty() || self.kinds.contains(&listed.kind))
+            && self.repository.is_none_or(uses)
             && (self.activities.is_empty() || self.activities.contains(&listed.activity))
-            && listed.job.label().to_lowercase().contains(&self.label)
+            && job.label.to_lowercase().contains(&self.label)
     }
 }
 
 struct Listed<'a> {
-    job: JobRef<'a>,
-    kind: &'static str,
+    job: JobSummary<'a>,
+    kind: String,
     /// The database's current name, which statements about the job need.
     database: Option<&'a str>,
-    repository: &'a str,
-    schedule: Option<&'a str>,
     activity: &'static str,
 }
 
 impl<'a> Listed<'a> {
     /// `None` for a job whose database was dropped.
-    fn of(state: &'a State, job: JobRef<'a>) -> Option<Listed<'a>> {
-        let database = match job.database() {
-            Some(id) => Some(state.databases.get(&id).filter(|found| !found.is_hidden())?.name.as_str()),
+    fn of(state: &'a State, job: JobSummary<'a>) -> Option<Listed<'a>> {
+        let database = match job.database {
+            Some((id, _)) => Some(state.databases.get(&id).filter(|found| !found.is_hidden())?.name.as_str()),
             None => None,
         };
-        let mut activity = state.job_activity(job).name();
-        let (kind, repository, schedule) = match job {
-            JobRef::Backup(job) => ("BACKUP", &job.repository_name, job.schedule.as_ref().map(|run| &run.name)),
-            JobRef::Restore(job) => ("RESTORE", &job.repository_name, None),
-            JobRef::Verify(job) => {
-                if job.result.as_ref().is_some_and(|result| result.damaged_objects > 0) {
-                    activity = "DAMAGED";
-                }
-                let schedule = match &job.spec.target {
-                    VerifyTarget::Schedule { name, .. } => Some(name),
-                    _ => state.resilience.drills.get(&job.id).and_then(|drill| drill.schedule.as_ref()),
-                };
-                (if job.spec.mode == VerifyMode::Repair { "REPAIR" } else { "VERIFY" }, &job.repository_name, schedule)
-            }
-        };
-        Some(Listed { job, kind, database, repository, schedule: schedule.map(String::as_str), activity })
+        let kind = if job.kind == Kind::Drill { Kind::Verify } else { job.kind }.name().to_uppercase();
+        let activity = if job.damaged_objects > 0 { "DAMAGED" } else { job.activity().name() };
+        Some(Listed { job, kind, database, activity })
     }
 }
 
 /// The matching jobs: stalled ones, then other unfinished ones, then ended ones, each newest first.
 fn select<'a>(state: &'a State, filter: &Filter<'_>) -> Vec<Listed<'a>> {
     let mut jobs: Vec<_> =
-        state.jobs().filter_map(|job| Listed::of(state, job)).filter(|one| filter.accepts(one)).collect();
-    jobs.sort_by_key(|one| (one.activity != Activity::Stalled.name(), !one.job.is_active(), Reverse(one.job.id())));
+        state.all_jobs().filter_map(|job| Listed::of(state, job)).filter(|one| filter.accepts(one)).collect();
+    jobs.sort_by_key(|one| (one.activity != Activity::Stalled.name(), !one.job.is_active, Reverse(one.job.id)));
     jobs.into_iter().skip(filter.offset).take(filter.limit).collect()
 }
 
 /// The result of the SHOW statement that lists this job.
 fn source(context: &Context, session: &Session, listed: &Listed<'_>) -> Result<RowSet> {
     let all = RowFilter::default();
-    match listed.job.kind() {
-        JobKind::Backup => backup::show::rows(context, session, listed.database, &all),
-        JobKind::Restore => restore::show::rows(context, session, listed.database, false, &all),
-        JobKind::Verify => match verify::show(context, None, &all)? {
+    match listed.job.kind {
+        Kind::Backup => backup::show::rows(context, session, listed.database, &all),
+        Kind::Restore => restore::show::rows(context, session, listed.database, false, &all),
+        Kind::Copy => copy::rows(context, None),
+        _ => match verify::show(context, None, &all)? {
             Answer::Rows(set) => Ok(set),
             Answer::Done(_) | Answer::Stream(_) => Err(Error::bug("SHOW VERIFY returned no rows")),
         },
@@ -158,7 +150,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, segments
     let mut set = RowSet::new(OWN_COLUMNS.into_iter().chain(COPIED_COLUMNS));
     let mut sources = HashMap::new();
     for listed in select(state, &Filter::parse(segments)?) {
-        let source: &RowSet = match sources.entry((listed.job.kind().name(), listed.database)) {
+        let source: &RowSet = match sources.entry((listed.job.kind.family(), listed.database)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(match source(context, session, &listed) {
                 // The database was dropped or renamed after `state` was read.
@@ -166,17 +158,17 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, segments
                 read => read?,
             }),
         };
-        let id = listed.job.id().to_string();
+        let id = listed.job.id.to_string();
         let copied = source.rows.iter().find(|row| row[0].as_deref() == Some(id.as_str()));
         let cell = |name: &str| copied?[source.columns.iter().position(|column| column == name)?].clone();
-        let cause = backup::show::cause(state, listed.job);
+        let cause = backup::show::cause(&listed.job);
         let own = [
             Some(id.as_str()),
-            Some(listed.kind),
+            Some(listed.kind.as_str()),
             listed.database,
-            Some(listed.job.label()),
-            Some(listed.repository),
-            listed.schedule,
+            Some(listed.job.label),
+            Some(listed.job.repository.1),
+            listed.job.schedule,
             Some(listed.activity),
             Some(cause.as_str()),
         ];
@@ -203,7 +195,7 @@ mod tests {
         }
         let labels = |segments: &[&str]| {
             let jobs = select(&state, &Filter::parse(segments).unwrap());
-            jobs.iter().map(|one| one.job.label()).collect::<Vec<_>>().join(" ")
+            jobs.iter().map(|one| one.job.label).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(labels(&[]), "Sunday tuesday monday");
         assert_eq!(labels(&["offset=1", "limit=1"]), "tuesday");

@@ -1,0 +1,39 @@
+//! Lists the leader's background work. The groups are those that the released entry points start separately.
+
+use crate::context::Context;
+use crate::notification::transitions::Transitions;
+use crate::repository::audit;
+use crate::scheduler::duty::{Drivers, Sweeps};
+use crate::status::health::Monitor;
+use crate::{archive, attachment, copy, drill, history, notification, schedule};
+use coffer_fe_raft::duty::{self, Duties};
+use coffer_stdx::shutdown::Shutdown;
+
+pub(crate) async fn run(context: Context, shutdown: Shutdown, duties: impl Fn(&Context) -> Duties) {
+    duty::run(&context.meta, &shutdown, &context.flush_archives, || duties(&context)).await;
+}
+
+pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monitor) -> Duties {
+    duties
+        .with(Drivers { context: context.clone(), drills: None })
+        .with(Sweeps(context.clone()))
+        .with(copy::scheduled::ScheduledCopies(context.clone()))
+        .with(archive::Rounds { context: context.clone(), flushes: context.flush_archives.subscribe() })
+        .with(archive::SnapshotRequests(context.clone()))
+        .with(audit::AfterEvents(context.clone()))
+        .with(audit::Bases { context: context.clone(), checked: Default::default() })
+        .with(attachment::Detachments(context.clone()))
+        .with(history::Journal(context.clone()))
+        .with(notification::delivery::Deliveries(context.clone()))
+        .with(Transitions { context: context.clone(), monitor: monitor.clone(), checked: 0 })
+}
+
+pub(crate) fn schedules(duties: Duties, context: &Context) -> Duties {
+    duties.with(schedule::runner::Schedules(context.clone()))
+}
+
+pub(crate) fn drills(duties: Duties, context: &Context, query: &drill::Query) -> Duties {
+    duties
+        .with(Drivers { context: context.clone(), drills: Some(query.clone()) })
+        .with(drill::scheduled::ScheduledDrills(context.clone()))
+}

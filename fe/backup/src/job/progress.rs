@@ -1,0 +1,221 @@
+//! Progress of running jobs, for SHOW. Kept in the leader's memory and never replicated.
+//!
+//! A job's driver publishes its tasks after every plan; backends report bytes and files in between. Rates cover the
+//! last few seconds under this leader; see [`rate`](crate::job::rate).
+
+use crate::job::action::Key;
+use crate::job::rate::{Rate, WINDOW};
+use crate::job::runtime_state::Memory;
+use coffer_proto::ids::{BackendId, JobId};
+use coffer_proto::v1::Progress;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TaskProgress {
+    pub backend: Option<BackendId>,
+    pub running: bool,
+    /// The task's last error; cleared on success.
+    pub error: Option<String>,
+    /// The task's last reported progress.
+    pub progress: Progress,
+    pub tablets: usize,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct JobProgress {
+    pub tasks: BTreeMap<Key, TaskProgress>,
+    /// Bytes of the finished downloads or checks reported to this leader.
+    pub downloaded: u64,
+    /// Files in the tablet snapshots created so far.
+    pub files: u64,
+    /// Bytes in the tablet snapshots created so far.
+    pub bytes: u64,
+    /// Bytes transferred by running tasks.
+    pub moving: u64,
+    /// The recent transfer rate; `None` while nothing is transferred.
+    pub bytes_per_second: Option<f64>,
+    /// Messages about skipped replicas.
+    pub passed_over: Vec<String>,
+}
+
+impl JobProgress {
+    /// Clears the errors of tasks that progress again, and reports a stalled transfer before any task fails.
+    fn update_errors(&mut self, since_beginning: Duration) {
+        for task in self.tasks.values_mut().filter(|task| task.running && task.progress.bytes_done > 0) {
+            task.error = None;
+        }
+        let stands = self.bytes_per_second.is_none() && since_beginning > WINDOW;
+        let quiet = self.tasks.values().all(|task| task.error.is_none());
+        let moves = |key: &Key| matches!(key, Key::Upload(_) | Key::Download(_));
+        let first = self.tasks.iter_mut().find(|(key, task)| moves(key) && task.running);
+        if let Some((_, task)) = first.filter(|_| stands && quiet) {
+            task.error = Some(format!(
+                "no data was transferred for {} s: check that the storage responds (SHOW REPOSITORIES, SHOW BROKER) \
+                 and that max_bytes_per_second is not too low",
+                WINDOW.as_secs()
+            ));
+        }
+    }
+
+    fn moving_bytes(&self) -> u64 {
+        self.tasks.values().map(|task| task.progress.bytes_done).sum()
+    }
+
+    /// Files transferred by running tasks.
+    pub fn moving_files(&self) -> u64 {
+        self.tasks.values().map(|task| task.progress.files_done).sum()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Board {
+    shown: JobProgress,
+    transfer: Option<Transfer>,
+}
+
+/// A job's transfer statistics under this leader.
+#[derive(Debug)]
+struct Transfer {
+    began: Instant,
+    /// Bytes transferred by finished tasks.
+    moved: u64,
+    rate: Rate,
+}
+
+impl Board {
+    fn measure(&mut self) {
+        let Some(transfer) = &mut self.transfer else { return };
+        let at = transfer.began.elapsed();
+        if transfer.rate.is_due(at) {
+            transfer.rate.add_sample(at, transfer.moved + self.shown.moving_bytes());
+        }
+    }
+}
+
+/// The progress of all jobs that this leader drives.
+#[derive(Debug, Clone, Default)]
+pub struct ProgressBoard {
+    jobs: Arc<Mutex<BTreeMap<JobId, Board>>>,
+}
+
+impl ProgressBoard {
+    fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobId, Board>> {
+        // Poisoning is harmless: no panic can leave an entry half updated.
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A job's progress; `None` if this frontend is not running it.
+    pub fn job(&self, job: JobId) -> Option<JobProgress> {
+        let jobs = self.jobs();
+        let board = jobs.get(&job)?;
+        let mut shown = board.shown.clone();
+        shown.moving = shown.moving_bytes();
+        let rate = |seen: &Transfer| seen.rate.per_second(seen.began.elapsed(), seen.moved + shown.moving);
+        shown.bytes_per_second = board.transfer.as_ref().and_then(rate);
+        let began = board.transfer.as_ref().map_or(Duration::ZERO, |transfer| transfer.began.elapsed());
+        shown.update_errors(began);
+        Some(shown)
+    }
+
+    /// Updates a job from its driver's state. `moved` is the bytes of finished transfers; `None` if not transferring.
+    pub fn publish(&self, job: JobId, memory: &Memory, moved: Option<u64>) {
+        let mut jobs = self.jobs();
+        let board = jobs.entry(job).or_default();
+        let old = std::mem::take(&mut board.shown.tasks);
+        let task = |(key, task): (&Key, &crate::job::runtime_state::TaskMemory)| {
+            let kept = old.get(key).filter(|_| task.running).map(|task| task.progress);
+            let shown = TaskProgress {
+                backend: task.backend,
+                running: task.running,
+                error: task.error.as_ref().map(|error| error.message().to_owned()),
+                progress: kept.unwrap_or_default(),
+                tablets: task.tablets.len(),
+            };
+            (*key, shown)
+        };
+        board.shown.tasks = memory.tasks.iter().map(task).collect();
+        board.shown.downloaded = memory.downloaded.values().sum::<u64>() + memory.verifying.checked_bytes();
+        (board.shown.files, board.shown.bytes) = (memory.counts.files, memory.counts.bytes);
+        board.shown.passed_over = memory.passed_over();
+        if let Some(moved) = moved {
+            let fresh = || Transfer { began: Instant::now(), moved, rate: Rate::default() };
+            board.transfer.get_or_insert_with(fresh).moved = moved;
+            board.measure();
+        }
+    }
+
+    pub fn report(&self, job: JobId, key: Key, progress: &Progress) {
+        let mut jobs = self.jobs();
+        let Some(board) = jobs.get_mut(&job) else { return };
+        if let Some(task) = board.shown.tasks.get_mut(&key) {
+            task.progress = *progress;
+            board.measure();
+        }
+    }
+
+    /// Files that a running task has transferred so far.
+    pub fn files_done(&self, job: JobId, key: Key) -> u64 {
+        let jobs = self.jobs();
+        jobs.get(&job).and_then(|board| board.shown.tasks.get(&key)).map_or(0, |task| task.progress.files_done)
+    }
+
+    /// Discards a job's transfer rate.
+    pub(crate) fn end_transfer(&self, job: JobId) {
+        self.jobs().entry(job).or_default().transfer = None;
+    }
+
+    pub fn forget(&self, job: JobId) {
+        self.jobs().remove(&job);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::action::Task;
+
+    #[test]
+    fn errors_are_shown_only_while_they_apply() {
+        let running = |error: Option<&str>, bytes_done| TaskProgress {
+            running: true,
+            error: error.map(str::to_owned),
+            progress: Progress { bytes_done, ..Progress::default() },
+            ..TaskProgress::default()
+        };
+        let told = |task: TaskProgress, rate: Option<f64>, seconds| {
+            let mut job = JobProgress {
+                tasks: BTreeMap::from([(Key::Upload(1), task)]),
+                bytes_per_second: rate,
+                ..JobProgress::default()
+            };
+            job.update_errors(Duration::from_secs(seconds));
+            job.tasks.remove(&Key::Upload(1)).unwrap().error
+        };
+        assert_eq!(told(running(Some("refused"), 0), None, 60).as_deref(), Some("refused"));
+        assert_eq!(told(running(Some("refused"), 5), Some(1.0), 60), None, "it goes on");
+        assert_eq!(told(running(None, 5), Some(1.0), 60), None);
+        assert_eq!(told(running(None, 0), None, 15), None, "it has only begun");
+        assert!(told(running(None, 5), None, 16).unwrap().starts_with("no data was transferred for 15 s"));
+    }
+
+    #[test]
+    fn progress_is_kept_while_a_task_runs_and_removed_with_the_job() {
+        let (board, job, key) = (ProgressBoard::default(), JobId(1), Key::Upload(1));
+        assert_eq!(board.job(job), None);
+        let mut memory = Memory::default();
+        memory.started(&Task { key, backend: Some(BackendId(2)), tablets: Vec::new() });
+        board.publish(job, &memory, Some(5));
+        board.report(job, key, &Progress { bytes_done: 7, files_done: 3, ..Progress::default() });
+        board.publish(job, &memory, Some(6));
+        let shown = board.job(job).unwrap();
+        assert_eq!((shown.moving, board.files_done(job, key), board.files_done(job, Key::Meta)), (7, 3, 0));
+        assert!(shown.bytes_per_second.unwrap() > 0.0 && shown.passed_over.is_empty());
+        memory.stopped(key);
+        board.publish(job, &memory, Some(6));
+        assert_eq!(board.job(job).unwrap().moving, 0);
+        board.forget(job);
+        assert_eq!(board.job(job), None);
+    }
+}

@@ -1,0 +1,77 @@
+//! Proposes a prepared restore, creating its database first if that is missing.
+
+use super::prepare;
+use super::request::RestoreRequest;
+use crate::context::Context;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::command::{Command, Outcome};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::history::exact_time;
+use coffer_fe_raft::preparatory;
+use coffer_proto::ids::{DbId, JobId};
+use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
+use coffer_stdx::time::now_ms;
+
+#[derive(Debug, Default)]
+pub struct Accepted {
+    /// A message that names the chosen snapshot and any created database; empty if there is nothing to report.
+    pub info: String,
+    pub warnings: Vec<String>,
+}
+
+/// Records the job. The reply names the snapshot unless the statement gave its timestamp.
+pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Accepted> {
+    let snapshot = request.snapshot.clone();
+    let mut done = Accepted::default();
+    if request.options.timestamp.is_empty() {
+        done.info = format!("Restoring snapshot {snapshot} UTC");
+    }
+    let mut prepared = prepare::prepare(context, request).await?;
+    if let Some(create) = prepared.new_database.take() {
+        prepared.check()?;
+        let name = &prepared.catalog.databases[&prepared.new.db].name;
+        done.info = format!("Restoring snapshot {snapshot} UTC into new database '{name}'");
+        // Mark this as a preliminary change (`preparatory`). Otherwise a retry after a failover would see the new database
+        // and treat the whole statement as done.
+        let Outcome::Created(db) = preparatory(context.meta.propose(create)).await? else {
+            return Err(Error::bug("creating a database returned no id"));
+        };
+        prepared.new.db = DbId(db);
+    }
+    done.info
+        .extend(prepared.archived_until_ms().map(|ms| format!(", with the archived changes up to {}", exact_time(ms))));
+    done.warnings.clone_from(&prepared.new.warnings);
+    let created = context.meta.propose(Command::CreateRestore(prepared.new)).await?;
+    if let Outcome::Created(job) = created {
+        context.lease_attempts.wait(JobId(job)).await;
+        cancel_if_snapshot_dropped(context, &prepared.open, &snapshot, JobId(job)).await?;
+    }
+    Ok(done)
+}
+
+/// Cancels the job if the snapshot is gone: DROP SNAPSHOT may have checked for jobs just before this one was recorded.
+/// If the repository cannot be read now, the job detects the problem later.
+async fn cancel_if_snapshot_dropped(
+    context: &Context,
+    open: &Repository,
+    snapshot: &SnapshotId,
+    job: JobId,
+) -> Result<()> {
+    let (label, timestamp) = (snapshot.label(), snapshot.timestamp());
+    let Ok(found) = within("the repository", open.snapshots_of(label)).await else { return Ok(()) };
+    if found.iter().any(|entry| entry.timestamp == timestamp && entry.status != SnapshotStatus::Incomplete) {
+        return Ok(());
+    }
+    // An unmounted repository also lists no snapshots, so do not cancel unless the repository is there.
+    if within("the repository", open.check_there()).await.is_err() {
+        return Ok(());
+    }
+    let gone = Error::conflict(format!("snapshot '{label}' of {timestamp} was dropped while its restore began"));
+    let error = JobError::from(&gone);
+    match context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await {
+        Ok(_) => Err(gone),
+        // The cancel failed, normally because the job has ended or has downloaded everything, so report success.
+        Err(_) => Ok(()),
+    }
+}

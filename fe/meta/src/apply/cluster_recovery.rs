@@ -1,0 +1,43 @@
+//! What RESTORE ALL DATABASES records, and what it holds back until the operator resumes a schedule.
+
+use crate::catalog::cluster_recovery::{Provenance, Takeover};
+use crate::catalog::database::PAUSE_PARTITION_DROPS;
+use crate::state::State;
+use coffer_proto::ids::DbId;
+use std::collections::BTreeMap;
+
+pub(super) fn take_over(
+    state: &mut State,
+    takeovers: &BTreeMap<String, Takeover>,
+    predecessors: &BTreeMap<String, u64>,
+) {
+    for (schedule, takeover) in takeovers {
+        state.resilience.takeovers.insert(schedule.clone(), takeover.clone());
+    }
+    for (id, recovered_ms) in predecessors.iter().filter(|(id, _)| **id != state.cluster_id) {
+        state.resilience.predecessors.entry(id.clone()).or_insert(*recovered_ms);
+    }
+}
+
+/// A restore has brought back a database of a lost cluster.
+pub(super) fn database_recovered(state: &mut State, db: DbId, provenance: Provenance) {
+    if let Some(database) = state.databases.get_mut(&db) {
+        database.properties.insert(PAUSE_PARTITION_DROPS.to_owned(), true.to_string());
+    }
+    state.resilience.recovered.retain(|db, _| state.databases.contains_key(db));
+    state.resilience.recovered.insert(db, provenance);
+}
+
+pub(super) fn schedule_resumed(state: &mut State, id: &String) {
+    if let Some(takeover) = state.resilience.takeovers.get_mut(id) {
+        takeover.is_active = true;
+    }
+    let Some(schedule) = state.schedules.get(id) else { return };
+    for db in state.resilience.recovered.keys() {
+        if let Some(database) = state.databases.get_mut(db)
+            && schedule.spec.database.as_ref().is_none_or(|name| *name == database.name)
+        {
+            database.properties.remove(PAUSE_PARTITION_DROPS);
+        }
+    }
+}

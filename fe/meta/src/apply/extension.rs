@@ -1,0 +1,49 @@
+//! Passes each [`Extension`] and [`UndoChange`] to its subject.
+
+use super::{archive, attachment, cluster_recovery, copy, drill, global, journal, recycled_rows};
+use crate::catalog::schedule::Failure;
+use crate::command::{Extension, Outcome, UndoChange};
+use crate::error::Result;
+use crate::state::State;
+
+pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Result<Outcome> {
+    match change {
+        Extension::CreateCopy(spec) => return copy::create(state, spec, now_ms).map(|job| Outcome::Created(job.0)),
+        Extension::CopyProgress { job, progress } => copy::active(state, *job)?.progress = progress.clone(),
+        Extension::EndCopy { job, end } => copy::end(state, *job, end, now_ms)?,
+        Extension::CopiesRetained { schedule, target, gone, error, retry } => {
+            let error = error.as_deref().map(|message| Failure::new(message, now_ms));
+            copy::record_retention(state, schedule, target, gone, error, *retry);
+        }
+        Extension::CreateDrill { spec, drill } => {
+            return drill::create(state, spec, drill, now_ms).map(|job| Outcome::Created(job.0));
+        }
+        Extension::DrillProgress { job, drill } => drill::record_progress(state, *job, drill, now_ms)?,
+        Extension::SetGlobalVariable { name, value } => {
+            state.resilience.global_variables.insert(name.clone(), value.clone());
+        }
+        Extension::RecoverCluster { restore, takeovers, predecessors } => {
+            global::restore(state, restore, now_ms)?;
+            cluster_recovery::take_over(state, takeovers, predecessors);
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn undo(state: &mut State, change: &UndoChange) -> Result<Outcome> {
+    match change {
+        UndoChange::Truncate { db, table, partitions, now_ms } => {
+            recycled_rows::truncate(state, *db, *table, partitions, *now_ms)?;
+        }
+        UndoChange::CommitOverwrite(rewrite) => return recycled_rows::commit_overwrite(state, rewrite),
+        // `journal::observe` does the work.
+        UndoChange::Expire => {}
+        UndoChange::GiveWay { tables, is_urgent, now_ms } => journal::give_way(state, tables, *is_urgent, *now_ms),
+        UndoChange::Archive { db, schedule, step, now_ms } => {
+            return archive::step(state, *db, schedule, step, *now_ms);
+        }
+        UndoChange::Attach { database, attachment } => return attachment::attach(state, database, attachment),
+        UndoChange::Detached { db } => state.attachments.retain(|id, _| id != db || state.databases.contains_key(id)),
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,35 @@
+//! The open part of [`State`](crate::state::State), to which new fields are added. Their types live in their subjects' files.
+
+use crate::catalog::cluster_recovery::{Provenance, Takeover};
+use crate::catalog::copy::{CopyJob, ScheduleCopies};
+use crate::catalog::drill::{Drill, DrillRecord};
+use crate::catalog::map::Map;
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// The running and the last few ended jobs.
+    pub copies: Map<JobId, CopyJob>,
+    /// By schedule id.
+    pub schedule_copies: Map<String, ScheduleCopies>,
+    /// By the id of the VERIFY job.
+    pub drills: Map<JobId, Drill>,
+    pub drilled: Map<DbId, BTreeMap<RepositoryId, DrillRecord>>,
+    /// The clusters that this one was recovered from, directly or not, each with the time of its recovery.
+    pub predecessors: BTreeMap<String, u64>,
+    /// The databases that RESTORE ALL DATABASES has restored.
+    pub recovered: Map<DbId, Provenance>,
+    /// By the id of the restored schedule.
+    pub takeovers: Map<String, Takeover>,
+    /// The values of SET GLOBAL, by lower-case name.
+    pub global_variables: BTreeMap<String, String>,
+}
+
+impl Extensions {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Extensions::default()
+    }
+}

@@ -1,0 +1,60 @@
+//! The open part of [`Command`], to which new subjects are added.
+
+use super::Command;
+use super::copy::CopyEnd;
+use super::protection::GlobalRestore;
+use crate::catalog::cluster_recovery::Takeover;
+use crate::catalog::copy::{CopyProgress, CopySpec};
+use crate::catalog::drill::Drill;
+use crate::catalog::verify::VerifySpec;
+use coffer_proto::ids::JobId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A new subject gets one variant, which holds that subject's own open enum.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Extension {
+    CreateCopy(CopySpec),
+    CopyProgress {
+        job: JobId,
+        progress: CopyProgress,
+    },
+    EndCopy {
+        job: JobId,
+        end: CopyEnd,
+    },
+    /// A retention pass over a schedule's copies in `target` has ended. `gone` are labels that it no longer has.
+    CopiesRetained {
+        schedule: String,
+        target: String,
+        gone: Vec<String>,
+        error: Option<String>,
+        retry: bool,
+    },
+    CreateDrill {
+        spec: VerifySpec,
+        drill: Drill,
+    },
+    DrillProgress {
+        job: JobId,
+        drill: Drill,
+    },
+    /// Restores a lost cluster's accounts and definitions. `takeovers` are by the ids of the new schedules.
+    RecoverCluster {
+        restore: GlobalRestore,
+        takeovers: BTreeMap<String, Takeover>,
+        predecessors: BTreeMap<String, u64>,
+    },
+    SetGlobalVariable {
+        name: String,
+        value: String,
+    },
+}
+
+impl Extension {
+    /// The command for this change at the leader's time.
+    pub fn at(self, now_ms: u64) -> Command {
+        Command::Resilience { change: Box::new(self), now_ms }
+    }
+}

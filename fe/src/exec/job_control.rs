@@ -1,0 +1,64 @@
+//! CANCEL, PAUSE and RESUME of copies and verifications. A statement acts on every running job that matches.
+
+use crate::exec::answer::{Answer, Done};
+use crate::exec::backup::condition_change;
+use crate::exec::context::Context;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::job_summary::Kind;
+use coffer_fe_raft::preparatory;
+use coffer_fe_sql::ast::PauseJobs;
+use coffer_proto::ids::JobId;
+use coffer_stdx::time::now_ms;
+
+pub(super) async fn cancel(
+    context: &Context,
+    family: Kind,
+    repository: Option<&str>,
+    id: Option<u64>,
+) -> Result<Answer> {
+    let (error, mut cancelled) = (Error::cancelled("user cancelled"), 0);
+    for job in running(context, family, repository, id)? {
+        let command = context.meta.view(|state| state.cancellation(job, (&error).into(), now_ms()));
+        cancelled += u64::from(propose_unless_ended(context, command).await?);
+    }
+    if cancelled == 0 { Err(none_running(family)) } else { Ok(Answer::affected(cancelled, "")) }
+}
+
+pub(super) async fn pause_or_resume(context: &Context, statement: &PauseJobs) -> Result<Answer> {
+    let (mut all, mut infos) = (Done::default(), Vec::new());
+    for job in running(context, statement.family, statement.repository.as_deref(), statement.job)? {
+        let (change, done) = condition_change(context, job, statement.pause_s);
+        if propose_unless_ended(context, Command::JobCondition { job, change }).await? {
+            all.affected += 1;
+            all.warnings.extend(done.warnings);
+            infos.extend(Some(done.info).filter(|info| !info.is_empty()));
+        }
+    }
+    if all.affected == 0 {
+        return Err(none_running(statement.family));
+    }
+    Ok(Answer::Done(Done { info: infos.join("; "), ..all }))
+}
+
+fn running(context: &Context, family: Kind, repository: Option<&str>, id: Option<u64>) -> Result<Vec<JobId>> {
+    context.meta.view(|state| {
+        let repository = repository.map(|name| state.repository(name).map(|found| found.id)).transpose()?;
+        let jobs = state.all_jobs().filter(|job| job.is_active && job.kind.family() == family);
+        let jobs = jobs.filter(|job| repository.is_none_or(|id| job.uses(id)) && id.is_none_or(|id| id == job.id.0));
+        Ok(jobs.map(|job| job.id).collect())
+    })
+}
+
+/// Returns false if the job has ended in the meantime.
+async fn propose_unless_ended(context: &Context, command: Command) -> Result<bool> {
+    match preparatory(context.meta.propose(command)).await {
+        Err(error) if error.kind() == ErrorKind::Conflict => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
+}
+
+fn none_running(family: Kind) -> Error {
+    let name = family.name();
+    Error::not_found(format!("No matching {name} job is currently running; see SHOW {}", name.to_uppercase()))
+}
