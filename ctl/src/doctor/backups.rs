@@ -12,7 +12,7 @@ const ADVICE: [(&str, Level, &str); 12] = [
     (
         "STALLED",
         Level::Problem,
-        "remove the cause and the job continues, or cancel it; see SHOW BACKUP or SHOW RESTORE",
+        "remove the cause and the job continues, or cancel it; see SHOW BACKUP, SHOW RESTORE, SHOW COPY or SHOW VERIFY",
     ),
     ("FAILING", Level::Problem, "remove the cause, then run the backup again"),
     ("OVERDUE", Level::Problem, "take a backup, and check SHOW BACKUP SCHEDULES"),

@@ -183,3 +183,44 @@ async fn a_paused_drill_holds_its_restore_and_goes_on_when_the_pause_expires() -
     assert_eq!(db.sql().job_finished("SHOW VERIFY").await?.get("RowsCompared"), "40");
     check_nothing_is_left(&db).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verification_whose_snapshot_is_dropped_does_not_pass() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load_and_back_up("s").await?;
+    site.pause_at("RUNNING")?;
+    db.run("VERIFY SNAPSHOT s ON d").await?;
+    db.wait_for_state("SHOW VERIFY", "RUNNING").await?;
+    db.drop_snapshot("s").await?;
+    site.resume()?;
+    let job = db.sql().job_end("SHOW VERIFY").await?;
+    assert!(job.get("Status").starts_with("[CANCELLED") && job.get("Cause").contains("was dropped"), "{job:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_reports_the_paused_copy_and_drill_of_a_schedule() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    db.run(&format!("CREATE REPOSITORY b WITH LOCAL ON LOCATION '{}'", site.cluster.location("b"))).await?;
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('copy_to' = 'b', 'drill_every' = '1 DAY')").await?;
+    ["COPYING", "COMPARING"].into_iter().try_for_each(|state| site.pause_at(state))?;
+    db.run("RUN BACKUP SCHEDULE d").await?;
+    for (statement, kind) in [("PAUSE COPY", "copy"), ("PAUSE VERIFY", "drill")] {
+        eventually(statement, TIMEOUT, || db.run(statement)).await?;
+        let health = db.protection().await?;
+        assert!(
+            health.get("Cause").contains("PAUSED") && health.get("Detail").contains(&format!("The scheduled {kind}")),
+            "{health:?}"
+        );
+    }
+    site.resume()?;
+    for kind in ["COPY", "VERIFY"] {
+        db.run(&format!("RESUME {kind}")).await?;
+        db.sql().job_finished(&format!("SHOW {kind}")).await?;
+    }
+    assert_eq!(db.protection().await?.get("Cause"), "");
+    Ok(())
+}

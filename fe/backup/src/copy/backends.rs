@@ -145,7 +145,10 @@ impl BackendMover<'_> {
             while let Some(reply) = replies.message().await? {
                 let more = reply.bytes.saturating_sub(*counted);
                 *counted += more;
-                self.progress.send_modify(|progress| progress.bytes += more);
+                self.progress.send_modify(|progress| {
+                    progress.bytes += more;
+                    progress.retrying.take_if(|_| more > 0);
+                });
                 if let Some(damaged) = reply.damaged {
                     return Ok(damaged);
                 }

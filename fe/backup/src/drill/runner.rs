@@ -25,19 +25,19 @@ use tokio::time::Instant;
 /// Without a space limit, a drill uses the backends' free space divided by this.
 const FREE_SPACE_DIVISOR: u64 = 4;
 const MAX_LISTED_FAULTS: usize = 50;
-/// Downloads cost money, so a drill gives up on one batch after this many instead of retrying until its timeout.
-const MAX_DOWNLOADS: u32 = 6;
+/// Downloads cost money, so a drill gives up on one batch after this many failures instead of retrying until its timeout.
+const MAX_FAILURES: u32 = 6;
 
 /// The state of one drill under one leader.
 pub(crate) struct Drilling {
     query: Query,
-    /// How often the current batch was restored.
-    downloads: AtomicU32,
+    /// How often the current batch has failed.
+    failures: AtomicU32,
 }
 
 impl Drilling {
     pub(crate) fn new(query: Query) -> Drilling {
-        Drilling { query, downloads: AtomicU32::new(0) }
+        Drilling { query, failures: AtomicU32::new(0) }
     }
 
     /// Checks the remaining batches, erases the database and ends the job.
@@ -55,7 +55,7 @@ impl Drilling {
         }
         let end = match outcome.and_then(|drill| erased.map(|()| result(drill))) {
             Ok(result) => Command::Verify { change: VerifyChange::Finish { job: id, result }, now_ms: now_ms() },
-            Err(error) if self.downloads.load(Ordering::Relaxed) < MAX_DOWNLOADS => return Err(error),
+            Err(error) if self.failures.load(Ordering::Relaxed) < MAX_FAILURES => return Err(error),
             Err(error) => Command::CancelJob { job: id, error: (&error).into(), now_ms: now_ms() },
         };
         context.meta.propose(end).await.map(drop)
@@ -106,9 +106,9 @@ impl Runner<'_> {
                 measure(if is_scheduled { &batch } else { &all });
             if let Some(last) = batch.last() {
                 self.save().await?;
-                self.shared.downloads.fetch_add(1, Ordering::Relaxed);
-                self.check_batch(&info, &batch).boxed().await?;
-                self.shared.downloads.store(0, Ordering::Relaxed);
+                let (checked, failures) = (self.check_batch(&info, &batch).boxed().await, &self.shared.failures);
+                checked.inspect_err(|_| _ = failures.fetch_add(1, Ordering::Relaxed))?;
+                failures.store(0, Ordering::Relaxed);
                 self.drill.next = last.partition.id + 1;
             }
             self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);

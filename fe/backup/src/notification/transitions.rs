@@ -61,7 +61,7 @@ impl Duty for Transitions {
             let schedules = || coverage::schedules(&state, &state.databases[db]);
             let jobs = Jobs {
                 has_failed: failed.contains(db) || schedules().any(|schedule| schedule.retention_error.is_some()),
-                is_halted: state.halted_job(*db).is_some()
+                is_halted: coverage::halted_jobs(&state, &state.databases[db]).next().is_some()
                     || schedules().next().is_some() && schedules().all(|schedule| schedule.paused),
             };
             let now = problems(&findings.collect::<Vec<_>>(), jobs, before);

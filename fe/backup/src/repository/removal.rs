@@ -188,7 +188,7 @@ fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Resu
             Kind::Drill | Kind::Copy => job.is_active,
             _ => state.job(job.id).is_some_and(|job| job.uses_snapshot() && job.timestamp() == id.timestamp()),
         };
-        job.label == id.label() && is_user && same_place(job.source.unwrap_or(job.repository).0)
+        job.label == id.label() && job.parent.is_none() && is_user && same_place(job.source.unwrap_or(job.repository).0)
     };
     // If several jobs use it, the message names a restore.
     let user = state.all_jobs().filter(uses).min_by_key(|job| job.kind != Kind::Restore);

@@ -10,10 +10,11 @@ use coffer_fe_meta::catalog::clock::{MAX_SKEW_MS, Step};
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::extensions::Extensions;
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
-use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::time;
 use coffer_proto::ids::{PartitionId, RepositoryId};
@@ -206,7 +207,7 @@ pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now
 
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
     let Observed { newest, gone, faults, now_ms } = observed;
-    let mut findings: Vec<Finding> = halted_job(state, database).into_iter().collect();
+    let mut findings: Vec<Finding> = halted_jobs(state, database).filter_map(|job| halt(&job)).collect();
     findings.extend(failures(state, database));
     findings.extend(schedules(state, database).filter_map(|schedule| {
         let (cause, text) = archive::problem(state, schedule, database.id, now_ms)?;
@@ -323,16 +324,38 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     found
 }
 
-/// A stalled or paused job. A restore counts too, because no backup can start beside it.
-fn halted_job(state: &State, database: &Database) -> Option<Finding> {
-    let job = state.halted_job(database.id)?;
-    let subject = format!("{} {}", if matches!(job, JobRef::Backup(_)) { "Backup" } else { "Restore" }, job.label());
-    if let Some(stall) = state.stall(job.id()) {
+/// The stalled or paused jobs that protect a database: its backup, and its schedules' copies and drills. A restore counts
+/// too, because no backup can start beside it.
+pub(crate) fn halted_jobs<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = JobSummary<'a>> {
+    let Extensions { schedule_copies, drills, .. } = state.extensions();
+    let is_copying = move |job| {
+        let mut all = schedule_copies.values();
+        all.any(|copies| copies.job == Some(job) && copies.behind_since(database.id).is_some())
+    };
+    let halted = state.job_conditions.keys().filter_map(|job| state.job_summary(*job)).filter(|job| job.is_active);
+    halted.filter(move |job| match job.kind {
+        Kind::Copy => is_copying(job.id),
+        Kind::Drill => job.schedule.is_some() && drills.get(&job.id).is_some_and(|drill| drill.db == Some(database.id)),
+        _ => job.database.is_some_and(|(db, _)| db == database.id),
+    })
+}
+
+fn halt(job: &JobSummary<'_>) -> Option<Finding> {
+    let subject = match job.kind {
+        Kind::Backup => format!("Backup {}", job.label),
+        Kind::Restore => format!("Restore {}", job.label),
+        kind => format!("The scheduled {} (job {})", kind.name(), job.id),
+    };
+    if let Some(stall) = job.stall {
         let text = format!("{subject} is stalled since {} UTC: {}", time(stall.since_ms), stall.error.message);
-        return Some(Finding::new(Status::Warning, Cause::Stalled, text));
+        // `copy_problem` reports a copy's stall together with its lag.
+        return (job.kind != Kind::Copy).then(|| Finding::new(Status::Warning, Cause::Stalled, text));
     }
-    let text = format!("{subject} is paused until {} UTC", time(state.pause(job.id())?.until_ms));
-    Some(Finding::new(Status::Ok, Cause::Paused, text))
+    Some(Finding::new(
+        Status::Ok,
+        Cause::Paused,
+        format!("{subject} is paused until {} UTC", time(job.pause?.until_ms)),
+    ))
 }
 
 fn failures(state: &State, database: &Database) -> Vec<Finding> {

@@ -7,4 +7,5 @@ mod submit;
 pub(crate) mod unrecorded;
 
 pub use planner::plan;
+pub(crate) use submit::exists;
 pub use submit::submit;

@@ -7,6 +7,7 @@ use coffer_fe_meta::command::{Command, Extension, Outcome, VerifyChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Verify;
 use coffer_proto::ids::JobId;
+use coffer_repo::Repository;
 use coffer_stdx::time::now_ms;
 
 /// Records the job and returns its id, if the state machine reports one.
@@ -20,14 +21,12 @@ pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobI
             "Cannot verify: backends read the packs, and this cluster has none. Add one, or use cofferctl repository verify",
         ));
     }
-    let exists = within("the repository", async {
+    let is_there = within("the repository", async {
         let open = context.open(&record).await?;
         let Some(label) = &statement.label else { return Ok(true) };
-        let wanted = |timestamp: &String| statement.timestamp.as_ref().is_none_or(|wanted| wanted == timestamp);
-        let (found, strays) = open.overview(Some(label)).await?;
-        Ok(!strays.is_empty() || found.iter().any(|listed| wanted(&listed.entry.timestamp)))
+        exists(&open, label, statement.timestamp.as_ref()).await
     });
-    if !exists.await? {
+    if !is_there.await? {
         return Err(Error::not_found(format!(
             "Snapshot '{}' does not exist in repository {}; see SHOW SNAPSHOT",
             statement.label.as_deref().unwrap_or_default(),
@@ -42,4 +41,10 @@ pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobI
         Outcome::Created(job) => Ok(Some(JobId(job))),
         _ => Ok(None),
     }
+}
+
+/// Whether the repository has anything to verify under this label.
+pub(crate) async fn exists(open: &Repository, label: &str, timestamp: Option<&String>) -> Result<bool> {
+    let (found, strays) = open.overview(Some(label)).await?;
+    Ok(!strays.is_empty() || found.iter().any(|one| timestamp.is_none_or(|wanted| *wanted == one.entry.timestamp)))
 }

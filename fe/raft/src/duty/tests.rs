@@ -1,3 +1,5 @@
+//! Tests of the agenda, and of the loop on a state without a log.
+
 use super::*;
 use coffer_fe_meta::command::Command;
 use std::sync::Arc;

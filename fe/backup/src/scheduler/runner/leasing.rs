@@ -171,7 +171,7 @@ impl Runner {
             if std::mem::replace(&mut self.shared.leasing.held.lock().await.released, true) {
                 return Ok(());
             }
-            self.open_for_lease(id, repository).await?.release_lease(&name).await
+            self.delete_lease(id, repository, &name).await
         };
         match tokio::time::timeout(LEASE_TIMEOUT, release).await {
             Ok(Ok(())) => return,
@@ -183,12 +183,19 @@ impl Runner {
         tokio::spawn(Runner { shared: Default::default(), ..self.clone() }.retry_release(id, repository, name));
     }
 
+    async fn delete_lease(&self, id: JobId, repository: RepositoryId, name: &str) -> Result<()> {
+        let open = self.open_for_lease(id, repository).await?;
+        open.release_lease(name).await?;
+        // In an empty mount point the deletion succeeds, and the lease comes back with the mount.
+        if open.may_be_mount_point() { open.check_there().await } else { Ok(()) }
+    }
+
     /// Retries a failed release until the lease expires, because the lease blocks deletions by other clusters.
     async fn retry_release(self, id: JobId, repository: RepositoryId, name: String) {
         let expiry = Instant::now() + Duration::from_secs(self.context.config.repository_lease_s.get());
         while Instant::now() < expiry {
             tokio::time::sleep(RETRY_AFTER).await;
-            let release = async { self.open_for_lease(id, repository).await?.release_lease(&name).await };
+            let release = self.delete_lease(id, repository, &name);
             if !self.context.meta.view(|state| is_active(state, id)) && with_timeout(release).await.is_ok() {
                 break;
             }
