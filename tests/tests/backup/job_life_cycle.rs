@@ -189,9 +189,9 @@ async fn a_verification_whose_snapshot_is_dropped_does_not_pass() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;
     db.load_and_back_up("s").await?;
-    site.pause_at("RUNNING")?;
+    site.pause_at("VERIFYING")?;
     db.run("VERIFY SNAPSHOT s ON d").await?;
-    db.wait_for_state("SHOW VERIFY", "RUNNING").await?;
+    db.wait_for_state("SHOW VERIFY", "VERIFYING").await?;
     db.drop_snapshot("s").await?;
     site.resume()?;
     let job = db.sql().job_end("SHOW VERIFY").await?;

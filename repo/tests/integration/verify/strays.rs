@@ -3,6 +3,7 @@
 use crate::verify::fixture::{Fixture, everything, id, run_job};
 use coffer_repo::{Remover, Repository};
 use coffer_stdx::Error;
+use coffer_stdx::error::Reason;
 use coffer_store::LocalAccess;
 use coffer_store::faulty::Faulty;
 use coffer_store::local::LocalStore;
@@ -162,7 +163,7 @@ async fn unlistable_folders_and_listed_but_missing_infos_protect_packs() {
 async fn a_partial_repair_does_not_overwrite_a_block_that_may_come_back() {
     let fixture = Fixture::new(false).await;
     let (_, path) = fixture.pack(1);
-    let missing = Error::corrupt("HDFS has no readable replica of the block");
+    let missing = Error::corrupt("no replica").with_reason(Reason::BlockMissing);
     let disk = Disk::of(&fixture).await.failing("get", path.clone(), missing);
     let inventory = disk.repository.inventory(&everything(), 0).await.unwrap();
     let pack = &inventory.packs.iter().find(|pack| pack.contents.id == fixture.pack(1).0).unwrap().contents;

@@ -76,13 +76,13 @@ async fn content(mut sql: Sql, database: &str) -> Result<Vec<Vec<String>>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_reads_only_the_partition_that_changed() -> Outcome {
-    let pair = Pair::start(100).await?;
-    assert_eq!(pair.follow(&[]).await?["t"]["rows_read"], 1_000);
+    let pair = Pair::start(20).await?;
+    assert_eq!(pair.follow(&[]).await?["t"]["rows_read"], 200);
     pair.source.take_rows_selected();
     pair.target.take_rows_selected();
     assert_eq!(pair.follow(&[]).await?["t"]["rows_read"], 0);
     assert_eq!(pair.source.take_rows_selected() + pair.target.take_rows_selected(), 0);
-    assert_eq!(pair.follow(&["INSERT INTO d.t VALUES (555, 1)"]).await?["t"]["rows_read"], 11);
+    assert_eq!(pair.follow(&["INSERT INTO d.t VALUES (155, 1)"]).await?["t"]["rows_read"], 11);
     // The partition's rows and one count.
     assert_eq!(pair.source.take_rows_selected(), 12);
     assert!(pair.to.sql().query("SHOW CATALOG RECYCLE BIN").await?.is_empty());
