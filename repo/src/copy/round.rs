@@ -5,6 +5,7 @@ use super::report::Entry;
 use super::snapshot::Snapshot;
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
 use crate::format::pack::FOOTER_BYTES;
+use crate::read::health::OBJECTS_DELETED;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
 use crate::verify::PackContents;
@@ -217,7 +218,7 @@ impl<'a> Round<'a> {
         for ((snapshot, _), result) in self.members.iter().zip(results) {
             let mark = result.is_err().then(|| UNCONFIRMED.to_owned());
             let known = &mut health.snapshots.entry(snapshot.id.clone()).or_default().metadata_damage;
-            if known.as_ref().is_none_or(|text| text == UNCONFIRMED) && *known != mark {
+            if known.as_ref().is_none_or(|text| text == UNCONFIRMED || text == OBJECTS_DELETED) && *known != mark {
                 (*known, has_changed) = (mark, true);
             }
         }

@@ -6,7 +6,8 @@
 //!
 //! If the storage is too full for the intent, the collector deletes only what no job could still commit: it treats
 //! expired leases as valid, and keeps the packs of every remaining manifest part. It returns to the normal procedure as
-//! soon as the intent fits. `Repository::commit` has the matching check.
+//! soon as the intent fits. `Repository::commit` has the matching check. Afterwards, [`audit`](super::audit) reports
+//! the snapshots that were committed during such a deletion and lack objects.
 
 use crate::delete::garbage::Garbage;
 use crate::delete::locked::Locked;
@@ -344,20 +345,20 @@ impl<'a> Collector<'a> {
     pub(crate) async fn sweep(&mut self, garbage: &mut Garbage) -> Result<()> {
         let (repository, layout) = (self.repository, &self.repository.layout);
         self.locked = repository.keep_locked(garbage, &mut self.clock).await?;
-        let intents = match self.announce_and_recheck(garbage).await? {
-            Some(intents) => intents,
-            None => self.make_room(garbage).await?,
+        let announced = self.announce_and_recheck(garbage).await?;
+        let (spared, mut intents) = (self.marked.clone(), announced.clone().unwrap_or_default());
+        let deleting = async {
+            if announced.is_none() {
+                intents = self.make_room(garbage).await?;
+            }
+            self.delete(garbage).await
         };
-        let confirmed = garbage.intent(layout);
-        let progress = &self.progress;
-        progress.begin("deleting objects", garbage.packs.len() + confirmed.objects.len());
-        let delete = |(path, recursive, objects): (String, bool, usize)| {
-            repository.delete(path, recursive).map_ok(move |()| progress.advance(objects)).boxed()
-        };
-        let folder = |job: &PackPrefix| (layout.job_packs(job), true, garbage.packs.range(job.pack_ids()).count());
-        concurrently(confirmed.pack_prefixes.iter().map(folder).collect(), delete).await?;
-        concurrently(confirmed.packs.iter().map(|pack| (layout.pack(pack), false, 1)).collect(), delete).await?;
-        concurrently(confirmed.objects.into_iter().map(|path| (path, false, 1)).collect(), delete).await?;
+        let deleted = deleting.await;
+        // Some deletes may have been applied even if others failed.
+        match self.audit_unless_announced(announced.as_deref(), &spared).await {
+            Err(error) if deleted.is_ok() || error.kind() == ErrorKind::Corrupt => return Err(error),
+            _ => deleted?,
+        }
         repository.delete_all(intents).await?;
         repository.remove_spent_intents(self.clock).await?;
         for snapshot in garbage.objects.keys() {
@@ -367,6 +368,33 @@ impl<'a> Collector<'a> {
         repository.remove_emptied_links(garbage.objects.keys().map(SnapshotId::label).collect()).await?;
         // Check that the repository is still mounted: deletes on an unmounted file system appear to succeed.
         repository.check_there().await
+    }
+
+    /// Deletes all of `garbage` but its markers, packs first.
+    async fn delete(&self, garbage: &Garbage) -> Result<()> {
+        let (repository, layout, progress) = (self.repository, &self.repository.layout, &self.progress);
+        let confirmed = garbage.intent(layout);
+        progress.begin("deleting objects", garbage.packs.len() + confirmed.objects.len());
+        let delete = |(path, recursive, objects): (String, bool, usize)| {
+            repository.delete(path, recursive).map_ok(move |()| progress.advance(objects)).boxed()
+        };
+        let folder = |job: &PackPrefix| (layout.job_packs(job), true, garbage.packs.range(job.pack_ids()).count());
+        concurrently(confirmed.pack_prefixes.iter().map(folder).collect(), delete).await?;
+        concurrently(confirmed.packs.iter().map(|pack| (layout.pack(pack), false, 1)).collect(), delete).await?;
+        concurrently(confirmed.objects.into_iter().map(|path| (path, false, 1)).collect(), delete).await.map(drop)
+    }
+
+    /// Audits the snapshots that are not among the `spared`, unless the deletion had `intents` and they are still there.
+    async fn audit_unless_announced(&mut self, intents: Option<&[String]>, spared: &BTreeSet<ObjectKey>) -> Result<()> {
+        let mut is_announced = intents.is_some();
+        for intent in intents.unwrap_or_default() {
+            is_announced = is_announced && self.repository.exists(intent).await?;
+        }
+        if is_announced {
+            return Ok(());
+        }
+        let infos = self.scan().await?.infos();
+        self.repository.audit(infos.iter().filter(|key| !spared.contains(key)).map(|(id, _)| id).collect()).await
     }
 
     /// Announces `garbage`, marks it again, and returns the paths of the intents. `None` if the storage is full.

@@ -1,5 +1,6 @@
 //! Deletes snapshots, unreferenced objects and whole repositories.
 
+mod audit;
 pub(crate) mod cleanup;
 mod collector;
 mod garbage;

@@ -208,7 +208,12 @@ impl Repository {
         // As in a commit, do not leave a snapshot visible whose objects another drop has begun to delete.
         if self.is_being_deleted(snapshot, owned, contents).await? {
             self.delete_infos(snapshot, owned).await?;
+            return Err(Error::corrupt(format!("the drop tried to stop because: {refusal}")).with_lead(format_args!(
+                "Snapshot {snapshot} is gone, because another deletion had already begun to free its space; take a new backup"
+            )));
         }
+        // Packs may also have been deleted before `contents` was listed.
+        self.audit([snapshot].into()).await.context(|| format!("the drop stopped ({refusal})"))?;
         Err(refusal)
     }
 

@@ -32,6 +32,29 @@ impl Repository {
         Ok(objects.iter().filter_map(|object| self.layout.parse_hold(&object.path)).collect())
     }
 
+    /// Describes each held snapshot that has lost its info, as when a drop on full storage is killed before it can put
+    /// that back. Skips those for which `is_complete` knows of an info.
+    pub(crate) async fn lost_holds(
+        &self,
+        holds: &BTreeSet<SnapshotId>,
+        is_complete: impl Fn(&SnapshotId) -> bool,
+    ) -> Result<Vec<(SnapshotId, String)>> {
+        let mut lost = Vec::new();
+        for held in holds.iter().filter(|held| !is_complete(held)).collect::<Vec<_>>() {
+            let objects = self.objects_of(held).await?;
+            let has = |kind| objects.iter().any(|object| object.kind == kind);
+            // With a marker, the hold was refused.
+            if has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop) {
+                let problem = format!(
+                    "Snapshot {held} is on hold but cannot be restored, because its info object is gone. Copy it from \
+                     another repository, or release the hold"
+                );
+                lost.push((held.clone(), problem));
+            }
+        }
+        Ok(lost)
+    }
+
     /// The unreadable or misnamed entries that may be holds.
     pub(crate) async fn stray_holds(&self, top: &TopLevel) -> Result<Vec<Stray>> {
         let mut entries = self.possible_holds(top).await?;

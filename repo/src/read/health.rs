@@ -14,6 +14,9 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The damage that a deleter records for a snapshot which lacks objects. A copy that passes its checks clears it.
+pub(crate) const OBJECTS_DELETED: &str = "objects that it needs have been deleted; copy it again, or take a new backup";
+
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 const MAX_RECORDED_PACKS: usize = 100_000;
 /// Maximum read attempts when a concurrent writer replaces the records.

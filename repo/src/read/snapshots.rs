@@ -227,6 +227,10 @@ impl Repository {
         Ok(objects.filter(|object| object.timestamp == snapshot.timestamp()).collect())
     }
 
+    pub(crate) async fn has_info(&self, snapshot: &SnapshotId) -> Result<bool> {
+        Ok(self.objects_of(snapshot).await?.iter().any(|object| object.kind == ObjectKind::Info))
+    }
+
     /// The objects in the folder of a label, except the dummy manifest parts of `protect::guard`.
     pub(crate) async fn folder(&self, label: &str) -> Result<Folder> {
         self.listing(label).await.map(without_guards)

@@ -8,9 +8,9 @@ use super::request::Selection;
 use crate::format::layout::{PackId, SnapshotId};
 use crate::read::health::{Health, PackDamage};
 use crate::repository::Repository;
-use crate::repository::objects::unless_transient;
-use coffer_stdx::Result;
-use futures::TryStreamExt;
+use crate::repository::objects::{concurrently, unless_transient};
+use coffer_stdx::{Error, Result};
+use futures::{FutureExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The times to record for the snapshots in scope, in milliseconds since 1970 UTC.
@@ -54,7 +54,7 @@ impl Repository {
     }
 
     /// Ends a verification. `inventory` is its last inventory, and `suspects` are the packs that failed their check.
-    /// Without a `stamp` nothing is written. Idempotent.
+    /// Without a `stamp` nothing is written. Idempotent. `NotFound` if its only snapshot was dropped before it was read.
     pub async fn conclusion(
         &self,
         inventory: &Inventory,
@@ -93,6 +93,14 @@ impl Repository {
         self.check_there().await?;
 
         let (mut findings, mut warnings) = (inventory.findings.clone(), Vec::new());
+        // The missing packs of a dropped snapshot are no damage, but they were not read either.
+        let dropped = if suspects.is_subset(&confirmed) { Vec::new() } else { self.dropped(inventory).await? };
+        warnings.extend(dropped.first().map(|first| {
+            format!(
+                "Snapshots that were dropped during the verification are not counted: {}, such as {first}",
+                dropped.len()
+            )
+        }));
         if !health.corrupt.is_empty()
             && !inventory.is_single_label
             && stamp.is_some_and(|stamp| stamp.verified.is_some())
@@ -106,7 +114,7 @@ impl Repository {
             ..Finding::default()
         }));
         let mut report = Report {
-            snapshots: inventory.snapshots.len() as u64,
+            snapshots: (inventory.snapshots.len() - dropped.len()) as u64,
             packs: inventory.referenced_packs,
             checked_packs: inventory.selected_packs,
             checked_bytes: inventory.selected_bytes,
@@ -130,7 +138,18 @@ impl Repository {
             &mut report,
         ))
         .await?;
-        Ok(Conclusion { report, was_refused })
+        match dropped.first() {
+            Some(snapshot) if inventory.is_single_label && report.snapshots == 0 && report.damaged_objects == 0 => {
+                Err(Error::not_found(format!("snapshot {} was dropped while it was being verified", snapshot.label())))
+            }
+            _ => Ok(Conclusion { report, was_refused }),
+        }
+    }
+
+    /// The snapshots of `inventory` that are gone.
+    async fn dropped<'a>(&self, inventory: &'a Inventory) -> Result<Vec<&'a SnapshotId>> {
+        let look = |id: &'a SnapshotId| async move { Ok((!self.has_info(id).await?).then_some(id)) }.boxed();
+        Ok(concurrently(inventory.snapshots.keys().collect(), look).await?.into_iter().flatten().collect())
     }
 
     /// Rechecks each pack in `suspects` against the blobs that any snapshot expects in it. Skips packs that no readable

@@ -224,6 +224,14 @@ impl Repository {
         let has_strays = !strays.is_empty();
         let of_stray = |stray: Stray| Finding { snapshots: [stray.name].into(), ..finding(stray.path, stray.problem) };
         inventory.findings.extend(strays.into_iter().map(of_stray));
+        if *scope == Scope::Repository {
+            for (held, problem) in
+                self.lost_holds(&self.holds().await?, |id| inventory.snapshots.contains_key(id)).await?
+            {
+                let snapshots = [held.label().to_owned()].into();
+                inventory.findings.push(Finding { snapshots, ..finding(self.layout.hold(&held), problem) });
+            }
+        }
         for (path, error) in self.check_keys().await? {
             // A damaged key object may keep the passphrase from opening any snapshot, so mark all as affected.
             let found = finding(path, error.message().to_owned());

@@ -231,10 +231,6 @@ impl Repository {
         Ok(exists.iter().position(|exists| !exists).map(|at| &bases[at]))
     }
 
-    async fn has_info(&self, id: &SnapshotId) -> Result<bool> {
-        Ok(self.objects_of(id).await?.iter().any(|object| object.kind == ObjectKind::Info))
-    }
-
     /// Checks that the snapshot's objects are complete and not being dropped. A commit repeated after a failover must
     /// not bring back a snapshot that was dropped in between.
     async fn check_own_folder(&self, info: &SnapshotInfo, folder: &Folder) -> Result<()> {

@@ -8,6 +8,7 @@ mod cached_listing;
 mod encryption;
 mod fuzz;
 mod golden;
+mod late_deleters;
 mod removal;
 mod sample;
 mod simulation;

@@ -195,7 +195,7 @@ async fn a_verification_whose_snapshot_is_dropped_does_not_pass() -> Outcome {
     db.drop_snapshot("s").await?;
     site.resume()?;
     let job = db.sql().job_end("SHOW VERIFY").await?;
-    assert!(job.get("Activity") == "CANCELLED" && job.get("Cause").contains("was dropped"), "{job:?}");
+    assert!(job.get("Activity") == "FAILED" && job.get("Cause").contains("was dropped"), "{job:?}");
     Ok(())
 }
 

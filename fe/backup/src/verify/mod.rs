@@ -7,5 +7,4 @@ mod submit;
 pub(crate) mod unrecorded;
 
 pub use planner::plan;
-pub(crate) use submit::exists;
 pub use submit::submit;

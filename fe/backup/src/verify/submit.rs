@@ -44,7 +44,7 @@ pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobI
 }
 
 /// Whether the repository has anything to verify under this label.
-pub(crate) async fn exists(open: &Repository, label: &str, timestamp: Option<&String>) -> Result<bool> {
+async fn exists(open: &Repository, label: &str, timestamp: Option<&String>) -> Result<bool> {
     let (found, strays) = open.overview(Some(label)).await?;
     Ok(!strays.is_empty() || found.iter().any(|one| timestamp.is_none_or(|wanted| *wanted == one.entry.timestamp)))
 }

@@ -35,6 +35,8 @@ struct PrunePlan<'a> {
     /// Whether anything is marked as misdated.
     has_marks: bool,
     kept: Tally,
+    /// Why held snapshots cannot be restored.
+    losses: Vec<String>,
 }
 
 impl PrunePlan<'_> {
@@ -70,8 +72,8 @@ impl PrunePlan<'_> {
     }
 
     fn report(self) -> PruneReport {
-        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally, .. } = self;
-        let (layout, problems) = (&repository.layout, collector.problems());
+        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally, losses, .. } = self;
+        let (layout, problems) = (&repository.layout, [losses, collector.problems()].concat());
         for (pack, stat) in &garbage.packs {
             tally.add(layout.job_packs(&pack.prefix()), Reason::Unreferenced, stat.bytes);
         }
@@ -128,6 +130,8 @@ impl Repository {
         let orphans = self.orphans(&collector, &scan).await?;
         let jobs = Jobs::new(&collector, &scan, &packs, &orphans, now_ms);
         let (holds, mut kept) = (self.holds().await?, Tally::default());
+        let complete: BTreeSet<&SnapshotId> = collector.roots.keys().map(|(id, _)| id).collect();
+        let losses = self.lost_holds(&holds, |id| complete.contains(id)).await?;
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
         collector.mark(&scan, &mut garbage).await?;
         for (id, objects) in &scan.snapshots {
@@ -153,6 +157,7 @@ impl Repository {
             segments,
             has_marks: archive.has_misdated,
             kept,
+            losses: losses.into_iter().map(|(_, problem)| problem).collect(),
         })
     }
 

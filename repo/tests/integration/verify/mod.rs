@@ -2,7 +2,7 @@
 
 mod copies;
 mod damage;
-mod fixture;
+pub(crate) mod fixture;
 mod layers;
 mod results;
 mod strays;

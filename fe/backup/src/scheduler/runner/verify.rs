@@ -7,9 +7,8 @@ use crate::job::batches;
 use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::verify_state::{Batch, Listing};
 use crate::job_context::{gone, unexpected};
-use crate::verify::{exists, request, result, unrecorded};
-use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode, VerifyTarget};
-use coffer_fe_meta::command::Command;
+use crate::verify::{request, result, unrecorded};
+use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
@@ -116,16 +115,6 @@ impl Runner {
         let repository = self.open(id, Key::Conclude, job.spec.repository).await?;
         let Conclusion { mut report, was_refused, .. } =
             repository.conclusion(&inventory, suspects, &examiner, stamp).await?;
-        // The missing packs of a dropped snapshot are no damage, but they were not read either.
-        if let VerifyTarget::Snapshot { label, timestamp } = &job.spec.target
-            && report.damaged_objects == 0
-            && !exists(&repository, label, timestamp.as_ref()).await?
-        {
-            repository.check_there().await?;
-            let error = (&Error::cancelled(format!("snapshot {label} was dropped while it was being verified"))).into();
-            let cancel = Command::CancelJob { job: id, error, now_ms: self.clock.now_ms() };
-            return self.context.meta.propose(cancel).await.map(|_| Fact::Done);
-        }
         if read_only {
             report.warnings.push("The repository is READ ONLY, so SHOW SNAPSHOT does not show this result".to_owned());
         }
