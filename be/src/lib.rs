@@ -2,6 +2,7 @@
 //!
 //! Modules, bottom to top; each imports only from lines above it: `allocator config limits sync metrics` | `tablet` | `task` |
 //! `cluster` | `load scan compact` | `snapshot transfer repair` | `agent` | `http` | `node`.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod agent;
 pub mod allocator;

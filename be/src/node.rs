@@ -36,13 +36,13 @@ use coffer_proto::v1::tablets_server::TabletsServer;
 use coffer_proto::v1::versions_server::VersionsServer;
 use coffer_proto::{options, tls};
 use coffer_stdx::error::Context;
+use coffer_stdx::net::Listener;
 use coffer_stdx::options::Changes;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, Result, notify, time};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::time::MissedTickBehavior;
 
 /// Run a backend until `shutdown` begins. Fails when it cannot start: a port is taken, a directory is in use or broken.
@@ -54,8 +54,8 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
 #[derive(Debug)]
 pub struct Node {
     config: Config,
-    grpc: TcpListener,
-    http: TcpListener,
+    grpc: Listener,
+    http: Listener,
     start_time_ms: u64,
 }
 
@@ -75,7 +75,7 @@ impl Node {
 
     /// The gRPC and the HTTP address.
     pub fn addresses(&self) -> Result<(SocketAddr, SocketAddr)> {
-        let address = |listener: &TcpListener| listener.local_addr().context(|| "address of a listener");
+        let address = |listener: &Listener| listener.local_addr().context(|| "address of a listener");
         Ok((address(&self.grpc)?, address(&self.http)?))
     }
 
@@ -171,8 +171,8 @@ async fn until_end(services: [Service; 2], shutdown: &Shutdown) -> Result<()> {
     }
 }
 
-async fn listen(option: &str, address: &str) -> Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|error| {
+async fn listen(option: &str, address: &str) -> Result<Listener> {
+    Listener::bind(address).await.map_err(|error| {
         let hint = if error.kind() == std::io::ErrorKind::AddrInUse { "; another process has this port" } else { "" };
         Error::unavailable(format!("cannot listen on {address} (option {option}): {error}{hint}"))
     })
@@ -190,7 +190,7 @@ struct GrpcServices {
     streams: StreamDeps,
 }
 
-async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
+async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
     let GrpcServices { agent, tablets, replicas, versions, origins, copies, options, scans, streams } = services;
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
@@ -211,7 +211,7 @@ async fn serve_grpc(listener: TcpListener, services: GrpcServices, shutdown: Shu
         .map_err(|error| Error::unavailable(format!("gRPC service: {error}")))
 }
 
-async fn serve_http(listener: TcpListener, routes: axum::Router, shutdown: Shutdown) -> Result<()> {
+async fn serve_http(listener: Listener, routes: axum::Router, shutdown: Shutdown) -> Result<()> {
     coffer_proto::http::serve(listener, routes, shutdown).await;
     Ok(())
 }

@@ -6,6 +6,7 @@
 //!
 //! Modules, bottom to top: `allocator`, `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`,
 //! `rate_limits` | `receive` | `service`, `http`.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod admission;
 mod allocator;
@@ -21,6 +22,7 @@ pub mod receive;
 pub mod service;
 pub mod stores;
 
+use coffer_stdx::net::Listener;
 pub use compat::*;
 
 use admission::Admission;
@@ -44,9 +46,9 @@ use service::{Memory, Objects, Service};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use stores::Stores;
-use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 /// Listen and serve until `shutdown` begins, then let running requests finish.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
@@ -58,8 +60,8 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
 #[derive(Debug)]
 pub struct Bound {
     config: Arc<Config>,
-    grpc: TcpListener,
-    http: TcpListener,
+    grpc: Listener,
+    http: Listener,
 }
 
 impl Bound {
@@ -167,7 +169,7 @@ fn warn_about_read_only_roots(roots: &[PathBuf]) {
 
 /// Yields new connections until shutdown, then closes the port. Otherwise the kernel would keep accepting connections,
 /// and clients would wait instead of failing over.
-fn until_shutdown(listener: TcpListener, shutdown: &Shutdown) -> impl Stream<Item = std::io::Result<Io>> + use<> {
+fn until_shutdown(listener: Listener, shutdown: &Shutdown) -> impl Stream<Item = std::io::Result<Io>> + use<> {
     stream::unfold((incoming(listener), shutdown.token()), |(mut connections, token)| async move {
         tokio::select! {
             connection = connections.next() => Some((connection?, (connections, token))),
@@ -190,14 +192,15 @@ fn apply_changes(config: &Config, changed: &Changes, pace: &BrokerLimits) -> Res
 
 async fn sweep(stores: Arc<Stores>, config: Arc<Config>, shutdown: Shutdown) {
     let mut ticks = tokio::time::interval(limits::SWEEP_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !shutdown.is_begun() {
         ticks.tick().await;
-        stores.sweep(Instant::now(), Duration::from_secs(config.store_idle_seconds.get()));
+        stores.sweep(Instant::now().into_std(), Duration::from_secs(config.store_idle_seconds.get()));
     }
 }
 
-async fn listen(option: &str, address: &str) -> Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|error| {
+async fn listen(option: &str, address: &str) -> Result<Listener> {
+    Listener::bind(address).await.map_err(|error| {
         let advice = match error.kind() {
             std::io::ErrorKind::AddrInUse => "; another process has this port: stop it or choose another port",
             _ => "",

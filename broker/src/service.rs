@@ -30,7 +30,8 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 pub use objects::Objects;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span};
 
@@ -69,7 +70,7 @@ impl Service {
         self.fences.admit(spec.as_ref())?;
         let limits = self.rate_limits.of(spec.as_ref().and_then(|spec| spec.limit.as_ref()));
         let is_awaited = client_timeout(&spec).is_some();
-        let store = self.stores.get(spec, Instant::now()).await?;
+        let store = self.stores.get(spec, Instant::now().into_std()).await?;
         Ok(if is_awaited { store } else { Arc::new(Limited::new(store, limits)) })
     }
 

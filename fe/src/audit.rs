@@ -19,7 +19,8 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const FILE_BYTES: u64 = 64 << 20;
 const OLD_FILES: usize = 9;
@@ -81,6 +82,7 @@ impl Audit {
     }
 
     /// Starts writing to files in `dir`. The writer thread ends when the last clone is dropped.
+    #[expect(clippy::disallowed_methods, reason = "simulations turn the audit log off")]
     pub fn start(dir: &Path, metrics: Metrics) -> Result<Audit> {
         let files = Files::open(dir, FILE_BYTES)?;
         let (sender, receiver) = sync_channel(QUEUE_LINES);

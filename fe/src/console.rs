@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use coffer_fe_console::{Cluster, Identity, Options, Outcome, Table};
 use coffer_stdx::{Error, Result};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a login waits for current metadata. Without a leader it uses the local accounts, as MySQL logins do.
 const LOGIN_WAIT: Duration = Duration::from_secs(3);

@@ -1,4 +1,5 @@
 //! The frontend server: the MySQL and HTTP listeners, statement execution and loads.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod arguments;
 pub mod audit;

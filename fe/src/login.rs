@@ -19,7 +19,8 @@ use coffer_stdx::secret::Secret;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Delay after the first failure. It doubles with each further failure.
 const FIRST_DELAY: Duration = Duration::from_millis(50);

@@ -21,12 +21,12 @@ use coffer_fe_query::Engine;
 use coffer_fe_raft::{Meta, Opening};
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::{channel, tls};
+use coffer_stdx::net::Listener;
 use coffer_stdx::notify;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 
 /// Runs a frontend until `shutdown`. Fails to start if a port is taken or the metadata is in use or damaged.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
@@ -37,9 +37,9 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
 #[derive(Debug)]
 pub struct Node {
     config: Config,
-    mysql: TcpListener,
-    http: TcpListener,
-    grpc: TcpListener,
+    mysql: Listener,
+    http: Listener,
+    grpc: Listener,
     query_workers: bool,
 }
 
@@ -152,9 +152,9 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
 /// Runs all listeners until shutdown, or until a listener or the Raft log fails.
 async fn services(
     parts: Parts,
-    mysql: TcpListener,
-    http_listener: TcpListener,
-    grpc: TcpListener,
+    mysql: Listener,
+    http_listener: Listener,
+    grpc: Listener,
     meta: &Meta,
     shutdown: &Shutdown,
 ) -> Result<()> {
@@ -202,8 +202,8 @@ async fn notify_ready(meta: Meta, shutdown: Shutdown) {
     notify::ready(&shutdown);
 }
 
-async fn listen(option: &str, address: &mut SocketAddr) -> Result<TcpListener> {
-    let listener = TcpListener::bind(*address).await.map_err(|error| {
+async fn listen(option: &str, address: &mut SocketAddr) -> Result<Listener> {
+    let listener = Listener::bind(&address.to_string()).await.map_err(|error| {
         let advice = match error.kind() {
             std::io::ErrorKind::AddrInUse => "; another process has this port: stop it or choose another port",
             _ => "",

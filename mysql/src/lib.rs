@@ -19,6 +19,7 @@
 //!
 //! Nothing here writes to disk. All client-controlled sizes are bounded by [`ServerOptions`], and no client input
 //! causes a panic. The server never requests `LOAD DATA LOCAL INFILE`, so it cannot read client files.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
 mod auth;

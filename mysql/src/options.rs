@@ -42,7 +42,7 @@ impl Default for ServerOptions {
             write_timeout: Duration::from_secs(600),
             tls: None,
             tls_required: false,
-            started: Instant::now(),
+            started: tokio::time::Instant::now().into_std(),
         }
     }
 }

@@ -372,7 +372,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     fn statistics(&mut self) {
-        let text = format!("Uptime: {}  Questions: {}", self.options.started.elapsed().as_secs(), self.command_count);
+        let uptime = Instant::from_std(self.options.started).elapsed();
+        let text = format!("Uptime: {}  Questions: {}", uptime.as_secs(), self.command_count);
         self.wire.put(|out| out.extend_from_slice(text.as_bytes()));
     }
 

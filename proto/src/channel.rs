@@ -8,7 +8,8 @@ pub use crate::compat::in_channel::*;
 use crate::listener::{self, Handshake, Io};
 use crate::secret::user_agent;
 use crate::tls;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::net::{Listener, Socket};
+use coffer_stdx::{Error, Result, simulation};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -92,6 +93,7 @@ fn open(address: &str, stream_window: u32, connection_window: u32, silence: Dura
         .keep_alive_while_idle(true);
     Ok(match tls::loaded().mutual {
         Some((_, opening)) => endpoint.connect_with_connector_lazy(MutualTlsConnector(opening)),
+        None if simulation::is_active() => endpoint.connect_with_connector_lazy(PlainConnector),
         None => endpoint.connect_lazy(),
     })
 }
@@ -152,6 +154,7 @@ impl std::error::Error for HandshakeFailed {}
 struct MutualTlsConnector(Arc<ClientConfig>);
 
 impl MutualTlsConnector {
+    #[expect(clippy::disallowed_methods, reason = "simulations have no certificates")]
     async fn open(self, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
         let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{what} in address {uri}"));
         let host = uri.host().ok_or_else(|| wrong("no host"))?.trim_matches(['[', ']']).to_owned();
@@ -178,6 +181,25 @@ impl tower_service::Service<Uri> for MutualTlsConnector {
     }
 }
 
+/// A connector without TLS that, unlike tonic's own, reaches a simulated network.
+#[derive(Clone)]
+struct PlainConnector;
+
+impl tower_service::Service<Uri> for PlainConnector {
+    type Response = TokioIo<Socket>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+        Box::pin(async move { Socket::connect(&address).await.map(TokioIo::new) })
+    }
+}
+
 /// A server with the same settings as the channels. Wrap its services in [`guard`](crate::secret::guard).
 pub fn server() -> Server {
     Server::builder()
@@ -193,9 +215,9 @@ pub fn server() -> Server {
 }
 
 /// Accepts connections on `listener`, with TLS if the cluster uses certificates between processes.
-pub fn incoming(listener: tokio::net::TcpListener) -> impl Stream<Item = io::Result<Io>> {
+pub fn incoming(listener: impl Into<Listener>) -> impl Stream<Item = io::Result<Io>> {
     let greeting = tls::loaded().mutual.map_or(Handshake::Http2, |(accepting, _)| Handshake::Tls(accepting));
-    ReceiverStream::new(listener::open(listener, greeting)).map(Ok)
+    ReceiverStream::new(listener::open(listener.into(), greeting)).map(Ok)
 }
 
 #[cfg(test)]

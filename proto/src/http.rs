@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, CONNECTION, WWW_AUTHENTICATE};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use coffer_stdx::net::Listener;
 use coffer_stdx::shutdown::Shutdown;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -17,7 +18,6 @@ use hyper_util::service::TowerToHyperService;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 /// Maximum number of headers per request.
@@ -30,10 +30,10 @@ const MAX_HEAD_BYTES: usize = 256 << 10;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Serves `routes` until shutdown begins and all requests in progress are answered.
-pub async fn serve(listener: TcpListener, routes: Router, shutdown: Shutdown) {
+pub async fn serve(listener: impl Into<Listener>, routes: Router, shutdown: Shutdown) {
     let tls = tls::loaded();
     let greeting = tls.client_facing.filter(|_| tls.https).map_or(Handshake::None, Handshake::Https);
-    let mut port_of = listener::open(listener, greeting);
+    let mut port_of = listener::open(listener.into(), greeting);
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {

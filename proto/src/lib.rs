@@ -1,5 +1,6 @@
 //! Communication between Coffer processes: generated messages, ids, error conversion, channels, listeners, the cluster
 //! secret and TLS.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
 pub mod authority;

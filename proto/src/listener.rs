@@ -6,6 +6,7 @@
 
 pub use crate::compat::in_listener::*;
 use bytes::{Buf, Bytes, BytesMut};
+use coffer_stdx::net::{Listener, Socket};
 use rustls::ServerConfig;
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::HashMap;
@@ -14,10 +15,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
@@ -72,8 +74,8 @@ pub struct Io {
 #[derive(Debug)]
 enum Stream {
     /// A plain socket, with the bytes already read from it.
-    Plain(Bytes, TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Plain(Bytes, Socket),
+    Tls(Box<TlsStream<Socket>>),
 }
 
 impl Io {
@@ -84,13 +86,13 @@ impl Io {
 }
 
 /// Accepts connections until the returned receiver is dropped.
-pub(crate) fn open(listener: TcpListener, greeting: Handshake) -> mpsc::Receiver<Io> {
+pub(crate) fn open(listener: Listener, greeting: Handshake) -> mpsc::Receiver<Io> {
     let (sender, receiver) = mpsc::channel(ACCEPTED_QUEUE);
     tokio::spawn(accept(listener, greeting, sender));
     receiver
 }
 
-async fn accept(listener: TcpListener, greeting: Handshake, sender: mpsc::Sender<Io>) {
+async fn accept(listener: Listener, greeting: Handshake, sender: mpsc::Sender<Io>) {
     let (places, strangers) = (Slots::default(), LogThrottle::default());
     loop {
         let accepted = tokio::select! {
@@ -130,9 +132,9 @@ pub fn tune(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_keepalive(&probes)
 }
 
-async fn handshake(mut socket: TcpStream, greeting: Handshake) -> io::Result<Stream> {
+async fn handshake(mut socket: Socket, greeting: Handshake) -> io::Result<Stream> {
     // The connection still works if tuning fails.
-    let _ = tune(&socket);
+    let _ = socket.tcp().map(tune);
     match greeting {
         Handshake::None => Ok(Stream::Plain(Bytes::new(), socket)),
         Handshake::Http2 => {
@@ -142,7 +144,9 @@ async fn handshake(mut socket: TcpStream, greeting: Handshake) -> io::Result<Str
         Handshake::Tls(config) => Ok(Stream::Tls(Box::new(TlsAcceptor::from(config).accept(socket).await?))),
         Handshake::Https(config) => {
             let mut first = [TLS_RECORD_HANDSHAKE];
-            socket.peek(&mut first).await?;
+            if let Some(socket) = socket.tcp() {
+                socket.peek(&mut first).await?;
+            }
             if first != [TLS_RECORD_HANDSHAKE] {
                 return Err(reject_plain_http(socket)
                     .await
@@ -154,7 +158,7 @@ async fn handshake(mut socket: TcpStream, greeting: Handshake) -> io::Result<Str
     }
 }
 
-async fn reject_plain_http(mut socket: TcpStream) -> io::Result<()> {
+async fn reject_plain_http(mut socket: Socket) -> io::Result<()> {
     // Read the request first: closing with unread data resets the connection and discards the response.
     socket.read_buf(&mut BytesMut::with_capacity(PLAIN_BYTES)).await?;
     let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length:";
@@ -162,7 +166,7 @@ async fn reject_plain_http(mut socket: TcpStream) -> io::Result<()> {
     socket.shutdown().await
 }
 
-async fn preface(socket: &mut TcpStream) -> io::Result<Bytes> {
+async fn preface(socket: &mut Socket) -> io::Result<Bytes> {
     let mut read = BytesMut::with_capacity(PREFACE.len());
     while read.len() < PREFACE.len() {
         if socket.read_buf(&mut read).await? == 0 {
@@ -223,7 +227,7 @@ impl Default for Slots {
 
 impl Slots {
     /// Waits for a free slot, then accepts a client. `None` if the client's address is at its limit.
-    async fn next(&self, listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr, Slot)>> {
+    async fn next(&self, listener: &Listener) -> io::Result<Option<(Socket, SocketAddr, Slot)>> {
         let permit = Arc::clone(&self.all).acquire_owned().await.map_err(io::Error::other)?;
         let (socket, peer) = listener.accept().await?;
         let place = self.claim(peer.ip(), permit);
@@ -333,8 +337,8 @@ impl AsyncWrite for Io {
 mod tests {
     use super::*;
 
-    async fn port() -> (TcpListener, SocketAddr) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    async fn port() -> (Listener, SocketAddr) {
+        let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         (listener, address)
     }
@@ -369,7 +373,7 @@ mod tests {
         let mut port_of = open(listener, Handshake::None);
         let _client = TcpStream::connect(address).await.unwrap();
         let Stream::Plain(_, socket) = port_of.recv().await.unwrap().stream else { panic!("no TLS was asked for") };
-        let socket = SockRef::from(&socket);
+        let socket = SockRef::from(socket.tcp().unwrap());
         assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), PROBE_AFTER);
     }
@@ -410,7 +414,7 @@ mod tests {
         let (listener, address) = port().await;
         drop(open(listener, Handshake::None));
         for _ in 0..1_000 {
-            if TcpListener::bind(address).await.is_ok() {
+            if tokio::net::TcpListener::bind(address).await.is_ok() {
                 return;
             }
             tokio::task::yield_now().await;

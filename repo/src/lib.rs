@@ -19,6 +19,7 @@
 //! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `archive` |
 //! `points` | `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
 //! modules are exported here.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
 pub mod archive;

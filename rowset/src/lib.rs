@@ -1,5 +1,6 @@
 //! The Parquet files of a tablet: writing them, and reading their final rows with column changes, DELETEs and key models
 //! applied (section 7 of `repo/FORMAT.md`). Backends use it for scans, compaction and restores, and `cofferctl` for exports.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod columns;
 mod compat;

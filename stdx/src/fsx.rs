@@ -163,6 +163,9 @@ pub fn remove(path: &Path) -> Result<()> {
 
 /// Total and available bytes of the file system that holds `path`. Reserved blocks count for neither, as in `df`'s `Use%`.
 pub fn space(path: &Path) -> Result<(u64, u64)> {
+    if let Some(simulator) = crate::simulation::simulator() {
+        return Ok(simulator.space(path));
+    }
     let stat =
         rustix::fs::statvfs(path).map_err(std::io::Error::from).context(|| format!("statvfs {}", path.display()))?;
     let usable_blocks = stat.f_blocks.saturating_sub(stat.f_bfree) + stat.f_bavail;

@@ -5,16 +5,20 @@
 #![warn(missing_docs)]
 
 pub mod active;
+pub mod blocking;
 mod compat;
 pub mod config;
 pub mod error;
 pub mod fsx;
+pub mod net;
 pub mod notify;
 pub mod options;
+pub mod per_process;
 pub mod retry;
 pub mod secret;
 mod shared_sync;
 pub mod shutdown;
+pub mod simulation;
 pub mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;

@@ -11,7 +11,8 @@
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
 //! `path`, `entry`, `body`, `buffers`, `digest`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` |
-//! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `faulty` | `open` | `suite`.
+//! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `faulty`, `simulated` | `open` | `suite`.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
 use async_trait::async_trait;
@@ -34,9 +35,11 @@ pub mod digest;
 mod entry;
 #[cfg(feature = "testing")]
 pub mod faulty;
+#[expect(clippy::disallowed_methods, reason = "simulations replace this store")]
 pub mod hdfs;
 pub mod keyed;
 pub mod limited;
+#[expect(clippy::disallowed_methods, reason = "simulations replace this store")]
 pub mod local;
 pub mod lock;
 pub mod memory;
@@ -46,9 +49,13 @@ pub mod path;
 pub mod rate;
 pub mod remote;
 pub mod retrying;
+#[expect(clippy::disallowed_methods, reason = "simulations replace this store")]
 pub mod s3;
+#[cfg(feature = "testing")]
+pub mod simulated;
 mod stall_timer;
 #[cfg(feature = "testing")]
+#[expect(clippy::disallowed_methods, reason = "tests real stores")]
 pub mod suite;
 mod threads;
 

@@ -71,8 +71,8 @@ impl Store for MemoryStore {
         let folder = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         let found: Vec<Result<ObjectInfo>> = self
             .objects()
-            .iter()
-            .filter(|(path, _)| path.starts_with(&folder))
+            .range(folder.clone()..)
+            .take_while(|(path, _)| path.starts_with(&folder))
             .map(|(path, (bytes, modified))| Ok(info(path, bytes, *modified)))
             .collect();
         Ok(stream::iter(found).boxed())
@@ -82,8 +82,8 @@ impl Store for MemoryStore {
         path::check_prefix(prefix)?;
         let folder = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         let mut found: Vec<Child> = Vec::new();
-        for (path, (bytes, modified)) in self.objects().iter() {
-            let Some(below) = path.strip_prefix(&folder) else { continue };
+        for (path, (bytes, modified)) in self.objects().range(folder.clone()..) {
+            let Some(below) = path.strip_prefix(&folder) else { break };
             match below.split_once('/') {
                 None => found.push(Child::Object(info(path, bytes, *modified))),
                 Some((name, _)) => found.push(Child::Folder(format!("{folder}{name}"))),

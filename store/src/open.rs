@@ -66,6 +66,10 @@ pub async fn open_nonblocking_with_budget(
 
 fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
     let location = spec.location.as_str();
+    #[cfg(feature = "testing")]
+    if let Some(open) = crate::simulated::opener() {
+        return Ok(Arc::new(Retrying::new(open(location)?, S3Store::RETRY)));
+    }
     match location.split_once("://") {
         Some(("file", path)) => local(spec, path, access),
         None if location.starts_with('/') => local(spec, location, access),

@@ -8,9 +8,10 @@
 //! and the highest version for a key wins. Nothing is persisted; after a restart the next message restores the limits.
 
 use coffer_proto::v1::{LimitInUse, RateLimit};
+use coffer_stdx::per_process::PerProcess;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -169,7 +170,7 @@ struct VersionedLimit {
 impl Limits {
     /// The process-wide limits, used for stores opened without a broker.
     pub fn of_process() -> &'static Limits {
-        static PROCESS: LazyLock<Limits> = LazyLock::new(Limits::default);
+        static PROCESS: PerProcess<Limits> = PerProcess::new(Limits::default);
         &PROCESS
     }
 

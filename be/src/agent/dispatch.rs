@@ -10,8 +10,9 @@ use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 /// The task kinds (id prefixes) that belong to a backup or restore job, except "release".
 pub(super) const JOB_KINDS: [&str; 6] = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];

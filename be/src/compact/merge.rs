@@ -24,7 +24,8 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Longest sleep between shutdown checks while a merge is throttled.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
@@ -276,7 +277,7 @@ impl Throttle<'_> {
                 return Err(Error::cancelled("this backend stops"));
             }
             match due.checked_sub(self.began.elapsed()) {
-                Some(early) if !early.is_zero() => std::thread::sleep(early.min(MAX_PAUSE)),
+                Some(early) if !early.is_zero() => coffer_stdx::blocking::sleep(early.min(MAX_PAUSE)),
                 _ => return Ok(()),
             }
         }

@@ -9,6 +9,7 @@ use crate::task::blocking;
 use coffer_proto::channel::MESSAGE_BYTES;
 use coffer_proto::v1;
 use coffer_stdx::error::Context;
+use coffer_stdx::per_process::PerProcess;
 use coffer_stdx::{Error, Result};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::collections::{HashMap, VecDeque};
@@ -21,7 +22,7 @@ use tokio::sync::Semaphore;
 /// Maximum number of tablets or files in one request.
 const MAX_REQUEST_ITEMS: usize = 4_096;
 /// Limits concurrent disk reads across all streams.
-static READS: Semaphore = Semaphore::const_new(8);
+static READS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(8));
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     // The semaphore is never closed.

@@ -51,8 +51,8 @@ impl ReplicasService {
         // The semaphore is never closed.
         let Ok(_place) = self.permits.clone().acquire_owned().await else { return };
         let (sender, source, name) = (out.clone(), tablet.clone(), file.name.clone());
-        let sent =
-            blocking(move || read(&source, &file, |data| sender.blocking_send(Ok(v1::FileBytes { data })).is_ok()));
+        let send = move |data| coffer_stdx::blocking::send(&sender, Ok(v1::FileBytes { data })).is_ok();
+        let sent = blocking(move || read(&source, &file, send));
         if let Err(error) = sent.await {
             if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) {
                 self.store.mark_file_bad(&tablet, &name, error.message());

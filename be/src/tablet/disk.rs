@@ -19,7 +19,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use tokio::time::Instant;
 
 /// 1/`RESERVE_DIVISOR` of a disk is kept free, up to `DISK_RESERVE_BYTES`.
 const RESERVE_DIVISOR: u64 = 20;

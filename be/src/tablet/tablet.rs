@@ -11,7 +11,8 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, RwLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
 
 /// The BLAKE3 of a file, hexadecimal. Blocking.
 pub(crate) fn hash_file(path: &Path) -> Result<String> {

@@ -94,7 +94,7 @@ impl Remote {
 impl Origin for Remote {
     fn open(&self, file: &DataFile) -> Result<File> {
         let blob = self.files.get(&file.name).ok_or_else(|| Error::bug("a file of an attached tablet has no blob"))?;
-        self.cache.open(file, |out| self.runtime.block_on(self.download(blob, out)))
+        self.cache.open(file, |out| coffer_stdx::blocking::block_on(&self.runtime, self.download(blob, out)))
     }
 
     fn failed(&self, _: &DataFile, error: Error) -> Error {

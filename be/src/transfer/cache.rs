@@ -12,8 +12,9 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::{NamedTempFile, TempPath};
+use tokio::time::Instant;
 
 /// A file that no scan has opened for this long is deleted.
 const MAX_IDLE: Duration = Duration::from_secs(900);

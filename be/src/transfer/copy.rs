@@ -8,6 +8,7 @@ use coffer_proto::{status, v1};
 use coffer_repo::Repository;
 use coffer_repo::copy::{LocalMover, Mover};
 use coffer_repo::verify::{PackContents, PackDamage};
+use coffer_stdx::per_process::PerProcess;
 use coffer_stdx::{Error, Result};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -19,7 +20,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 /// Limits concurrent transfers across all jobs, and with that their memory.
-static TRANSFERS: Semaphore = Semaphore::const_new(4);
+static TRANSFERS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(4));
 
 #[derive(Clone)]
 pub(crate) struct CopiesService {

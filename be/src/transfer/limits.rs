@@ -7,11 +7,12 @@
 //! Below these limits the store's memory budget decides: a task starts another request only while few are *pending*,
 //! that is, not yet admitted by the store.
 
+use coffer_stdx::per_process::PerProcess;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Limits concurrent pack uploads across all tasks.
-pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(20);
+pub(super) static PACK_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(20));
 /// Maximum concurrent pack uploads per task.
 pub(super) const PACKS: usize = 16;
 /// The same under a rate limit, where more would only delay each pack's checkpoint.
@@ -23,16 +24,16 @@ pub(super) const MIN_PACK_TARGET_BYTES: u64 = 8 << 20;
 /// Smaller packs are buffered, which takes no more memory than streaming them.
 pub(super) const MIN_UNBUFFERED_BYTES: u64 = 2 << 20;
 /// Limits concurrent fetches across all tasks.
-pub(super) static FETCH_SLOTS: Semaphore = Semaphore::const_new(FETCHES);
+pub(super) static FETCH_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(FETCHES));
 pub(super) const FETCHES: usize = 24;
 /// Maximum pending fetches per task, not counting tiny ones.
 pub(super) const PENDING_FETCHES: usize = 8;
 /// Limits concurrent fetches of up to [`TINY_FETCH_BYTES`], which are latency-bound and skip [`FETCH_SLOTS`].
-pub(super) static TINY_FETCH_SLOTS: Semaphore = Semaphore::const_new(TINY_FETCHES);
+pub(super) static TINY_FETCH_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(TINY_FETCHES));
 pub(super) const TINY_FETCHES: usize = 32;
 pub(super) const TINY_FETCH_BYTES: u64 = 1 << 20;
 /// Limits concurrent streams from peers across all tasks.
-pub(super) static PEER_SLOTS: Semaphore = Semaphore::const_new(PEER_STREAMS);
+pub(super) static PEER_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(PEER_STREAMS));
 pub(super) const PEER_STREAMS: usize = 8;
 /// Files are added to a stream from a peer backend until it has this many bytes or [`PEER_STREAM_FILES`] files.
 pub(super) const PEER_STREAM_BYTES: u64 = 32 << 20;

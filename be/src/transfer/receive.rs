@@ -112,7 +112,7 @@ impl Sink {
 
     fn run(mut self, mut chunks: mpsc::Receiver<Bytes>) -> Result<()> {
         self.next_blob()?;
-        while let Some(chunk) = chunks.blocking_recv() {
+        while let Some(chunk) = coffer_stdx::blocking::recv(&mut chunks) {
             self.push(&chunk)?;
         }
         self.finish()

@@ -6,17 +6,19 @@
 
 use crate::sync;
 use crate::tablet::DataFile;
+use coffer_stdx::per_process::PerProcess;
 use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const MAX_FILES: usize = 1 << 20;
 /// Maximum lifetime of an entry in hours; the minimum is one hour.
 const MAX_HOURS: u64 = 24;
 
-static EXPIRY: Mutex<BTreeMap<[u8; 32], Instant>> = Mutex::new(BTreeMap::new());
+static EXPIRY: PerProcess<Mutex<BTreeMap<[u8; 32], Instant>>> = PerProcess::new(Mutex::default);
 
 fn key(stat: &Metadata, file: &DataFile) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();

@@ -9,6 +9,7 @@
 //! Modules, bottom to top: `job`, `prunes` | `context`, `backup` | `job_context`, `repository` | `submit` | `restore` |
 //! `global` | `schedule`, `recover` | `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
 //! `attachment` | `history` | `duties`.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod archive;
 pub mod attachment;

@@ -1,5 +1,6 @@
 //! The cluster as the leader sees it: backend and broker status, task dispatch, replica repair and decommission. Also
 //! holds the frontend configuration and the keyring that encrypts repository credentials.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod backends;
 mod compat;

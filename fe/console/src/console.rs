@@ -8,7 +8,8 @@ use crate::sql;
 use coffer_stdx::{Error, Result};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum repositories whose snapshot listing is cached for paging.
 const MAX_LISTINGS: usize = 4;

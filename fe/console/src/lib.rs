@@ -3,6 +3,7 @@
 //!
 //! Modules, bottom to top: `cluster`, `fields`, `format`, `sessions`, `sql`, `text` | `damage`, `snapshots` | `console` |
 //! `layout`, `charts` | `access`, `job` | `actions` | `pages` | `routes`.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod access;
 mod actions;

@@ -2,7 +2,8 @@
 
 use crate::cluster::Identity;
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Session lifetime, counted from login.
 const LIFETIME: Duration = Duration::from_secs(12 * 3_600);

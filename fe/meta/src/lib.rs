@@ -1,5 +1,6 @@
 //! The replicated metadata: [`state::State`], the [`command::Command`]s that change it, and the pure function that
 //! applies them.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod access;
 pub mod account;

@@ -10,6 +10,7 @@
 //! time are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
 //!
 //! Nothing durable is written here. A crash ends the running queries.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod catalog;
 mod column_types;
@@ -43,6 +44,7 @@ mod views;
 mod worker;
 mod zone;
 
+use coffer_stdx::blocking;
 pub use compat::*;
 pub use engine::Engine;
 pub use functions::user_variables::UserValue;
@@ -304,10 +306,8 @@ async fn on_deep_stack<T: Send + 'static>(
     plan: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new()
-        .name("plan".to_owned())
-        .stack_size(PLAN_STACK_BYTES)
-        .spawn(move || sender.send(runtime.block_on(plan)).is_ok())
+    let thread = std::thread::Builder::new().name("plan".to_owned()).stack_size(PLAN_STACK_BYTES);
+    blocking::spawn_thread(thread, move || drop(sender.send(blocking::block_on(&runtime, plan))))
         .map_err(|error| Error::limit(format!("start a thread for the query: {error}")))?;
     receiver.await.map_err(|_| Error::bug("the thread that planned the query ended without an answer"))?
 }

@@ -42,7 +42,11 @@ pub(super) struct QueryRuntime {
 }
 
 impl QueryRuntime {
+    #[expect(clippy::disallowed_methods, reason = "a simulation uses the frontend's own runtime")]
     pub(super) fn new() -> Result<QueryRuntime> {
+        if coffer_stdx::simulation::is_active() {
+            return Ok(QueryRuntime { handle: Handle::current(), runtime: None });
+        }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .worker_threads(cores())

@@ -20,7 +20,8 @@ use openraft::{BasicNode, Raft, RaftMetrics, ServerState};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum duration of a pre-vote round, after which its replies are stale.
 const PRE_VOTE_ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -5,7 +5,8 @@ use crate::pre_vote::{ElectionState, PreVoteRefusal};
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
 use openraft::Raft;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 #[derive(Clone)]
 pub(super) struct ElectionTimer {

@@ -7,8 +7,9 @@
 use crate::types::{NodeId, TypeConfig};
 use coffer_fe_meta::limits;
 use openraft::{BasicNode, Raft, RaftMetrics, ServerState, Vote};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Poll interval while the metrics do not change.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

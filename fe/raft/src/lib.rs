@@ -5,6 +5,7 @@
 //! `state_machine`, `statistics`, `storage` | `pre_vote`, `election_timer`, `peers`, `leadership`, `proposer` |
 //! `network`, `core` | `barrier`, `election` | `handle` | `bootstrap` | `service`, `membership`, `upgrade`, `offline`,
 //! `duty`.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod barrier;
 mod bootstrap;

@@ -14,7 +14,8 @@ use crate::types::{LogId, NodeId};
 use coffer_fe_meta::limits;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Poll interval of the election timer.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -7,7 +7,8 @@ use openraft::CommittedLeaderId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_millis(1);
 

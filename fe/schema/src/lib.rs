@@ -1,5 +1,6 @@
 //! Rules for table definitions that DDL and RESTORE share: properties, indexes, colocation, replica placement and dynamic
 //! partitions. Pure.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod auto_partition;
 pub mod colocate;

@@ -7,6 +7,7 @@
 //!
 //! There are three kinds of error: a syntax error (number 1064) that quotes the position, a violated grammar rule (with
 //! the message that operators expect), and a recognized but unsupported statement (`not supported`).
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod account;
 mod admin;

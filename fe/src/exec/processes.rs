@@ -5,8 +5,8 @@ use coffer_fe_meta::error::{Error, Result, number};
 use coffer_fe_sql::mask::masked_head;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The registry of open connections. Clones share the same registry.
@@ -28,7 +28,7 @@ pub struct Process {
     /// The running statement, with secrets masked.
     pub statement: Option<String>,
     /// When the statement started, or when the connection became idle.
-    pub since: Instant,
+    pub since: std::time::Instant,
     /// Sequence number of the statement within this connection.
     statement_number: u64,
     /// Cancelled to close the connection.
@@ -59,7 +59,7 @@ impl Processes {
             host: host.to_owned(),
             database: None,
             statement: None,
-            since: Instant::now(),
+            since: Instant::now().into_std(),
             statement_number: 0,
             stop: stop.clone(),
             interrupt: Arc::clone(&interrupt),
@@ -122,7 +122,7 @@ impl Processes {
         user.clone_into(&mut process.user);
         process.database = database.map(str::to_owned);
         process.statement = statement.map(|text| masked_head(text, MAX_KEPT_BYTES));
-        process.since = Instant::now();
+        process.since = Instant::now().into_std();
         process.statement_number += 1;
         process.statement_number
     }
@@ -132,7 +132,7 @@ impl Processes {
         if let Some(process) = self.lock().get_mut(&connection).filter(|process| process.statement_number == statement)
         {
             process.statement = None;
-            process.since = Instant::now();
+            process.since = Instant::now().into_std();
         }
     }
 
@@ -156,7 +156,7 @@ impl Processes {
                 Some(process.host),
                 process.database,
                 Some(if busy { "Query" } else { "Sleep" }.to_owned()),
-                Some(process.since.elapsed().as_secs().to_string()),
+                Some(Instant::from_std(process.since).elapsed().as_secs().to_string()),
                 Some(if busy { "executing" } else { "" }.to_owned()),
                 process.statement.map(shown),
             ]);

@@ -9,6 +9,7 @@ use coffer_fe_query::{Caller, QueryStream};
 use coffer_fe_raft::Leader;
 use coffer_fe_sql::ast::AnyStatement;
 use coffer_mysql::Column;
+use coffer_stdx::per_process::PerProcess;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -20,7 +21,7 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Longer statements need a `LONG_PARSES` permit, because a syntax tree is several hundred times the size of its text.
 const SHORT_TEXT_BYTES: usize = 4 << 10;
-static LONG_PARSES: Semaphore = Semaphore::const_new(4);
+static LONG_PARSES: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(4));
 
 /// Parses a statement without blocking the threads that run Raft and other connections.
 pub(crate) async fn parse(text: &str) -> Result<AnyStatement> {

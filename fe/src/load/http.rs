@@ -20,7 +20,7 @@ use coffer_stdx::secret::Secret;
 use coffer_stdx::{Error, Result};
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::time::Instant;
+use tokio::time::Instant;
 
 pub fn routes(loads: Loads) -> Router {
     Router::new()

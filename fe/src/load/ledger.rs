@@ -8,7 +8,7 @@ use crate::audit::Record;
 use coffer_fe_meta::error::Error;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use tokio::time::Instant;
 
 /// Maximum loads tracked, including ended ones.
 const MAX_LOADS: usize = 16_384;

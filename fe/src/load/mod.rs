@@ -55,6 +55,7 @@ use coffer_proto::ids::{BackendId, DbId, TableId, TransactionId};
 use coffer_proto::v1;
 use coffer_stdx::active::{Active, ActiveGuard};
 use coffer_stdx::error::Reason;
+use coffer_stdx::net::Socket;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -66,7 +67,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const MAX_TIMEOUT_S: u64 = 259_200;
@@ -410,7 +410,7 @@ async fn first_reachable(
 
 /// Connects and, if `web`, waits for the first response byte. A TLS port's error reply counts too.
 async fn probe(address: &str, web: bool) -> std::io::Result<()> {
-    let mut endpoint = TcpStream::connect(address).await?;
+    let mut endpoint = Socket::connect(address).await?;
     if web {
         endpoint.write_all(b"GET /api/health HTTP/1.0\r\n\r\n").await?;
         endpoint.read_u8().await?;

@@ -7,7 +7,8 @@
 use coffer_fe_cluster::backends::Coordinated;
 use coffer_proto::ids::TransactionId;
 use std::collections::{HashMap, HashSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long, beyond the heartbeat timeout, a load may have no known coordinator while all backends report.
 const GRACE: Duration = Duration::from_secs(5);

@@ -340,7 +340,7 @@ impl Publisher {
 
     fn abort_orphans(&mut self) {
         let (prepared, claims) = self.loads.claims();
-        for id in self.orphans.due(prepared, claims, Instant::now().into_std()) {
+        for id in self.orphans.due(prepared, claims, Instant::now()) {
             self.abort(id, Error::unavailable("the load lost its coordinator to a crash or failover; send it again"));
         }
     }

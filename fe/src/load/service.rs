@@ -14,7 +14,8 @@ use coffer_proto::status::to_status;
 use coffer_proto::v1;
 use coffer_proto::v1::frontend_client::FrontendClient;
 use coffer_proto::v1::frontend_server::{Frontend, FrontendServer};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 

@@ -15,14 +15,15 @@ use coffer_mysql::error::TOO_MANY_CONNECTIONS;
 use coffer_mysql::{Account, Client, Credentials, Peer, ServerError, ServerOptions, Service, serve};
 use coffer_proto::listener::tune;
 use coffer_proto::messages::CATALOG_NOT_READY;
+use coffer_stdx::net::{Listener, Socket};
 use coffer_stdx::shutdown::Shutdown;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
-use tokio::net::{TcpListener, TcpStream};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 /// Extra connection permits for connections that are closing.
 const MAX_CLOSING: usize = 64;
@@ -52,7 +53,7 @@ impl Server {
             idle_timeout: Duration::from_secs(context.config.wait_timeout_s),
             tls: coffer_proto::tls::mysql(),
             tls_required: context.config.tls.mysql_required,
-            started: Instant::now(),
+            started: Instant::now().into_std(),
             ..ServerOptions::default()
         };
         let fixed = Arc::new(variables::of_process(&context.config, options.tls.is_some()));
@@ -68,7 +69,8 @@ impl Server {
     }
 
     /// Accepts connections until shutdown. Open connections close after their current statement.
-    pub async fn run(self, listener: TcpListener) {
+    pub async fn run(self, listener: impl Into<Listener>) {
+        let listener = listener.into();
         let places = Arc::new(Semaphore::new(self.context.config.max_connections + MAX_PENDING_LOGINS + MAX_CLOSING));
         loop {
             let accepted = tokio::select! {
@@ -91,7 +93,7 @@ impl Server {
         }
     }
 
-    async fn serve_connection(&self, stream: TcpStream, address: SocketAddr) {
+    async fn serve_connection(&self, stream: Socket, address: SocketAddr) {
         let accepted = self.numbers.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         let connection = connection_id(self.context.meta.node_id(), accepted);
         let host = address.ip().to_canonical().to_string();
@@ -99,7 +101,7 @@ impl Server {
         let sent_away = self.pending_logins.register(connection, address.ip());
         self.metrics.connections.inc();
         let ended = async {
-            tune(&stream)?;
+            stream.tcp().map(tune).transpose()?;
             let stop = async {
                 tokio::select! {
                     () = self.shutdown.begun() => {}
@@ -133,9 +135,9 @@ fn catalog_not_ready() -> Error {
 
 /// Acquires a connection permit, then accepts a client.
 async fn accept(
-    listener: &TcpListener,
+    listener: &Listener,
     places: &Arc<Semaphore>,
-) -> std::io::Result<(TcpStream, SocketAddr, OwnedSemaphorePermit)> {
+) -> std::io::Result<(Socket, SocketAddr, OwnedSemaphorePermit)> {
     let place = Arc::clone(places).acquire_owned().await.map_err(std::io::Error::other)?;
     let (stream, address) = listener.accept().await?;
     Ok((stream, address, place))

@@ -18,9 +18,10 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
+use tokio::time::Instant;
 
 /// Adapts a [`Session`] to the protocol's session trait.
 pub(super) struct ClientSession {

@@ -6,7 +6,7 @@ use coffer_proto::listener::{WARN_INTERVAL, origin};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum connections that are logging in or being rejected for the connection limit.

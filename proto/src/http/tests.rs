@@ -5,7 +5,7 @@ use axum::routing::{get, put};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 /// Timeout for a response, generous enough for a slow machine.
 const TIMEOUT: Duration = Duration::from_secs(60);

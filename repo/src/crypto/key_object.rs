@@ -6,6 +6,7 @@ use crate::ENCRYPTED_VERSION;
 use crate::format::checksum::parse_hex;
 use crate::format::info::parse_json;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
+use coffer_stdx::per_process::PerProcess;
 use coffer_stdx::{Error, Result};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hmac;
@@ -24,7 +25,7 @@ const SALT_BYTES: usize = 16;
 const WRAPPED_BYTES: usize = KEY_BYTES + 16;
 
 /// Allows one Argon2 run at a time, to bound the memory that the process uses for key derivation.
-static ARGON2: Semaphore = Semaphore::const_new(1);
+static ARGON2: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(1));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Cost {

@@ -8,6 +8,7 @@
 use crate::format::checksum::Checksum;
 use crate::format::pack::{self, BlobEntry, HEADER_BYTES};
 use bytes::Bytes;
+use coffer_stdx::blocking;
 use coffer_stdx::error::Context as _;
 use coffer_stdx::{Error, Result};
 use coffer_store::ByteStream;
@@ -107,14 +108,14 @@ impl PackBody {
         let (start, mut started) = mpsc::channel(1);
         let body = PackBody { files: Arc::clone(&files), start: Some(start), chunks, failure: failure.clone() };
         tokio::task::spawn_blocking(move || {
-            let Some(()) = started.blocking_recv() else { return };
+            let Some(()) = blocking::recv(&mut started) else { return };
             let mut producer = Producer { sender, verifies, on_file_bytes, chunk: CHUNKS.take(CHUNK_BYTES) };
             match producer.run(&files) {
                 Ok(()) | Err(Stop::Abandoned) => {}
                 Err(Stop::Failed(error)) => {
                     failure.set(&error);
                     // The receiver may already have been dropped.
-                    let _ = producer.sender.blocking_send(Err(error));
+                    let _ = blocking::send(&producer.sender, Err(error));
                 }
             }
         });
@@ -173,7 +174,7 @@ impl<F: Fn(u64)> Producer<F> {
 
     fn flush(&mut self) -> std::result::Result<(), Stop> {
         let chunk = std::mem::replace(&mut self.chunk, CHUNKS.take(CHUNK_BYTES));
-        self.sender.blocking_send(Ok(Bytes::from(chunk))).map_err(|_| Stop::Abandoned)
+        blocking::send(&self.sender, Ok(Bytes::from(chunk))).map_err(|_| Stop::Abandoned)
     }
 
     fn room(&mut self) -> std::result::Result<usize, Stop> {

@@ -16,9 +16,10 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
+use tokio::time::Instant;
 
 /// Maximum number of pooled clients. The least recently used one is evicted first.
 const MAX_CLUSTERS: usize = 64;

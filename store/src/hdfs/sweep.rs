@@ -10,7 +10,8 @@ use crate::Child;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Age at which a temporary file counts as abandoned. It is long because the largest puts may take days, and HDFS does
 /// not update the modification time of an open file.

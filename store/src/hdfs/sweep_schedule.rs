@@ -3,7 +3,8 @@
 //! A location may have millions of files, so a sweep stops after a fixed number of entries and resumes there later.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval between complete sweeps of a location.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);

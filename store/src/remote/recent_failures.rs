@@ -3,9 +3,11 @@
 //! Such brokers are tried last. The record is process-wide, because each statement and task attempt opens its own
 //! store.
 
+use coffer_stdx::per_process::PerProcess;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a failure is remembered. Longer than a job's delay between attempts.
 const FAILURE_TTL: Duration = Duration::from_secs(300);
@@ -26,7 +28,7 @@ pub(super) fn last_failure(location: &str, broker: &str) -> Option<Instant> {
 }
 
 fn all() -> MutexGuard<'static, RecentFailures> {
-    static ALL: Mutex<RecentFailures> = Mutex::new(BTreeMap::new());
+    static ALL: PerProcess<Mutex<RecentFailures>> = PerProcess::new(Mutex::default);
     // Ignore poisoning: no code panics while it holds the lock.
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }

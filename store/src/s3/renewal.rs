@@ -7,8 +7,9 @@ use super::failure::Failure;
 use aws_sdk_s3::Client;
 use coffer_stdx::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 /// Minimum time between two renewals, so that a lasting refusal does not flood the credential provider.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);

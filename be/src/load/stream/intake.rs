@@ -5,7 +5,8 @@ use super::read;
 use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 
 const DRAIN_BYTES: u64 = 256 << 20;

@@ -100,7 +100,7 @@ async fn route(
 
 /// Hand a batch to the router, from a thread that may block.
 fn emit_to(batches: mpsc::Sender<RecordBatch>) -> impl FnMut(RecordBatch) -> Result<()> {
-    move |batch| batches.blocking_send(batch).map_err(|_| Error::cancelled("the load failed"))
+    move |batch| coffer_stdx::blocking::send(&batches, batch).map_err(|_| Error::cancelled("the load failed"))
 }
 
 /// An incremental parser that consumes a file from start to end.
@@ -146,7 +146,7 @@ async fn parse(
     };
     let parsing = blocking(move || {
         let mut emit = emit_to(batches);
-        unpack(compression, || receiver.blocking_recv(), |plain| parser.feed(plain, &mut emit))?;
+        unpack(compression, || coffer_stdx::blocking::recv(&mut receiver), |plain| parser.feed(plain, &mut emit))?;
         let (total, rejects) = parser.finish(&mut emit)?;
         Ok(Counts { total, unselected: 0, rejects })
     });

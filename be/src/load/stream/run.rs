@@ -12,7 +12,8 @@ use crate::load::coordinator::{Coordinator, Written};
 use coffer_proto::messages::DATA_QUALITY_ERROR;
 use coffer_proto::v1;
 use coffer_stdx::{Error, Result};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 #[derive(Debug)]
 pub struct Request {

@@ -16,7 +16,8 @@ use coffer_repo::{
 };
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum ids in a task's list of unusable or sparse packs. If more packs than this are unusable, nothing is reused.
 const MAX_LISTED_PACKS: usize = 50_000;

@@ -10,7 +10,8 @@ use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::Progress;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskProgress {

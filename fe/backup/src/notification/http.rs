@@ -5,6 +5,7 @@ use super::endpoint::Endpoint;
 use super::message::Message;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coffer_stdx::net::Socket;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use hyper::{Request, StatusCode, header};
@@ -15,7 +16,6 @@ use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use url::Position;
 
@@ -43,7 +43,8 @@ async fn exchange(endpoint: &Endpoint, message: &Message) -> Attempt<StatusCode>
     let url = &endpoint.url;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let request = request(endpoint, message)?;
-    let stream = TcpStream::connect((host, url.port_or_known_default().unwrap_or_default())).await?;
+    let port = url.port_or_known_default().unwrap_or_default();
+    let stream = Socket::connect(&format!("{}:{port}", url.host_str().unwrap_or_default())).await?;
     if url.scheme() == "http" {
         return send(stream, request).await;
     }

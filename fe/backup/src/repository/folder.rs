@@ -9,6 +9,7 @@ use super::{overlap, store};
 use crate::context::Context;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_stdx::per_process::PerProcess;
 use coffer_store::Store;
 use futures::future::join_all;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -22,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// in the catalog for another cluster's. The locks are striped so that an unreachable store rarely delays other
 /// locations.
 pub(super) async fn lock(location: &str) -> MutexGuard<'static, ()> {
-    static LOCKS: [Mutex<()>; 256] = [const { Mutex::const_new(()) }; 256];
+    static LOCKS: PerProcess<[Mutex<()>; 256]> = PerProcess::new(|| std::array::from_fn(|_| Mutex::new(())));
     let last_segment = location.trim_end_matches('/').rsplit('/').next();
     LOCKS[BuildHasherDefault::<DefaultHasher>::new().hash_one(last_segment) as usize % LOCKS.len()].lock().await
 }

@@ -10,7 +10,8 @@ use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a lookup is reused, unless a backup or verification finishes. Another cluster may drop a snapshot meanwhile.
 const MAX_AGE: Duration = Duration::from_secs(60);

@@ -55,6 +55,7 @@ fn names(state: &State, own: &str) -> BTreeSet<String> {
 }
 
 /// Resolves the catalog's host names periodically, until shutdown. `own` is this frontend's host.
+#[expect(clippy::disallowed_methods, reason = "simulations have no host names")]
 pub(super) async fn follow(meta: Meta, hosts: Arc<Hosts>, own: String, shutdown: Shutdown) {
     let looking = async {
         loop {

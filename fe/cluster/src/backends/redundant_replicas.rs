@@ -13,7 +13,8 @@ use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeSet, HashMap};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long an unlisted replica must be droppable before it is dropped, so that its readers can switch to others.
 const SURPLUS_GRACE: Duration = Duration::from_secs(10);

@@ -6,8 +6,9 @@ use super::protocol::{Reply, Setup};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::{MAX_QUERY_WORKERS, QUERY_QUEUE_TIMEOUT};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 
 const MEASURE_INTERVAL: Duration = Duration::from_millis(20);

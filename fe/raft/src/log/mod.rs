@@ -16,7 +16,7 @@ mod tests;
 use crate::types::{Entry, LogId, Stop, TypeConfig, Vote, stop};
 use coffer_fe_meta::error::{Context, Error, Result};
 use coffer_fe_meta::limits;
-use coffer_stdx::fsx;
+use coffer_stdx::{blocking, fsx};
 use files::Files;
 pub(super) use files::RecordLocation;
 pub(super) use frame::{Batch, Kind};
@@ -95,7 +95,7 @@ impl LogStore {
         let (jobs, receiver) = mpsc::channel(MAX_WAITING_JOBS);
         let mut writer = Writer { shared: Arc::clone(&shared), files, committed: None, failed: None };
         let thread = std::thread::Builder::new().name("raft-log".to_owned());
-        thread.spawn(move || writer.run(receiver)).context(|| "start the log writer")?;
+        blocking::spawn_thread(thread, move || writer.run(receiver)).context(|| "start the log writer")?;
         Ok(LogStore { shared, jobs, durable_snapshot: None })
     }
 
@@ -193,7 +193,7 @@ struct Writer {
 
 impl Writer {
     fn run(&mut self, mut jobs: mpsc::Receiver<Job>) {
-        while let Some(first) = jobs.blocking_recv() {
+        while let Some(first) = blocking::recv(&mut jobs) {
             let mut group = vec![first];
             while group.len() < limits::LOG_GROUP_APPENDS
                 && let Ok(more) = jobs.try_recv()
