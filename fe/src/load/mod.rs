@@ -26,6 +26,7 @@ pub mod http;
 pub(crate) mod label;
 mod leader_forwarding;
 mod ledger;
+mod leftovers;
 mod orphans;
 mod publication;
 mod publisher;

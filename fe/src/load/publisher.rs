@@ -9,6 +9,7 @@
 //! versions. Replicas that still lag are copied from other backends ([`coffer_fe_cluster::replica::repair`]).
 
 use super::Loads;
+use super::leftovers::Leftovers;
 use super::orphans::Orphans;
 use super::publication::{Publication, Tracker, lagging};
 use coffer_fe_cluster::backends::Event;
@@ -91,6 +92,7 @@ struct Publisher {
     registered: HashMap<BackendId, u64>,
     repairs: Repairs,
     orphans: Orphans,
+    leftovers: Leftovers,
     /// Backends with repaired replicas, with the time at which to publish newer loads there.
     catch_up_due: HashMap<BackendId, Instant>,
     ticks: u64,
@@ -110,6 +112,7 @@ impl Publisher {
             registered: HashMap::new(),
             repairs: Repairs::default(),
             orphans: Orphans::default(),
+            leftovers: Leftovers::default(),
             catch_up_due: HashMap::new(),
             ticks: 0,
             moved: 0,
@@ -214,6 +217,7 @@ impl Publisher {
         if let Verdict::Done(failed) | Verdict::Faulty(Some(failed), _) = &verdict {
             self.tracker.acked(id, ended.lane.1, failed);
         }
+        self.leftovers.set(ended.lane.1, id, !matches!(&verdict, Verdict::Done(failed) if failed.is_empty()));
         let Some(lane) = self.lanes.get_mut(&ended.lane) else { return };
         lane.running = false;
         let again = match verdict {
@@ -292,8 +296,10 @@ impl Publisher {
                     Some(TransactionState::Aborted { .. }) | None => discard.push(*id),
                 }
             }
-            (self.publications(state, &publish), discard)
+            (publish, discard)
         });
+        publish.iter().for_each(|id| self.leftovers.set(backend, *id, true));
+        let publish = self.loads.shared.meta.view(|state| self.publications(state, &publish));
         publish.iter().for_each(|publication| self.enqueue(backend, publication));
         self.loads.discard(backend, discard);
     }
@@ -307,6 +313,9 @@ impl Publisher {
         self.ticks += 1;
         self.expire();
         self.abort_orphans();
+        let expired =
+            self.loads.shared.meta.view(|state| self.leftovers.take_expired(|id| state.transactions.contains_key(&id)));
+        expired.into_iter().for_each(|(backend, ids)| self.loads.discard(backend, ids));
         let due: Vec<BackendId> =
             self.registered.iter().filter(|(_, due)| **due <= self.ticks).map(|(backend, _)| *backend).collect();
         for backend in due {
