@@ -59,6 +59,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("bench", &["ctl", "ddl", "proto", "stdx", "store"]),
     ("tests", &["mysql", "stdx"]),
     ("test-servers", &["stdx"]),
+    ("simulation", &["fe", "be", "broker", "fe-raft", "fe-cluster", "fe-meta", "store", "stdx"]),
 ];
 
 /// Crates with test support, which the tests of any crate may use.
@@ -182,8 +183,28 @@ fn testing_one_crate_selects_the_features_of_the_workspace() {
 fn deployed_programs_omit_test_support() {
     let mut crates =
         compiled("-p coffer-fe -p coffer-be -p coffer-broker -p coffer-ctl -p coffer-bench --edges no-dev");
-    crates.retain(|line| line.starts_with("coffer-") && line.split([':', ',']).any(|feature| feature == "testing"));
+    let has = |line: &str, wanted| line.split([':', ',']).any(|feature| feature == wanted);
+    crates.retain(|line| {
+        (line.starts_with("coffer-") && has(line, "testing")) || (line.starts_with("tokio ") && has(line, "test-util"))
+    });
     assert!(crates.is_empty(), "{crates:?}");
+}
+
+#[test]
+fn the_simulated_libraries_ban_the_calls_that_would_escape() {
+    // These have no clock, thread or socket that a simulation needs, or implement its hooks.
+    let exempt = ["stdx", "table", "ddl", "simulation"];
+    let (simulated, metadata, mut faults) = (compiled("-p coffer-simulation"), metadata(), Vec::new());
+    for package in metadata["packages"].as_array().unwrap() {
+        let Some(name) = package["name"].as_str().unwrap().strip_prefix("coffer-") else { continue };
+        if !exempt.contains(&name) && simulated.iter().any(|line| line.starts_with(&format!("coffer-{name} "))) {
+            let root = Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src/lib.rs");
+            if !read(&root).contains("#![cfg_attr(not(test), warn(clippy::disallowed_methods))]") {
+                faults.push(format!("{} must turn on clippy::disallowed_methods", root.display()));
+            }
+        }
+    }
+    none(&faults);
 }
 
 #[test]
@@ -194,7 +215,7 @@ fn only_the_query_crate_and_the_server_depend_on_datafusion() {
             users.push(*name);
         }
     }
-    assert_eq!(users, ["fe-query", "fe"]);
+    assert_eq!(users, ["fe-query", "fe", "simulation"]);
 }
 
 /// Cargo would silently skip some tests: the manifests set `test = false` on binaries that have a library, and `doctest

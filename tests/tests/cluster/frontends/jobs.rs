@@ -1,6 +1,7 @@
-//! The leader is lost in each state of BACKUP and RESTORE; the next leader must finish the job with the same rows.
+//! The leader is killed in each state of BACKUP and RESTORE; the next leader must finish the job with the same rows.
 //!
-//! A file in `job_hold_dir` pauses the job in a state until the fault is injected and another frontend is the leader.
+//! A file in `job_hold_dir` pauses the job in a state until another frontend is the leader.
+//! `tests/simulation` also freezes and isolates leaders during jobs.
 
 use super::faults::{Fault, others, wait_for_new_leader};
 use super::proxy::Network;
@@ -43,9 +44,9 @@ impl Fixture {
         Ok(Fixture { cluster, network, hold: hold_dir.path().to_owned(), _hold_dir: hold_dir, before })
     }
 
-    /// Submits a job, injects a leader fault while the job is paused, and waits for it to end under the next leader.
+    /// Submits a job, kills the leader while the job is paused, and waits for it to end under the next leader.
     /// `hold` says where the job pauses: a state, or `<state>.begun`.
-    async fn lose_leader(&self, fault: Fault, hold: &str, submit: &str, show: &str) -> Outcome {
+    async fn lose_leader(&self, hold: &str, submit: &str, show: &str) -> Outcome {
         let begun = std::time::Instant::now();
         let (held, state) = (self.hold.join(hold), hold.trim_end_matches(BEGUN));
         std::fs::write(&held, "")?;
@@ -53,28 +54,28 @@ impl Fixture {
         let mut sql = others(&self.cluster, leader);
         sql.run(submit).await?;
         let job = in_state(&mut sql, show, state).await?;
-        fault.inject(leader, &self.network)?;
+        Fault::Kill.inject(leader, &self.network)?;
         wait_for_new_leader(&self.cluster, leader).await?;
         let mut sql = others(&self.cluster, leader);
         let now = in_state(&mut sql, show, state).await?;
-        assert_eq!(now.get("JobId"), job.get("JobId"), "{fault:?} at {hold}");
+        assert_eq!(now.get("JobId"), job.get("JobId"), "{hold}");
         std::fs::remove_file(&held)?;
         let end = sql.job_finished(show).await?;
         for same in ["JobId", "CreateTime"] {
-            assert_eq!(end.get(same), job.get(same), "{fault:?} at {hold}: {end:?}");
+            assert_eq!(end.get(same), job.get(same), "{hold}: {end:?}");
         }
-        fault.undo(&self.cluster, leader, &self.network).await?;
+        Fault::Kill.undo(&self.cluster, leader, &self.network).await?;
         // The old leader's return does not change the job.
         let after = self.cluster.sql().query(show).await?.pop();
         assert_eq!(after.map(|row| row.get("State").to_owned()).as_deref(), Some("FINISHED"));
-        said(&format!("{fault:?} at {hold}: {} ms", begun.elapsed().as_millis()));
+        said(&format!("{hold}: {} ms", begun.elapsed().as_millis()));
         Ok(())
     }
 
-    async fn backup(&self, fault: Fault, state: &str) -> Outcome {
-        let label = format!("b_{fault:?}_{state}").replace('.', "_").to_lowercase();
+    async fn backup(&self, state: &str) -> Outcome {
+        let label = format!("b_{state}").replace('.', "_").to_lowercase();
         let submit = format!("BACKUP SNAPSHOT d.{label} TO r ON (t)");
-        self.lose_leader(fault, state, &submit, "SHOW BACKUP FROM d").await?;
+        self.lose_leader(state, &submit, "SHOW BACKUP FROM d").await?;
         let timestamp = self.cluster.sql().timestamp("r", &label).await?;
         let restore = format!(
             "RESTORE SNAPSHOT d.{label} FROM r ON (t AS {label}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
@@ -84,8 +85,8 @@ impl Fixture {
         self.compare(&label).await
     }
 
-    async fn restore(&self, fault: Fault, state: &str) -> Outcome {
-        let table = format!("r_{fault:?}_{state}").replace('.', "_").to_lowercase();
+    async fn restore(&self, state: &str) -> Outcome {
+        let table = format!("r_{state}").replace('.', "_").to_lowercase();
         let mut sql = self.cluster.sql();
         if sql.query("SHOW SNAPSHOT ON r WHERE SNAPSHOT = \"base\"").await?.is_empty() {
             sql.run("BACKUP SNAPSHOT d.base TO r ON (t)").await?;
@@ -95,7 +96,7 @@ impl Fixture {
         let submit = format!(
             "RESTORE SNAPSHOT d.base FROM r ON (t AS {table}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
         );
-        self.lose_leader(fault, state, &submit, "SHOW RESTORE FROM d").await?;
+        self.lose_leader(state, &submit, "SHOW RESTORE FROM d").await?;
         self.compare(&table).await
     }
 
@@ -122,13 +123,13 @@ async fn in_state(sql: &mut Sql, show: &str, state: &str) -> anyhow::Result<Row>
     .await
 }
 
-async fn run(fault: Fault, backups: &[&str], restores: &[&str]) -> Outcome {
+async fn run(backups: &[&str], restores: &[&str]) -> Outcome {
     let stage = Fixture::new().await?;
     for state in backups {
-        stage.backup(fault, state).await?;
+        stage.backup(state).await?;
     }
     for state in restores {
-        stage.restore(fault, state).await?;
+        stage.restore(state).await?;
     }
     Ok(())
 }
@@ -139,24 +140,8 @@ const BUSY_RESTORE: [&str; 3] = ["SNAPSHOTING.begun", "DOWNLOADING.begun", "COMM
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_continue_when_the_leader_is_killed() -> Outcome {
-    run(Fault::Kill, &BACKUP, &RESTORE).await?;
-    if soak() { run(Fault::Kill, &BUSY_BACKUP, &BUSY_RESTORE).await } else { Ok(()) }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn jobs_continue_when_the_leader_is_frozen() -> Outcome {
-    if soak() {
-        run(Fault::Pause, &BACKUP, &RESTORE).await?;
-    }
-    run(Fault::Pause, &BUSY_BACKUP, &BUSY_RESTORE).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn jobs_continue_when_the_leader_is_partitioned() -> Outcome {
-    if soak() {
-        run(Fault::Cut, &BACKUP, &RESTORE).await?;
-    }
-    run(Fault::Cut, &BUSY_BACKUP, &BUSY_RESTORE).await
+    run(&BACKUP, &RESTORE).await?;
+    if soak() { run(&BUSY_BACKUP, &BUSY_RESTORE).await } else { Ok(()) }
 }
 
 /// Whether all files that a restore downloaded have been moved into place.

@@ -1,0 +1,120 @@
+//! What the clusters and repositories must contain. Nothing here asks Coffer or imports its code.
+//!
+//! The model learns from the statements that the operator sent, their answers, and the names of the objects that the
+//! storage service saw come and go. Its times are true times, in milliseconds since the Unix epoch.
+
+pub(crate) mod history;
+pub(crate) mod retention;
+pub(crate) mod snapshots;
+pub(crate) mod storms;
+
+use history::Database;
+use retention::Schedule;
+use snapshots::Snapshot;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use storms::Storms;
+
+/// A clock that is further off may date snapshots out of order.
+pub(crate) const MAX_SKEW_MS: u64 = 60_000;
+/// Snapshots from under a clock that is this far ahead must not displace others.
+const FAR_AHEAD_MS: u64 = 15 * 86_400_000;
+
+/// A backup that the operator asked for.
+#[derive(Debug, Clone)]
+pub(crate) struct Request {
+    pub(crate) database: usize,
+    pub(crate) sent_ms: u64,
+    /// The table that ON named.
+    pub(crate) only: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Model {
+    pub(crate) databases: Vec<Database>,
+    pub(crate) schedules: BTreeMap<String, Schedule>,
+    /// By label.
+    pub(crate) requests: BTreeMap<String, Request>,
+    /// Every snapshot that a repository has had, in the order of their arrival.
+    pub(crate) snapshots: Vec<Snapshot>,
+    /// Where each label's first snapshot is in `snapshots`.
+    originals: BTreeMap<String, usize>,
+    /// The answers of [`Model::database_of`], which never change.
+    owners: RefCell<BTreeMap<String, Option<usize>>>,
+    /// The objects that the test has damaged, as repository and path.
+    pub(crate) rotten: Vec<(&'static str, String)>,
+    /// Snapshots that a full verification passed after the last damage, as repository and label.
+    vouched: Vec<(&'static str, String)>,
+    /// When each repository last lost a snapshot or a part of its archive.
+    shrunk_ms: BTreeMap<&'static str, u64>,
+    pub(crate) storms: Storms,
+    pub(crate) storage_was_full: bool,
+    pub(crate) has_rolled_back: bool,
+    /// The most by which any frontend's clock has been wrong.
+    pub(crate) clock_error_ms: u64,
+    /// A frontend's clock has been wrong in a way that Coffer cannot tell from the passing of time.
+    dates_may_mislead: bool,
+}
+
+impl Model {
+    /// How far a time that Coffer reports may be from the true one. Changes in a burst get times a few milliseconds ahead.
+    pub(crate) fn tolerance_ms(&self) -> u64 {
+        self.clock_error_ms + 10
+    }
+
+    /// Learns how far ahead a frontend's clock is.
+    pub(crate) fn observe_clock(&mut self, error_ms: i64) {
+        self.clock_error_ms = self.clock_error_ms.max(error_ms.unsigned_abs());
+        self.dates_may_mislead |= error_ms.unsigned_abs() > MAX_SKEW_MS && error_ms < FAR_AHEAD_MS.cast_signed();
+    }
+
+    /// Whether a deadline or a lease may have run out while its job was running.
+    pub(crate) fn time_has_jumped(&self) -> bool {
+        self.storms.has_skipped() || self.clock_error_ms > MAX_SKEW_MS
+    }
+
+    pub(crate) fn has_rot(&self, repository: &str) -> bool {
+        self.rotten.iter().any(|(damaged, _)| *damaged == repository)
+    }
+
+    /// Whether damage that the test caused may keep a snapshot from being restored.
+    pub(crate) fn may_be_damaged(&self, repository: &str, label: &str) -> bool {
+        self.has_rot(repository) && !self.vouched.iter().any(|vouched| (vouched.0, &*vouched.1) == (repository, label))
+    }
+
+    pub(crate) fn vouch_for(&mut self, snapshot: &Snapshot) {
+        self.vouched.push((snapshot.repository, snapshot.label.clone()));
+    }
+
+    /// Also counts the second before, in which the listing that a restore is based on was read.
+    pub(crate) fn has_lost_objects_since(&self, repository: &str, since_ms: u64) -> bool {
+        self.shrunk_ms.get(repository).is_some_and(|shrunk_ms| shrunk_ms + 1_000 >= since_ms)
+    }
+
+    pub(crate) fn has_empty_database(&self) -> bool {
+        self.databases.iter().any(|database| database.current().tables.is_empty())
+    }
+
+    /// A cluster goes back to its export: open changes may be kept, and policies that were replaced since apply again.
+    pub(crate) fn lose_metadata(&mut self, cluster: &str, exported_ms: u64, now_ms: u64) {
+        self.storms.begin(now_ms);
+        self.storms.end(now_ms);
+        self.has_rolled_back = true;
+        let own = self.databases.iter_mut().filter(|database| database.cluster == cluster);
+        own.filter(|database| database.in_doubt().is_some()).for_each(|database| database.confirm(now_ms));
+        let own = self.schedules.values_mut().filter(|schedule| schedule.cluster == cluster);
+        for schedule in own {
+            schedule.was_rolled_back = true;
+            for policy in &mut schedule.policies {
+                policy.replaced_ms = policy.replaced_ms.filter(|replaced_ms| *replaced_ms < exported_ms);
+            }
+        }
+    }
+
+    /// The database of a cluster that had this name between two times, unless several had.
+    pub(crate) fn database_named(&self, cluster: &str, name: &str, from_ms: u64, to_ms: u64) -> Option<usize> {
+        let had_it = |database: &Database| database.during(from_ms, to_ms).iter().any(|state| state.name == name);
+        let mut found = self.databases.iter().enumerate().filter(|(_, one)| one.cluster == cluster && had_it(one));
+        found.next().filter(|_| found.next().is_none()).map(|(at, _)| at)
+    }
+}

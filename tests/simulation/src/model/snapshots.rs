@@ -1,0 +1,157 @@
+//! Which snapshots exist, and which rows each may have.
+
+use super::Model;
+use super::history::Tables;
+
+/// A period for which a hold was acknowledged.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Hold {
+    pub(crate) from_ms: u64,
+    /// When the release was sent.
+    pub(crate) until_ms: Option<u64>,
+}
+
+/// One stay of a snapshot's info in a repository. A copy is another one with the same label.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Snapshot {
+    pub(crate) repository: &'static str,
+    pub(crate) label: String,
+    /// Its timestamp: whole seconds, by the leader's clock.
+    pub(crate) dated_ms: u64,
+    pub(crate) written_ms: u64,
+    pub(crate) removed_ms: Option<u64>,
+    /// Another repository had it first.
+    pub(crate) is_copy: bool,
+    /// Its backup or copy was reported FINISHED.
+    pub(crate) finished: bool,
+    /// A DROP SNAPSHOT was sent, whatever its answer.
+    pub(crate) drop_sent: bool,
+    /// A hold was sent, whatever its answer.
+    pub(crate) hold_sent: bool,
+    pub(crate) holds: Vec<Hold>,
+    /// When the last release of a hold was sent.
+    pub(crate) release_sent_ms: Option<u64>,
+    /// A deleter has written its drop marker.
+    pub(crate) marked: bool,
+    /// Its removal has been checked.
+    pub(crate) judged: bool,
+    /// What a restore gave, once that has been checked.
+    pub(crate) tables: Option<Tables>,
+}
+
+fn parse_utc(format: &str, text: &str) -> Option<u64> {
+    let time = jiff::civil::DateTime::strptime(format, text).ok()?.in_tz("UTC").ok()?;
+    Some(time.timestamp().as_millisecond().cast_unsigned())
+}
+
+impl Snapshot {
+    pub(crate) fn exists(&self) -> bool {
+        self.removed_ms.is_none()
+    }
+
+    /// Whether it is there, and nobody has begun to remove it.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.exists() && !self.marked
+    }
+
+    pub(crate) fn was_held_at(&self, at_ms: u64) -> bool {
+        self.holds.iter().any(|hold| hold.from_ms <= at_ms && hold.until_ms.is_none_or(|until| at_ms < until))
+    }
+
+    /// Its label is like `ag7` or `as1__global_20270301T140000Z_9f3c01ab`.
+    pub(crate) fn is_global(&self) -> bool {
+        self.label.get(1..2) == Some("g") || self.label.contains("__global_")
+    }
+
+    /// The schedule and the database's name, from a label such as `as1_shop_20270301T140000Z_9f3c01ab`.
+    pub(crate) fn scheduled(&self) -> Option<(&str, &str)> {
+        let mut parts = self.label.split('_');
+        parts.next().zip(parts.next())
+    }
+}
+
+impl Model {
+    /// Learns that an object was written or removed. Only names such as `__ss_LABEL/__info_TIMESTAMP.HASH` matter.
+    pub(crate) fn observe(&mut self, repository: &'static str, path: &str, exists: bool, at_ms: u64) {
+        if !exists && (path.contains("/__info_") || path.contains("/archive/")) {
+            self.shrunk_ms.insert(repository, at_ms);
+        }
+        let Some((label, name)) = path.split_once("/__ss_").and_then(|(_, rest)| rest.split_once('/')) else { return };
+        let timestamp = name.strip_prefix("__info_").and_then(|rest| rest.split('.').next());
+        let is_copy = self.original(label).is_some();
+        match (self.latest(repository, label), timestamp) {
+            (Some(snapshot), None) => snapshot.marked |= name.starts_with("__drop_"),
+            (Some(snapshot), Some(_)) if !exists => snapshot.removed_ms = Some(at_ms),
+            // On full storage, a deleter removes the info first, and puts it back if it then finds a hold.
+            (Some(snapshot), Some(_)) if snapshot.exists() || snapshot.was_held_at(at_ms) => snapshot.removed_ms = None,
+            (earlier, Some(timestamp)) => {
+                let new = Snapshot {
+                    repository,
+                    label: label.to_owned(),
+                    dated_ms: parse_utc("%Y-%m-%d-%H-%M-%S", timestamp).expect("the timestamp of an info"),
+                    written_ms: at_ms,
+                    is_copy,
+                    drop_sent: earlier.is_some_and(|earlier| earlier.drop_sent),
+                    ..Snapshot::default()
+                };
+                self.originals.entry(label.to_owned()).or_insert(self.snapshots.len());
+                self.snapshots.push(new);
+            }
+            (None, None) => {}
+        }
+    }
+
+    pub(crate) fn stored(&mut self, repository: &str, label: &str) -> Option<&mut Snapshot> {
+        self.latest(repository, label).filter(|snapshot| snapshot.exists())
+    }
+
+    /// The snapshot with this label that the repository has, or had last.
+    pub(crate) fn latest(&mut self, repository: &str, label: &str) -> Option<&mut Snapshot> {
+        self.snapshots.iter_mut().rfind(|snapshot| snapshot.repository == repository && snapshot.label == label)
+    }
+
+    pub(crate) fn original(&self, label: &str) -> Option<&Snapshot> {
+        self.originals.get(label).map(|at| &self.snapshots[*at])
+    }
+
+    /// `None` for global snapshots, for those of the databases that restores create, and if a rename leaves it open.
+    pub(crate) fn database_of(&self, label: &str) -> Option<usize> {
+        if let Some(request) = self.requests.get(label) {
+            return Some(request.database);
+        }
+        let original = self.original(label)?;
+        *self.owners.borrow_mut().entry(label.to_owned()).or_insert_with(|| self.scheduled_database_of(original))
+    }
+
+    fn scheduled_database_of(&self, original: &Snapshot) -> Option<usize> {
+        let label = &original.label;
+        let (schedule, database) = original.scheduled()?;
+        let from_ms = parse_utc("%Y%m%dT%H%M%SZ", label.split('_').nth(2)?)?.saturating_sub(self.tolerance_ms());
+        self.database_named(self.schedules.get(schedule)?.cluster, database, from_ms, original.written_ms)
+    }
+
+    /// The contents that a snapshot may have: those of its database between its start and its info.
+    pub(crate) fn contents_of(&self, label: &str) -> Option<Vec<Tables>> {
+        let (original, database) = (self.original(label)?, self.database_of(label)?);
+        let restored = self.snapshots.iter().filter(|other| other.label == label).find_map(|one| one.tables.clone());
+        if let Some(tables) = restored {
+            return Some(vec![tables]);
+        }
+        let request = self.requests.get(label);
+        let from_ms = request.map_or(original.dated_ms.saturating_sub(self.tolerance_ms()), |request| request.sent_ms);
+        let only = request.and_then(|request| request.only.as_ref());
+        let states = self.databases[database].during(from_ms, original.written_ms).into_iter();
+        let selected = |tables: &Tables| -> Tables {
+            let table = tables.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+            table.map(|(name, rows)| (name.clone(), rows.clone())).collect()
+        };
+        Some(states.map(|state| selected(&state.tables)).collect())
+    }
+
+    /// The contents of a database at a time by its leader's clock.
+    pub(crate) fn contents_at(&self, database: usize, at_ms: u64) -> Vec<Tables> {
+        let states =
+            self.databases[database].during(at_ms.saturating_sub(self.tolerance_ms()), at_ms + self.tolerance_ms());
+        states.into_iter().map(|state| state.tables.clone()).collect()
+    }
+}

@@ -1,0 +1,164 @@
+//! An operator from a seed. Each cluster has one, who sends statements in any order, keeps the model up to date and
+//! checks the answers against it.
+//!
+//! A step that ends with a [`Failed`] statement is counted as refused. Any other error is a broken invariant, and its
+//! message starts with that invariant's name.
+
+mod backups;
+mod disaster;
+mod jobs;
+mod leftovers;
+mod listings;
+mod restores;
+mod runbooks;
+mod schedules;
+mod steps;
+mod tables;
+
+use crate::cluster::Cluster;
+use crate::model::Model;
+use crate::os::{clock, events, storage};
+use crate::random::Random;
+use crate::sql::{Client, Failed};
+use crate::trace;
+use crate::world::{REPOSITORIES, World};
+use anyhow::{Result, bail};
+use restores::Restore;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeSet;
+pub(crate) use steps::Step;
+
+/// How long anything may take once the faults have stopped. A leader expires load labels every ten minutes.
+const PATIENCE_MS: u64 = 900_000;
+
+/// The operator pauses a job for less than this.
+const LONGEST_PAUSE_MS: u64 = 70_000;
+const LEASE_MS: u64 = 1_800_000;
+
+pub(crate) struct Operator<'a> {
+    world: &'a World,
+    cluster: &'a Cluster,
+    sql: Client,
+    random: Random,
+    /// The steps of this seed, each as often as its weight.
+    repertoire: Vec<Step>,
+    /// For names and values that are used once.
+    counter: Cell<u64>,
+    restores: RefCell<Vec<Restore>>,
+    /// The ids of the ended jobs that have been checked.
+    checked_jobs: RefCell<BTreeSet<String>>,
+}
+
+impl<'a> Operator<'a> {
+    pub(crate) fn new(world: &'a World, cluster: &'a Cluster) -> Operator<'a> {
+        let random = Random::new();
+        let (repertoire, (counter, restores, checked_jobs)) = (steps::repertoire(&random), Default::default());
+        Operator { world, cluster, sql: cluster.client(), random, repertoire, counter, restores, checked_jobs }
+    }
+
+    /// Attaches both repositories, directly or through the broker, and creates the databases.
+    pub(crate) async fn set_up(&self) -> Result<()> {
+        self.wait_until_formed().await?;
+        for repository in REPOSITORIES {
+            self.sql.run(&self.repository_definition(repository)).await?;
+        }
+        for name in &tables::DATABASES[..self.random.between(1, 2) as usize] {
+            self.create_database(name).await?;
+        }
+        Ok(())
+    }
+
+    fn repository_definition(&self, name: &str) -> String {
+        let way = self.random.one_of(["S3", "BROKER gate"]);
+        let key = if self.world.encrypted == Some(name) {
+            " PROPERTIES ('encryption.passphrase' = 'simulated secret')"
+        } else {
+            ""
+        };
+        format!("CREATE REPOSITORY IF NOT EXISTS {name} WITH {way} ON LOCATION 's3://{name}'{key}")
+    }
+
+    /// Takes `count` random steps, and looks after the jobs in between.
+    pub(crate) async fn work(&self, count: u64) -> Result<()> {
+        for _ in 0..count {
+            self.attempt(self.random.any(self.repertoire.iter().copied()).expect("a step")).await?;
+            events::sleep(self.random.scaled(2, 3_000)).await;
+            tolerate(self.follow_restores().await)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn attempt(&self, step: Step) -> Result<()> {
+        self.cluster.nodes.iter().try_for_each(|node| node.check_running())?;
+        let outcome = match tolerate(Box::pin(self.take(step)).await)? {
+            Some(Some(())) => "done",
+            Some(None) => "nothing to do",
+            None => "refused",
+        };
+        trace::count(format!("step: {step:?}, {outcome}"));
+        Ok(())
+    }
+
+    fn model(&self) -> RefMut<'a, Model> {
+        self.world.model()
+    }
+
+    fn next(&self) -> u64 {
+        self.counter.replace(self.counter.get() + 1) + 1
+    }
+
+    /// A name that neither cluster has used, such as `as7` for a schedule of cluster `a`.
+    fn new_name(&self, kind: char) -> String {
+        format!("{}{kind}{}", self.cluster.name, self.next())
+    }
+
+    /// Repeats `look` until it finds nothing missing. Otherwise fails with what was missing last.
+    async fn until(&self, what: &str, mut look: impl AsyncFnMut() -> Result<Option<String>>) -> Result<()> {
+        let (began, mut may_skip) = (events::awake_ms(), true);
+        loop {
+            self.cluster.nodes.iter().try_for_each(|node| node.check_running())?;
+            let missing = match look().await {
+                Ok(None) => return Ok(()),
+                Ok(Some(missing)) => missing,
+                Err(error) => error.downcast::<Failed>()?.to_string(),
+            };
+            let waited = events::awake_ms() - began;
+            if waited > PATIENCE_MS {
+                bail!("liveness: cluster {} waited in vain until {what}: {missing}", self.cluster.name);
+            }
+            let has_lease = |name| storage::bucket(name).list("").iter().any(|object| object.path.contains("/leases/"));
+            if waited > LONGEST_PAUSE_MS && REPOSITORIES.into_iter().any(has_lease) && std::mem::take(&mut may_skip) {
+                trace::excuse("work may be waiting until a lost job's lease expires");
+                self.world.skip(LEASE_MS);
+            }
+            events::sleep(200 + waited / 4).await;
+        }
+    }
+
+    /// Repeats a statement until it succeeds. It must be harmless to repeat.
+    async fn insist(&self, statement: &str) -> Result<()> {
+        self.until(&format!("{statement} succeeds"), async || Ok(self.sql.run(statement).await.map(|_| None)?)).await
+    }
+}
+
+/// `None` if a statement failed.
+fn tolerate<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is::<Failed>() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+fn now() -> u64 {
+    clock::true_ms()
+}
+
+/// Reads a time as listings print it, in UTC.
+fn parse_time(text: &str) -> Result<u64> {
+    let time: jiff::civil::DateTime = text.trim_end_matches(" UTC").parse()?;
+    Ok(time.in_tz("UTC")?.timestamp().as_millisecond().cast_unsigned())
+}
+
+fn time_text(ms: u64) -> Result<String> {
+    Ok(jiff::Timestamp::from_millisecond(ms.cast_signed())?.strftime("%F %T%.3f UTC").to_string())
+}

@@ -1,0 +1,124 @@
+//! Runs each seed in a process of its own, so that it starts from fresh statics, and sums up the results.
+
+use crate::{Arguments, lock};
+use anyhow::{Context, Result};
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use std::time::Instant;
+
+/// Read by `random.c`.
+const SEED_VARIABLE: &str = "COFFER_SIMULATION_SEED";
+/// The lines of its trace that a failure prints.
+const TRACE_LINES: usize = 12;
+/// A seed that takes more real time than this, plus some for each day, has a deadlock or a busy loop.
+const MAX_SECONDS: u64 = 300;
+
+#[derive(Default)]
+struct Totals {
+    passed: u64,
+    failed: Vec<u64>,
+    awake_ms: u64,
+    counts: BTreeMap<String, u64>,
+}
+
+/// Returns whether all seeds passed.
+pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
+    let (seeds, totals, began) = (Mutex::new(arguments.seeds.clone()), Mutex::new(Totals::default()), Instant::now());
+    let allowed = rustix::thread::sched_getaffinity(None)?;
+    let cores = (0..rustix::thread::CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
+    let work = |core: usize| -> Result<()> {
+        // A seed's threads take turns, which is fastest on one core. Coffer then also sees one core on any machine.
+        let mut only = rustix::thread::CpuSet::new();
+        only.set(core);
+        rustix::thread::sched_setaffinity(None, &only)?;
+        let next = || lock(&seeds).next();
+        while let Some(seed) = next() {
+            run_seed(arguments, seed, &totals)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = cores.take(arguments.jobs).map(|core| scope.spawn(move || work(core))).collect();
+        workers.into_iter().try_for_each(|worker| worker.join().expect("a worker"))
+    })?;
+    let (totals, mut out) = (lock(&totals), std::io::stdout().lock());
+    for (outcome, count) in &totals.counts {
+        writeln!(out, "{count:>8}  {outcome}")?;
+    }
+    let (seconds, awake_minutes) = (began.elapsed().as_secs(), totals.awake_ms / 60_000);
+    writeln!(out, "{} seeds passed in {seconds} s; their clusters ran for {awake_minutes} minutes", totals.passed)?;
+    if !totals.failed.is_empty() {
+        writeln!(out, "{} failed: {:?}", totals.failed.len(), totals.failed)?;
+    }
+    Ok(totals.failed.is_empty())
+}
+
+fn run_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) -> Result<()> {
+    let scratch = tempfile::Builder::new().prefix("coffer-trace.").tempdir()?;
+    let trace = arguments.trace.clone().unwrap_or_else(|| scratch.path().join(format!("{seed}.trace")));
+    std::fs::File::create(&trace).with_context(|| format!("cannot write the trace {}", trace.display()))?;
+    let mut outcome = simulate(arguments, seed, &trace)?;
+    if arguments.twice && outcome.is_ok() {
+        let second = scratch.path().join(format!("{seed}.second.trace"));
+        outcome = simulate(arguments, seed, &second)?;
+        let (one, two) = (std::fs::read_to_string(&trace)?, std::fs::read_to_string(&second)?);
+        if one != two {
+            let line = one.lines().zip(two.lines()).take_while(|(one, two)| one == two).count() + 1;
+            outcome = Err(format!("replay: the trace of a second run, {}, differs from line {line}", second.display()));
+        }
+    }
+    let mut totals = lock(totals);
+    match outcome {
+        Ok(report) => {
+            totals.passed += 1;
+            totals.awake_ms += report["awake_ms"].as_u64().context("a seed's time")?;
+            for (outcome, count) in report["counts"].as_object().context("a seed's counts")? {
+                *totals.counts.entry(outcome.clone()).or_default() += count.as_u64().context("a count")?;
+            }
+        }
+        Err(why) => {
+            totals.failed.push(seed);
+            let _kept = scratch.keep();
+            report_failure(arguments, seed, &why, &trace)?;
+        }
+    }
+    Ok(())
+}
+
+/// The seed's report, or why it failed.
+fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Result<serde_json::Value, String>> {
+    // Syncs cost nothing in memory.
+    let memory = Some(PathBuf::from("/dev/shm")).filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir);
+    let root = tempfile::Builder::new().prefix("coffer-simulation.").tempdir_in(memory)?;
+    let output = Command::new("timeout")
+        .args(["--foreground", &(MAX_SECONDS + 5 * arguments.days).to_string()])
+        // This path stays valid when a build replaces the program.
+        .arg(format!("/proc/{}/exe", std::process::id()))
+        .args([&seed.to_string(), "--days", &arguments.days.to_string(), "--trace"])
+        .args([trace, Path::new("--in"), root.path()])
+        .env(SEED_VARIABLE, seed.to_string())
+        .output()
+        .context("start a seed")?;
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
+    Ok(match output.status.code() {
+        Some(0) => Ok(serde_json::from_str(&said).with_context(|| format!("read the report {said}"))?),
+        Some(1) => Err(said),
+        Some(124) => Err("liveness: the simulation hangs, in a deadlock or a busy loop".to_owned()),
+        _ => Err(format!("the simulation ended with {}: {said}", output.status)),
+    })
+}
+
+fn report_failure(arguments: &Arguments, seed: u64, why: &str, trace: &Path) -> Result<()> {
+    let (text, mut out) = (std::fs::read_to_string(trace).unwrap_or_default(), std::io::stdout().lock());
+    let lines: Vec<&str> = text.lines().filter(|line| !line.contains(" FAILED ")).collect();
+    writeln!(out, "seed {seed} FAILED: {why}")?;
+    for line in &lines[lines.len().saturating_sub(TRACE_LINES)..] {
+        writeln!(out, "    {line:.200}")?;
+    }
+    let days = if arguments.days > 0 { format!(" --days {}", arguments.days) } else { String::new() };
+    let twice = if arguments.twice { " --twice" } else { "" };
+    Ok(writeln!(out, "  trace: {}\n  replay: tests/simulate {seed}{days}{twice} --trace FILE\n", trace.display())?)
+}

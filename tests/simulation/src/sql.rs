@@ -1,0 +1,173 @@
+//! A MySQL client for the simulated network: root without a password, and text queries.
+
+use crate::os::events;
+use crate::random::Random;
+use crate::trace;
+use coffer_stdx::net::Socket;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::{fmt, io};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+pub(crate) const PORT: u16 = 9030;
+const CONNECT_MS: u64 = 2_000;
+/// Longer than any fault together with a statement's own timeouts.
+const ANSWER_MS: u64 = 600_000;
+/// The server closes a connection that is idle for hours.
+const MAX_IDLE_MS: u64 = 3_600_000;
+const PROTOCOL_41: u32 = 1 << 9;
+const SECURE_CONNECTION: u32 = 1 << 15;
+const UTF8MB4: u8 = 45;
+const COM_QUERY: u8 = 3;
+const SYNTAX_ERROR: u16 = 1064;
+
+/// A row by column name. NULL is the text `NULL`, as in Coffer's own listings.
+pub(crate) type Row = BTreeMap<String, String>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Answer {
+    pub(crate) rows: Vec<Row>,
+    /// The text that comes with an OK.
+    pub(crate) info: String,
+    pub(crate) warnings: u16,
+}
+
+/// An error from the server, or a broken connection. Either way the statement may still take effect.
+#[derive(Debug)]
+pub(crate) struct Failed {
+    /// 0 for a broken connection.
+    pub(crate) number: u16,
+    pub(crate) message: String,
+}
+
+impl fmt::Display for Failed {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(to, "error {}: {}", self.number, self.message)
+    }
+}
+
+impl std::error::Error for Failed {}
+
+impl From<io::Error> for Failed {
+    fn from(error: io::Error) -> Failed {
+        Failed { number: 0, message: error.to_string() }
+    }
+}
+
+/// Connects to any frontend of a cluster, and to another one after a failure.
+pub(crate) struct Client {
+    name: String,
+    frontends: Vec<Ipv4Addr>,
+    random: Random,
+    /// With the time of its last answer.
+    connection: Cell<Option<(Socket, u64)>>,
+}
+
+impl Client {
+    pub(crate) fn new(name: &str, frontends: Vec<Ipv4Addr>) -> Client {
+        Client { name: name.to_owned(), frontends, random: Random::new(), connection: Cell::default() }
+    }
+
+    pub(crate) async fn run(&self, statement: &str) -> Result<Answer, Failed> {
+        trace::note(format_args!("{}> {statement}", self.name));
+        let answer = events::within(ANSWER_MS, self.send(statement)).await;
+        let answer = answer.unwrap_or_else(|| panic!("liveness: no answer to {statement}"));
+        match &answer {
+            Ok(answer) => trace::note(format_args!("{}< {} rows {}", self.name, answer.rows.len(), answer.info)),
+            Err(failed) => trace::note(format_args!("{}< {failed}", self.name)),
+        }
+        if let Err(failed) = &answer {
+            assert!(failed.number != SYNTAX_ERROR, "the test's statement {statement} is wrong: {failed}");
+        }
+        answer
+    }
+
+    pub(crate) async fn rows(&self, statement: &str) -> Result<Vec<Row>, Failed> {
+        Ok(self.run(statement).await?.rows)
+    }
+
+    async fn send(&self, statement: &str) -> Result<Answer, Failed> {
+        let mut socket = match self.connection.take() {
+            Some((socket, used_ms)) if events::now() - used_ms < MAX_IDLE_MS => socket,
+            _ => self.connect().await?,
+        };
+        write(&mut socket, 0, &[&[COM_QUERY], statement.as_bytes()].concat()).await?;
+        let answer = read_answer(&mut socket).await?;
+        self.connection.set(Some((socket, events::now())));
+        Ok(answer)
+    }
+
+    async fn connect(&self) -> Result<Socket, Failed> {
+        let frontend = self.random.any(&self.frontends).expect("a frontend");
+        let login = async {
+            let mut socket = Socket::connect(&format!("{frontend}:{PORT}")).await?;
+            read(&mut socket).await?;
+            let capabilities = (PROTOCOL_41 | SECURE_CONNECTION).to_le_bytes();
+            write(&mut socket, 1, &[&capabilities[..], &[0, 0, 0, 1, UTF8MB4], &[0; 23], b"root\0\0"].concat()).await?;
+            read(&mut socket).await?;
+            Ok(socket)
+        };
+        events::within(CONNECT_MS, login).await.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    }
+}
+
+async fn write(socket: &mut Socket, sequence: u8, payload: &[u8]) -> io::Result<()> {
+    let header = payload.len() as u32 | u32::from(sequence) << 24;
+    socket.write_all(&[&header.to_le_bytes(), payload].concat()).await
+}
+
+/// The next packet, unless it is an error.
+async fn read(socket: &mut Socket) -> Result<Vec<u8>, Failed> {
+    let mut payload = vec![0; socket.read_u32_le().await? as usize & 0xff_ffff];
+    socket.read_exact(&mut payload).await?;
+    match payload[..] {
+        [0xff, low, high, b'#', _, _, _, _, _, ref message @ ..] | [0xff, low, high, ref message @ ..] => {
+            Err(Failed { number: u16::from_le_bytes([low, high]), message: String::from_utf8_lossy(message).into() })
+        }
+        _ => Ok(payload),
+    }
+}
+
+async fn read_answer(socket: &mut Socket) -> Result<Answer, Failed> {
+    if let [0, rest @ ..] = &read(socket).await?[..] {
+        let mut rest = rest;
+        let _affected_and_last_id = (number(&mut rest), number(&mut rest));
+        let (warnings, info) = (u16::from_le_bytes([rest[2], rest[3]]), &rest[4..]);
+        let info = if info.is_empty() { String::new() } else { text(&mut { info }) };
+        return Ok(Answer { rows: Vec::new(), info, warnings });
+    }
+    // A column's name follows its catalog, database and two table names.
+    let name = |mut packet: &[u8]| [(); 5].map(|()| text(&mut packet))[4].clone();
+    let columns: Vec<String> = until_end(socket).await?.iter().map(|packet| name(packet)).collect();
+    let row = |mut packet: &[u8]| columns.iter().map(|column| (column.clone(), text(&mut packet))).collect();
+    Ok(Answer { rows: until_end(socket).await?.iter().map(|packet| row(packet)).collect(), ..Answer::default() })
+}
+
+async fn until_end(socket: &mut Socket) -> Result<Vec<Vec<u8>>, Failed> {
+    let mut packets = Vec::new();
+    loop {
+        match read(socket).await? {
+            end if end[0] == 0xfe && end.len() < 9 => return Ok(packets),
+            packet => packets.push(packet),
+        }
+    }
+}
+
+/// A length-encoded integer, or `None` for NULL.
+fn number(bytes: &mut &[u8]) -> Option<usize> {
+    let first = *bytes.split_off_first()?;
+    let width = match first {
+        0xfb => return None,
+        0xfc => 2,
+        0xfd => 3,
+        0xfe => 8,
+        _ => return Some(first.into()),
+    };
+    Some(bytes.split_off(..width)?.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
+}
+
+fn text(bytes: &mut &[u8]) -> String {
+    let value = number(bytes).and_then(|length| bytes.split_off(..length));
+    value.map_or("NULL".to_owned(), |value| String::from_utf8_lossy(value).into())
+}
