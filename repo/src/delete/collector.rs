@@ -393,6 +393,8 @@ impl<'a> Collector<'a> {
         if is_announced {
             return Ok(());
         }
+        // The deletion stays the last phase that the caller sees.
+        self.progress = PruneProgress::default();
         let infos = self.scan().await?.infos();
         self.repository.audit(infos.iter().filter(|key| !spared.contains(key)).map(|(id, _)| id).collect()).await
     }

@@ -72,7 +72,7 @@ async fn a_paused_deleter_reports_the_copy_whose_packs_it_deleted() {
             }),
         )
         .await;
-        assert!(error.kind() == ErrorKind::Corrupt && error.message().contains("snapshot s0"), "{error}");
+        assert!(error.kind() == ErrorKind::Corrupt && error.message().contains("snapshot 's0'"), "{error}");
         let listed = repository.summaries(vec!["s0".to_owned()]).await.unwrap();
         assert_eq!(listed[0].health.damage().is_some(), !is_full);
     }

@@ -284,7 +284,11 @@ impl World {
             ErrorKind::NotFound | ErrorKind::Conflict => {
                 !matches!(operation, Operation::Prune | Operation::PruneCopies | Operation::Cancel(_))
             }
-            ErrorKind::Corrupt => matches!(operation, Operation::Backup(_)),
+            // A deleter without an intent may report a backup that is about to withdraw. `check` covers the finished ones.
+            ErrorKind::Corrupt => {
+                matches!(operation, Operation::Backup(_))
+                    || (self.fills_up.get() && error.message().contains("cannot be restored"))
+            }
             _ => false,
         };
         if !is_expected {
@@ -434,7 +438,9 @@ impl World {
         self.observer.bucket().quota = None;
         self.observer.bucket().now_ms += 8 * DAY_MS;
         let emptied = complete(self.remove_everything(&self.observer.repository));
-        let paths = self.observer.paths();
+        let mut paths = self.observer.paths();
+        // The damage that a deleter has recorded stays until the next verification.
+        paths.retain(|path| !(self.fills_up.get() && path.starts_with("verification/")));
         if emptied.is_err() || paths != ["__repo_info"] {
             self.report(Violation::Leak, format!("the cleanup returned {emptied:?} and left {paths:?}"));
         }
