@@ -1,7 +1,6 @@
 //! TCP listeners and connections, which a simulation replaces with its own network.
 
-use crate::simulation::{Incoming, simulator};
-use std::fmt::Debug;
+use crate::simulation::{Connection, Incoming, simulator};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -9,9 +8,6 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
-
-/// One end of a simulated connection.
-pub trait Connection: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 
 /// An open port.
 #[derive(Debug)]

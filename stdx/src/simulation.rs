@@ -3,14 +3,18 @@
 //! Only [`crate::time`], [`crate::net`], [`crate::blocking`], [`crate::per_process`] and [`crate::fsx::space`] call the
 //! simulator. Without the `testing` feature none can be installed, and the compiler removes those branches.
 
-use crate::net::Connection;
 use std::any::Any;
+use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
+
+/// One end of a simulated connection.
+pub trait Connection: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 
 /// A connection that is being opened.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send>>;

@@ -1,6 +1,6 @@
 //! Runs the production code of two clusters in one process, on virtual time. `docs/design/simulation.md` explains how.
 //!
-//! The modules, bottom to top: `random`, `os`, `trace` | `sql`, `cluster`, `model` | `world` | `faults`, `operator` |
+//! The modules, bottom to top: `random` | `os` | `trace` | `sql`, `cluster`, `model` | `world` | `faults`, `operator` |
 //! `scenario` | `seed`, `runner`.
 
 mod cluster;

@@ -3,8 +3,7 @@
 use super::events::{self, Pid};
 use crate::{lock, random};
 use bytes::{Buf, Bytes};
-use coffer_stdx::net::Connection;
-use coffer_stdx::simulation::Incoming;
+use coffer_stdx::simulation::{Connection, Incoming};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -4,7 +4,7 @@
 
 use super::events::{self, OUTSIDE, Pid};
 use super::{clock, network};
-use crate::{lock, random, trace};
+use crate::{lock, random};
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
@@ -100,7 +100,7 @@ impl Bucket {
     }
 
     fn changed(&self, path: &str, exists: bool, by: Ipv4Addr) {
-        trace::note(format_args!("{by} {} s3://{}/{path}", if exists { "put" } else { "deleted" }, self.name));
+        tracing::info!("{by} {} s3://{}/{path}", if exists { "put" } else { "deleted" }, self.name);
         lock(&self.rot).remove(path);
         for watcher in lock(&WATCHERS).drain(..) {
             // The watcher may have given up.
