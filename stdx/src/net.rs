@@ -19,6 +19,9 @@ enum Port {
     Simulated(SocketAddr, Mutex<Incoming>),
 }
 
+// Like `TcpListener`. The mutex guards only a channel's receiver, which a panic cannot leave half changed.
+impl std::panic::RefUnwindSafe for Listener {}
+
 impl From<TcpListener> for Listener {
     fn from(listener: TcpListener) -> Listener {
         Listener(Port::Tcp(listener))
