@@ -36,7 +36,7 @@ impl Repository {
         let objects = self.objects_of(snapshot).await?;
         let mut packs = BTreeSet::new();
         for part in &info.manifests {
-            match if_present(self.evidence_of_part(snapshot, &part.name).await)? {
+            match if_present(self.survey_part(snapshot, &part.name).await)? {
                 Some(evidence) => packs.extend(evidence.packs),
                 None => return Ok(true),
             }

@@ -63,7 +63,7 @@ impl Repository {
     }
 
     /// Like [`Repository::evidence_of_part`], but a part whose layers are lost or already deleted still names its job.
-    async fn survey_part(&self, snapshot: &SnapshotId, name: &str) -> Result<Evidence> {
+    pub(crate) async fn survey_part(&self, snapshot: &SnapshotId, name: &str) -> Result<Evidence> {
         let mut reader = self.manifest(snapshot, name).await?;
         match evidence_of_records(&mut reader).await {
             Err(error) if error.kind() == ErrorKind::Corrupt && !reader.layers().is_empty() => {

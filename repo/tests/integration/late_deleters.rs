@@ -1,6 +1,7 @@
 //! Races in which a deleter cannot be stopped in time. Each must end with the loss reported.
 
 use crate::verify::fixture::{Fixture, Objects, everything, id, objects_of, store_of};
+use crate::verify::layers;
 use coffer_repo::verify::{Request, Scope};
 use coffer_repo::{Remover, Repository};
 use coffer_stdx::{Error, ErrorKind};
@@ -76,6 +77,27 @@ async fn a_paused_deleter_reports_the_copy_whose_packs_it_deleted() {
         let listed = repository.summaries(vec!["s0".to_owned()]).await.unwrap();
         assert_eq!(listed[0].health.damage().is_some(), !is_full);
     }
+}
+
+#[tokio::test]
+async fn a_paused_deleter_reports_the_copies_whose_manifest_layers_it_deleted() {
+    let whole = layers::golden().await;
+    let store = store_of(&whole).await;
+    let repository = Repository::open(Arc::clone(&store), "golden").await.unwrap();
+    for label in ["s2", "s1"] {
+        repository.drop_snapshot(&id(label), &remover(), &|| Ok(())).await.unwrap();
+    }
+    let (others, paused) = (Arc::clone(&store), AtomicBool::new(false));
+    let pausing = Faulty::new(store, move |call| {
+        if deletes(call, "/packs/") && !paused.swap(true, Ordering::SeqCst) {
+            ["/deleting/", "/__drop_"].iter().for_each(|part| delete_all(&*others, part));
+            put(&*others, &whole);
+        }
+        None
+    });
+    let deleter = Repository::open(Arc::new(pausing), "golden").await.unwrap();
+    let error = deleter.drop_snapshot(&id("s0"), &remover(), &|| Ok(())).await.unwrap_err();
+    assert!(["'s0'", "'s1'", "'s2'"].iter().all(|label| error.message().contains(label)), "{error}");
 }
 
 #[tokio::test]

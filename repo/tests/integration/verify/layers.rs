@@ -120,7 +120,7 @@ fn golden_store() -> Arc<dyn Store> {
     Arc::new(LocalStore::open(&golden_dir(), &access).unwrap())
 }
 
-async fn golden() -> Objects {
+pub(crate) async fn golden() -> Objects {
     objects_of(&*golden_store()).await
 }
 

@@ -3,6 +3,6 @@
 mod copies;
 mod damage;
 pub(crate) mod fixture;
-mod layers;
+pub(crate) mod layers;
 mod results;
 mod strays;
