@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Concurrent puts while creating many objects.
-const CONCURRENT_PUTS: usize = 64;
+/// Concurrent puts while creating many objects. With many more, the last in a busy server's queue would time out.
+const CONCURRENT_PUTS: usize = 16;
 /// Number of writers that race to create the same object.
 const RACING_WRITERS: usize = 16;
 const FOLDERS: usize = 7;

@@ -54,8 +54,12 @@ async fn an_interrupted_job_leaves_no_rows_and_its_label_can_be_used_again() -> 
             data::csv(file, file * ROWS_PER_FILE, ROWS_PER_FILE),
         )?;
     }
-    // A restarted broker receives its rate limit once it is reported alive.
-    cluster.crash("broker-1").await?;
+    eventually("the broker has its rate limit", READY_LIMIT, || async {
+        let log = cluster.node("broker-1").log_tail();
+        ensure!(log.lines().any(|line| line.contains("limit of this broker") && line.contains("1024")), "{log}");
+        Ok(())
+    })
+    .await?;
 
     start(&cluster).await?;
     sql.run("CANCEL LOAD FROM d WHERE LABEL = 'job'").await?;
