@@ -1,9 +1,9 @@
-//! Which snapshots of a schedule have expired. The current time is not an input, so a clock jump cannot age them.
+//! Which snapshots of a schedule have expired. They do not age by the current time, so a clock jump cannot expire them.
 
 use super::ownership::{owns, taken_over};
 use super::timing::{seconds, to_local};
 use chrono::{DateTime, Datelike};
-use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
+use coffer_fe_meta::catalog::clock::{Clock, MAX_SKEW_MS};
 use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::{KEEP_AFTER_LOSS, Schedule, Success};
 use coffer_fe_meta::error::{Error, Result};
@@ -39,7 +39,7 @@ pub struct Candidate {
     time_ms: u64,
     /// Whether its recovery point is misdated.
     misdated: bool,
-    /// Whether it follows a long clock jump that is in doubt, or is dated after a later run.
+    /// Whether it follows a long clock jump that is in doubt, or is dated after a later run or the log's time.
     ahead: bool,
     /// Whether it is the first after one that is `ahead`. The correction of the clock may have caused its run.
     follows_ahead: bool,
@@ -81,7 +81,10 @@ fn owned_series(
     let readable = listed.iter().filter(|one| one.damage.is_none()).filter_map(|one| one.summary.as_ref());
     let owned: BTreeMap<_, _> =
         readable.filter(|summary| is_owned(summary)).map(|summary| (&summary.id, summary)).collect();
-    let jump = state.history.clock().jumps.iter().find(|jump| jump.is_long());
+    let clock = state.history.clock();
+    let jump = clock.jumps.iter().find(|jump| jump.is_long());
+    // A correction ends the doubt about a jump. Until the next run, only the log's time shows which snapshots are ahead.
+    let logged_ms = if *clock == Clock::default() { u64::MAX } else { clock.next_tick_ms() };
     for point in RecoveryPoints::of_snapshots(&listed).iter() {
         let Some((summary, tag)) = owned.get(&point.snapshot).zip(point.schedule.as_ref()) else { continue };
         let current =
@@ -105,7 +108,7 @@ fn owned_series(
     }
     for candidates in all.values_mut() {
         candidates.sort_by_key(|candidate| Reverse(candidate.sequence));
-        let mut next_ms = u64::MAX;
+        let mut next_ms = logged_ms;
         for one in candidates.iter_mut() {
             one.ahead |= one.time_ms.saturating_sub(next_ms) > MAX_SKEW_MS;
             next_ms = next_ms.min(one.time_ms);

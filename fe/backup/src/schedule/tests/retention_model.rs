@@ -51,13 +51,16 @@ impl Site {
         Site { state: cluster(1), runs: Vec::new(), listed: Vec::new(), tally: Tally::default(), clock_ms: 0, keep_ms }
     }
 
+    fn log_time(&mut self, now_ms: u64) {
+        let command = Box::new(Command::Undo(UndoChange::Expire));
+        apply(&mut self.state, &Command::Stamped { now_ms, author: Default::default(), command });
+    }
+
     /// Takes a snapshot under a clock that is `ahead_ms` fast, and applies retention. Returns the runs that remain.
     fn run(&mut self, truth: Truth, ahead_ms: u64) -> BTreeSet<usize> {
         let (sequence, now_ms) = (self.runs.len() as u64, truth.at_ms + ahead_ms);
-        for now_ms in [truth.at_ms, now_ms] {
-            let command = Box::new(Command::Undo(UndoChange::Expire));
-            apply(&mut self.state, &Command::Stamped { now_ms, author: Default::default(), command });
-        }
+        self.log_time(truth.at_ms);
+        self.log_time(now_ms);
         let losses = &mut self.tally.losses;
         *losses = loss::aged(losses.clone(), self.clock_ms, now_ms, self.state.history.clock(), self.keep_ms);
         if let Some(previous) = self.runs.last() {
@@ -75,7 +78,11 @@ impl Site {
         self.runs.push(truth);
         self.clock_ms = now_ms;
         adopt(&mut self.state, vec![(sequence.to_string(), sequence)]);
+        self.retain()
+    }
 
+    fn retain(&mut self) -> BTreeSet<usize> {
+        let sequence = self.runs.len() as u64 - 1;
         let mut series = retention::series(&self.state, record(&self.state), self.listed.clone()).remove("d0").unwrap();
         retention::hold_before_losses(&mut series, &self.tally, self.keep_ms);
         let success = Success { had_tables: true, label: sequence.to_string(), sequence, finished_ms: 0 };
@@ -136,4 +143,16 @@ fn the_runs_that_a_jump_and_its_correction_start_displace_nothing() {
     };
     let [.., left] = [run(1, 0), run(2, 0), run(3, 90 * DAY), run(4, 0)];
     assert!(left.contains(&0) && left.contains(&1), "{left:?}");
+}
+
+#[test]
+fn a_pass_between_a_correction_and_the_next_run_displaces_nothing() {
+    let (mut site, at_ms) = (Site::new(0), |hour| 1_000 * DAY + hour * HOUR);
+    for (hour, ahead_ms) in [(1, 0), (2, 0), (3, 90 * DAY)] {
+        site.run(Truth { at_ms: at_ms(hour), rows: [Some(8); 3], held: false }, ahead_ms);
+    }
+    for hour in [4, 100] {
+        site.log_time(at_ms(hour));
+        assert_eq!(site.retain(), [0, 1, 2].into());
+    }
 }
