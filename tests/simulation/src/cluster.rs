@@ -54,8 +54,10 @@ impl Node {
                 let helper = self.helper.get().map(|helper| format!("{helper}:9010")).unwrap_or_default();
                 let config = toml::from_str(&format!(
                     "{common}\nmeta_dir = '{dir}'\nhost = '{machine}'\nmysql_listen = '{machine}:{}'\n\
-                     grpc_listen = '{grpc}'\nhelper = '{helper}'\naudit_log = false\nmetadata_key_file = '{}'",
+                     grpc_listen = '{grpc}'\nhelper = '{helper}'\naudit_log = false\n\
+                     notification_hosts = ['{}']\nmetadata_key_file = '{}'",
                     sql::PORT,
+                    crate::webhook::MACHINE,
                     self.dir.with_file_name(METADATA_KEY).display()
                 ));
                 coffer_fe::node::run(config.expect("a frontend's options"), Shutdown::new()).boxed()

@@ -1,7 +1,7 @@
 //! Runs the production code of two clusters in one process, on virtual time. `docs/design/simulation.md` explains how.
 //!
-//! The modules, bottom to top: `random` | `os` | `trace` | `sql`, `cluster`, `model` | `world` | `faults`, `operator` |
-//! `scenario` | `seed`, `runner`.
+//! The modules, bottom to top: `random` | `os` | `trace`, `webhook` | `sql`, `cluster`, `model` | `world` |
+//! `faults`, `operator` | `scenario` | `seed`, `runner`.
 
 mod cluster;
 mod faults;
@@ -14,6 +14,7 @@ mod scenario;
 mod seed;
 mod sql;
 mod trace;
+mod webhook;
 mod world;
 
 use anyhow::{Context, Result, ensure};

@@ -100,6 +100,8 @@ fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Result<ser
         .args([&seed.to_string(), "--days", &arguments.days.to_string(), "--trace"])
         .args([trace, Path::new("--in"), root.path()])
         .env(SEED_VARIABLE, seed.to_string())
+        // Every refused statement would otherwise record a backtrace.
+        .env_remove("RUST_BACKTRACE")
         .output()
         .context("start a seed")?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();

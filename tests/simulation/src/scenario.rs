@@ -14,10 +14,10 @@ use std::path::Path;
 
 /// 2027-01-01 00:00 UTC.
 const NEW_YEAR_MS: u64 = 1_798_761_600_000;
-/// The steps of each operator in a short seed.
-const STEPS: u64 = 30;
+/// The fewest and the most steps of each operator in a short seed.
+const STEPS: (u64, u64) = (8, 30);
 /// The short seeds that also check what is left a year later, which almost doubles their cost.
-const AGEING_PERCENT: u64 = 25;
+const AGEING_PERCENT: u64 = 20;
 /// Of the others, those that end with the loss and recovery of a cluster.
 const DISASTER_PERCENT: u64 = 30;
 /// How long the clusters run after time was skipped, before the operators go on.
@@ -67,10 +67,10 @@ impl Scenario<'_> {
     }
 
     async fn short(&self, faults: &mut Faults<'_>) -> Result<()> {
-        let is_over = Cell::new(false);
+        let (is_over, steps) = (Cell::new(false), self.random.scaled(STEPS.0, STEPS.1));
         let work = async {
             self.both(async |operator| operator.attempt(Step::CreateSchedule).await).await?;
-            self.both(async |operator| operator.work(STEPS).await).await?;
+            self.both(async |operator| operator.work(steps).await).await?;
             is_over.set(true);
             Ok(())
         };
@@ -111,6 +111,7 @@ impl Scenario<'_> {
         self.both(async |operator| operator.settle().await).await?;
         self.both(async |operator| operator.revive_schedules().await).await?;
         self.both(async |operator| operator.check_archives().await).await?;
+        self.both(async |operator| operator.check_notifications().await).await?;
         self.random.any(&self.operators).expect("an operator").verify_everything(2).await
     }
 
@@ -123,12 +124,17 @@ impl Scenario<'_> {
 
     /// A year later nothing is left that the policies do not require.
     async fn check_a_year_later(&self) -> Result<()> {
+        // A repair that began only after the year would leave the old replica in the trash.
+        self.both(async |operator| operator.wait_for_replicas().await.map(drop)).await?;
         trace::note(format_args!("a year passes"));
         // A leader doubts a long jump of its clock for a day, and what is dropped then stays in the trash for another.
-        for days in [355, 8, 2] {
+        let calm_ms = clock::true_ms() + DAY_MS;
+        for days in [356, 7, 2] {
             self.pass_days(days).await?;
+            self.both(async |operator| operator.attempt(Step::Insert).await).await?;
+            self.both(async |operator| operator.wait_for_schedules().await).await?;
         }
-        self.both(async |operator| operator.check_retention().await).await?;
+        self.both(async |operator| operator.check_retention(calm_ms).await).await?;
         self.both(async |operator| operator.drop_schedules().await).await?;
         self.operators[0].drop_snapshots().await?;
         for days in [8, 8] {

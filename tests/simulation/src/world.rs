@@ -26,6 +26,8 @@ pub(crate) struct World {
     pub(crate) encrypted: Option<&'static str>,
     /// The run has many days.
     pub(crate) is_long: bool,
+    /// Waits after the faults are cut short. The election that follows could hide a job that is stuck, so not all seeds do it.
+    pub(crate) skips_pauses: bool,
     model: RefCell<Model>,
     /// How many operators are following a runbook. No storm begins meanwhile.
     pub(crate) runbooks: Cell<u32>,
@@ -33,7 +35,8 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(root: &Path, is_long: bool, random: &Random) -> Result<World> {
-        let quantum_ms = random.one_of([10, 25, 25, 50]);
+        crate::webhook::start();
+        let quantum_ms = random.one_of([10, 25, 25, 50, 50, 50, 50, 50]);
         let clusters = [Cluster::new("a", 1, root, quantum_ms)?, Cluster::new("b", 2, root, quantum_ms)?];
         let encrypted = random.percent(10).then(|| random.one_of(REPOSITORIES));
         Ok(World {
@@ -41,6 +44,7 @@ impl World {
             clusters,
             encrypted,
             is_long,
+            skips_pauses: random.percent(80),
             model: RefCell::default(),
             runbooks: Cell::default(),
         })

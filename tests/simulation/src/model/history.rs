@@ -77,6 +77,11 @@ impl Database {
             .collect()
     }
 
+    /// When each change since `from_ms` was sent.
+    pub(crate) fn changes_since(&self, from_ms: u64) -> impl Iterator<Item = u64> {
+        self.versions.iter().map(|version| version.earliest_ms).filter(move |sent_ms| *sent_ms >= from_ms)
+    }
+
     /// Whether an import of the metadata from `exported_ms` may leave `found`. Each partition may keep later loads, so
     /// every row must have existed since then, and a row that always existed must still be there.
     pub(crate) fn may_roll_back_to(&self, exported_ms: u64, found: &Tables) -> bool {

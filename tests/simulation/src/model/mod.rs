@@ -3,6 +3,7 @@
 //! The model learns from the statements that the operator sent, their answers, and the names of the objects that the
 //! storage service saw come and go. Its times are true times, in milliseconds since the Unix epoch.
 
+pub(crate) mod archive;
 pub(crate) mod history;
 pub(crate) mod retention;
 pub(crate) mod snapshots;

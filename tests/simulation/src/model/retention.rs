@@ -26,6 +26,8 @@ pub(crate) struct Policy {
     pub(crate) copy_keep: Keep,
     /// `keep_after_loss` has its default.
     pub(crate) keeps_after_loss: bool,
+    /// `continuous_retention`, if the schedule has an archive.
+    pub(crate) archive_ms: Option<u64>,
     pub(crate) sent_ms: u64,
     /// When a later policy was acknowledged.
     pub(crate) replaced_ms: Option<u64>,
@@ -97,10 +99,16 @@ impl Model {
     }
 
     /// The snapshots of a schedule that nothing keeps any more: not its last policy, a hold, or being the newest with rows.
+    /// A copy counts only if the backup was taken under that policy, because others may have come by a COPY statement.
     pub(crate) fn surplus(&self, name: &str) -> Vec<&str> {
         let schedule = &self.schedules[name];
-        let keep = schedule.policies.last().map(|policy| policy.keep).unwrap_or_default();
+        let policy = schedule.policies.last().expect("a policy");
+        let is_owned = |one: &Snapshot| {
+            one.repository == schedule.repository
+                || self.original(&one.label).is_some_and(|original| original.dated_ms > policy.sent_ms + MAX_SKEW_MS)
+        };
         let is_surplus = |snapshot: &Snapshot| {
+            let keep = schedule.keep_in(snapshot.repository, policy);
             let mut later = self.later_in_series(snapshot);
             later.retain(|other| other.exists());
             let has_rows = |one: &&Snapshot| self.contents_of(&one.label).iter().flatten().all(has_rows);
@@ -108,7 +116,7 @@ impl Model {
             !schedule.keeps(&keep, snapshot.dated_ms, &dates) && later.iter().any(has_rows)
         };
         let own = self.snapshots.iter().filter(|one| one.scheduled().is_some_and(|(schedule, _)| schedule == name));
-        own.filter(|one| one.repository == schedule.repository && one.exists() && !one.hold_sent)
+        own.filter(|one| is_owned(one) && one.exists() && !one.hold_sent)
             .filter(|one| self.knows_series_of(one) && is_surplus(one))
             .map(|one| one.label.as_str())
             .collect()
@@ -173,8 +181,9 @@ impl Model {
     }
 
     pub(crate) fn judge_removal(&self, snapshot: &Snapshot, at_ms: u64) -> Removal {
-        // A backup that does not finish withdraws its snapshot; a copy or a global snapshot stays.
-        let is_owed = snapshot.finished || snapshot.is_copy || snapshot.is_global();
+        // A backup that does not finish withdraws its snapshot; a copy stays. The model does not see a scheduled global
+        // snapshot finish, but a withdrawal writes no drop marker.
+        let is_owed = snapshot.finished || snapshot.is_copy || (snapshot.is_global() && snapshot.marked);
         let removal = match self.schedule_of(snapshot) {
             _ if is_owed && snapshot.was_held_at(at_ms) => return Removal::Forbidden("it was held"),
             _ if snapshot.drop_sent => Removal::Dropped,

@@ -4,6 +4,7 @@
 const AFTERMATH_MS: u64 = 35_000;
 /// How long work that has begun takes without faults, and a cluster to recover from skipped time.
 const WORK_MS: u64 = 3_000;
+const LONG_SKIP_MS: u64 = 300_000;
 
 /// Takes true times, but measures without the skipped time, in which no work gets done.
 #[derive(Debug, Default)]
@@ -33,8 +34,9 @@ impl Storms {
         self.skips.push((now_ms, length_ms));
     }
 
+    /// Whether enough time was skipped at once for a deadline or a lease to run out.
     pub(crate) fn has_skipped(&self) -> bool {
-        !self.skips.is_empty()
+        self.skips.iter().any(|(_, length)| *length >= LONG_SKIP_MS)
     }
 
     pub(crate) fn calm_for_ms(&self, now_ms: u64) -> u64 {

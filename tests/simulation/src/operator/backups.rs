@@ -7,7 +7,7 @@ use crate::model::snapshots::{Hold, Snapshot};
 use crate::os::events;
 use crate::trace;
 use crate::world::{REPOSITORIES, other_repository};
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 
 impl Operator<'_> {
     pub(super) fn any_repository(&self) -> &'static str {
@@ -41,7 +41,12 @@ impl Operator<'_> {
     }
 
     pub(super) async fn back_up_globally(&self) -> Taken {
-        self.send(&format!("BACKUP GLOBAL SNAPSHOT {} TO {}", self.new_name('g'), self.any_repository())).await
+        let (label, repository) = (self.new_name('g'), self.any_repository());
+        self.send(&format!("BACKUP GLOBAL SNAPSHOT {label} TO {repository}")).await?;
+        let mut model = self.model();
+        model.latest(repository, &label).with_context(|| format!("false OK: {repository} lacks {label}"))?.finished =
+            true;
+        Ok(Some(()))
     }
 
     pub(super) async fn drop_snapshot(&self) -> Taken {

@@ -2,7 +2,7 @@
 
 use super::restores::has_ended;
 use super::steps::Taken;
-use super::{Operator, parse_time};
+use super::{LONGEST_PAUSE_MS, Operator, parse_time};
 use crate::model::snapshots::Snapshot;
 use crate::sql::Row;
 use crate::trace;
@@ -53,6 +53,9 @@ impl Operator<'_> {
             "COMMON_ERROR" => job["Activity"] != "FAILED",
             "NO_SPACE" => model.storage_was_full,
             "TIMEOUT" => model.time_has_jumped(),
+            "CORRUPT" if job["Status"].contains("paused for longer than repository_lease_s") => {
+                model.time_has_jumped() || !model.rotten.is_empty()
+            }
             // The findings of a verification are checked one by one.
             "CORRUPT" => job["State"] == "FINISHED" || !model.rotten.is_empty(),
             _ => false,
@@ -150,7 +153,7 @@ impl Operator<'_> {
 
     /// Waits until no job is left, and checks their outcomes.
     pub(crate) async fn wait_for_jobs(&self) -> Result<()> {
-        self.until("every job has ended", async || {
+        self.until_done("every job has ended", LONGEST_PAUSE_MS, async || {
             if let Some(job) = self.unfinished_jobs().await?.first() {
                 return Ok(Some(format!("{job:?}")));
             }

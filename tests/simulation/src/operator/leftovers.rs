@@ -1,14 +1,15 @@
 //! What must hold once the faults have stopped: the invariants `liveness` and `leftovers`.
 
-use super::{Operator, PATIENCE_MS, now};
+use super::{LONGEST_PAUSE_MS, Operator, PATIENCE_MS, now, parse_time};
 use crate::cluster::Role;
 use crate::model::MAX_SKEW_MS;
+use crate::model::archive::Range;
 use crate::model::retention::Keep;
 use crate::os::{events, storage};
 use crate::sql::Row;
 use crate::trace;
 use crate::world::REPOSITORIES;
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -48,7 +49,7 @@ impl Operator<'_> {
 
     /// Waits until no schedule has work left. Its lags must then be zero.
     pub(crate) async fn wait_for_schedules(&self) -> Result<()> {
-        self.until("the schedules are idle", async || {
+        self.until_done("the schedules are idle", LONGEST_PAUSE_MS, async || {
             let is_busy = |row: &Row| {
                 let lags = ["ArchiveLag", "CopyLag"].iter().any(|lag| !["0", "NULL"].contains(&row[*lag].as_str()));
                 let may_fail = REPOSITORIES.iter().any(|repository| self.model().has_rot(repository));
@@ -92,10 +93,17 @@ impl Operator<'_> {
         self.wait_for_jobs().await
     }
 
-    /// A schedule has no error, and no more snapshots than its policy selects, apart from the newest with rows.
-    pub(crate) async fn check_retention(&self) -> Result<()> {
+    /// A schedule has no error, and no more snapshots than its policy selects, apart from the newest with rows. Its
+    /// archive reaches back as far as it should, among the changes since `calm_ms`.
+    pub(crate) async fn check_retention(&self, calm_ms: u64) -> Result<()> {
         for row in self.schedules().await? {
-            let model = self.model();
+            let mut ranges = Vec::new();
+            for point in self.recovery_points(&row["Repository"]).await?.iter().filter(|point| point["Kind"] == "RANGE")
+            {
+                let times = parse_time(&point["StartTime"])?..=parse_time(&point["EndTime"])?;
+                ranges.push(Range { label: point["Snapshot"].clone(), times });
+            }
+            let (databases, model) = (self.databases(), self.model());
             let schedule = &model.schedules[&row["Name"]];
             if REPOSITORIES.iter().any(|repository| model.has_rot(repository)) || model.has_empty_database() {
                 trace::excuse("a schedule may fail for damage or an empty database");
@@ -109,6 +117,12 @@ impl Operator<'_> {
             let surplus = model.surplus(&row["Name"]);
             ensure!(surplus.is_empty(), "leftovers: {schedule:?} should have expired {surplus:?}");
             trace::count("checked: a schedule has expired all that it may");
+            for database in databases.into_iter().filter(|_| row["ArchiveLag"] != "NULL") {
+                if let Some(broken) = model.judge_archive(&row["Name"], database, calm_ms, &ranges) {
+                    bail!(broken);
+                }
+                trace::count("checked: an archive reaches back as far as its retention");
+            }
         }
         Ok(())
     }
@@ -137,7 +151,7 @@ impl Operator<'_> {
     /// The backends have nothing but the live tablets.
     pub(crate) async fn check_disks(&self) -> Result<()> {
         let tablets = self.wait_for_replicas().await?;
-        self.until("the backends have no leftovers", async || {
+        self.until_done("the backends have no leftovers", PATIENCE_MS, async || {
             let folders = self.cluster.of(Role::Backend).flat_map(|backend| FOLDERS.map(|name| backend.dir.join(name)));
             let mut entries = folders.flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
             let is_live = |path: &PathBuf| tablets.iter().any(|tablet| path.ends_with(format!("data/{tablet}")));

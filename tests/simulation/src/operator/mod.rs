@@ -9,6 +9,7 @@ mod disaster;
 mod jobs;
 mod leftovers;
 mod listings;
+mod notifications;
 mod restores;
 mod runbooks;
 mod schedules;
@@ -21,7 +22,7 @@ use crate::os::{clock, events, storage};
 use crate::random::Random;
 use crate::sql::{Client, Failed};
 use crate::trace;
-use crate::world::{REPOSITORIES, World};
+use crate::world::{DAY_MS, MINUTE_MS, REPOSITORIES, World};
 use anyhow::{Result, bail};
 use restores::Restore;
 use std::cell::{Cell, RefCell, RefMut};
@@ -33,7 +34,13 @@ const PATIENCE_MS: u64 = 900_000;
 
 /// The operator pauses a job for less than this.
 const LONGEST_PAUSE_MS: u64 = 70_000;
-const LEASE_MS: u64 = 1_800_000;
+/// Background work that takes longer is probably waiting for a timer.
+const BUSY_MS: u64 = 2_000;
+/// For how long each of these can keep work waiting: the lease of a lost job, that of a snapshot which another cluster
+/// has attached, and the intent of a killed deleter.
+const OBSTACLES: [(&str, u64); 3] = [("/leases/", 30 * MINUTE_MS), ("/leases/", DAY_MS), ("/deleting/", 8 * DAY_MS)];
+/// The clusters that have a notification from the start.
+const NOTIFYING_PERCENT: u64 = 20;
 
 pub(crate) struct Operator<'a> {
     world: &'a World,
@@ -61,6 +68,9 @@ impl<'a> Operator<'a> {
         self.wait_until_formed().await?;
         for repository in REPOSITORIES {
             self.sql.run(&self.repository_definition(repository)).await?;
+        }
+        if self.random.percent(NOTIFYING_PERCENT) {
+            self.subscribe().await?;
         }
         for name in &tables::DATABASES[..self.random.between(1, 2) as usize] {
             self.create_database(name).await?;
@@ -114,7 +124,7 @@ impl<'a> Operator<'a> {
 
     /// Repeats `look` until it finds nothing missing. Otherwise fails with what was missing last.
     async fn until(&self, what: &str, mut look: impl AsyncFnMut() -> Result<Option<String>>) -> Result<()> {
-        let (began, mut may_skip) = (events::awake_ms(), true);
+        let (began, mut obstacles, mut patience_ms) = (events::awake_ms(), OBSTACLES.into_iter(), LONGEST_PAUSE_MS);
         loop {
             self.cluster.nodes.iter().try_for_each(|node| node.check_running())?;
             let missing = match look().await {
@@ -126,13 +136,41 @@ impl<'a> Operator<'a> {
             if waited > PATIENCE_MS {
                 bail!("liveness: cluster {} waited in vain until {what}: {missing}", self.cluster.name);
             }
-            let has_lease = |name| storage::bucket(name).list("").iter().any(|object| object.path.contains("/leases/"));
-            if waited > LONGEST_PAUSE_MS && REPOSITORIES.into_iter().any(has_lease) && std::mem::take(&mut may_skip) {
-                trace::excuse("work may be waiting until a lost job's lease expires");
-                self.world.skip(LEASE_MS);
+            let is_stored = |(folder, _): &(&str, u64)| {
+                REPOSITORIES.iter().flat_map(|name| storage::bucket(name).list("")).any(|one| one.path.contains(folder))
+            };
+            if waited > patience_ms
+                && let Some((folder, lifetime_ms)) = obstacles.find(is_stored)
+            {
+                trace::excuse(&format!("work may be waiting until an object in {folder} expires"));
+                self.world.skip(lifetime_ms);
+                events::sleep(BUSY_MS).await;
+                for repository in REPOSITORIES {
+                    self.sql.run(&format!("PRUNE REPOSITORY {repository}")).await.ok();
+                }
+                patience_ms = waited + 5 * BUSY_MS;
             }
             events::sleep(200 + waited / 4).await;
         }
+    }
+
+    /// Like [`Operator::until`], for background work after the faults. Most seeds skip the `pause_ms` before
+    /// its next attempt.
+    async fn until_done(
+        &self,
+        what: &str,
+        pause_ms: u64,
+        mut look: impl AsyncFnMut() -> Result<Option<String>>,
+    ) -> Result<()> {
+        let (began, mut may_skip) = (events::awake_ms(), self.world.skips_pauses);
+        self.until(what, async || {
+            let missing = look().await?;
+            if missing.is_some() && events::awake_ms() > began + BUSY_MS && std::mem::take(&mut may_skip) {
+                self.world.skip(pause_ms);
+            }
+            Ok(missing)
+        })
+        .await
     }
 
     /// Repeats a statement until it succeeds. It must be harmless to repeat.

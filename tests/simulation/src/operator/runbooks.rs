@@ -4,6 +4,7 @@ use super::steps::{Step, Taken};
 use super::{Operator, now};
 use crate::cluster::{Node, Role};
 use crate::model::history::State;
+use crate::model::snapshots::Snapshot;
 use crate::os::events;
 use crate::world::MINUTE_MS;
 use anyhow::{Context, Result, ensure};
@@ -83,12 +84,33 @@ impl Operator<'_> {
         .await
     }
 
+    /// Restores a global snapshot of either cluster. The schedules that it adds must be paused, and are dropped again.
+    pub(super) async fn restore_global_snapshot(&self) -> Taken {
+        let Some(Snapshot { repository, label, .. }) = self.any_snapshot(Snapshot::is_global) else { return Ok(None) };
+        self.in_calm(async {
+            let before: Vec<String> = self.schedules().await?.into_iter().map(|row| row["Name"].clone()).collect();
+            let restored = self.send(&format!("RESTORE GLOBAL SNAPSHOT {label} FROM {repository}")).await;
+            self.until("the restored schedules are dropped", async || {
+                for row in self.schedules().await?.iter().filter(|row| !before.contains(&row["Name"])) {
+                    ensure!(row["State"] == "PAUSED", "recovery: a restored schedule is running: {row:?}");
+                    self.sql.run(&format!("DROP BACKUP SCHEDULE {}", row["Name"])).await?;
+                }
+                Ok(None)
+            })
+            .await?;
+            restored
+        })
+        .await
+    }
+
     /// Stops a frontend that has all changes so far, and exports its metadata. Returns the file and its size.
     pub(super) async fn export_metadata(&self) -> Result<(PathBuf, u64)> {
         self.wait_until_formed().await?;
         events::sleep(1_000).await;
         let (frontend, path) =
             (self.frontends()[self.random.between(0, 2) as usize], self.world.root.join(self.new_name('e')));
+        self.model().storms.begin(now());
+        self.model().storms.end(now());
         frontend.stop();
         let bytes = frontend.export(&path);
         frontend.start();

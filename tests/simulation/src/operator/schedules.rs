@@ -4,7 +4,7 @@ use super::steps::Taken;
 use super::{Operator, now};
 use crate::model::retention::{Keep, Policy, RULES, Schedule};
 use crate::sql::Row;
-use crate::world::other_repository;
+use crate::world::{DAY_MS, MINUTE_MS, other_repository};
 use anyhow::Result;
 
 /// Names every `keep_` property, so that the policy replaces the earlier one as a whole.
@@ -32,17 +32,27 @@ impl Operator<'_> {
     fn propose_policy(&self, name: &str, keep: Keep) -> Vec<String> {
         let (copies, keeps_after_loss) = (self.random.percent(50), self.random.percent(80));
         let copy_keep = if copies { self.any_keep() } else { Keep::default() };
-        let mut model = self.model();
+        let interval = self.random.percent(55).then(|| self.random.one_of(["1 SECOND", "10 SECOND"]));
+        let (retention, retention_ms) =
+            self.random.one_of([("1 MINUTE", MINUTE_MS), ("3 DAY", 3 * DAY_MS), ("", 35 * DAY_MS)]);
+        let (archive_ms, mut model) = (interval.map(|_| retention_ms), self.model());
         let schedule = model.schedules.get_mut(name).expect("a schedule of the operator");
-        schedule.policies.push(Policy { keep, copy_keep, keeps_after_loss, sent_ms: now(), replaced_ms: None });
+        schedule.policies.push(Policy {
+            keep,
+            copy_keep,
+            keeps_after_loss,
+            archive_ms,
+            sent_ms: now(),
+            replaced_ms: None,
+        });
         let target = if copies { other_repository(schedule.repository) } else { "" };
         let optional = |key: &str, value: &str, percent| {
             format!("'{key}' = '{}'", if self.random.percent(percent) { value } else { "" })
         };
         let others = vec![
             format!("'copy_to' = '{target}'"),
-            optional("continuous", self.random.one_of(["1 SECOND", "10 SECOND"]), 55),
-            optional("continuous_retention", self.random.one_of(["1 MINUTE", "3 DAY"]), 40),
+            format!("'continuous' = '{}'", interval.unwrap_or_default()),
+            format!("'continuous_retention' = '{retention}'"),
             optional("full_every", "3", 20),
             optional("verify_every", "7 DAY", 20),
             optional("drill_every", "7 DAY", 15),

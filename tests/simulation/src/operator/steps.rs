@@ -64,6 +64,8 @@ steps! {
     ReadJobs 5 check_jobs,
     ReadListings 3 check_listings,
     ReadArchiveLag 3 check_archive_lag,
+    ChangeNotification 1 change_notification,
+    RestoreGlobalSnapshot 1 restore_global_snapshot,
     ReattachRepository 1 reattach_repository,
     ReplaceFrontend 1 replace_frontend,
     RollBackMetadata 1 roll_back_metadata,
