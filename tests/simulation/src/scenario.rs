@@ -18,7 +18,9 @@ const NEW_YEAR_MS: u64 = 1_798_761_600_000;
 const STEPS: (u64, u64) = (8, 30);
 /// The short seeds that also check what is left a year later, which almost doubles their cost.
 const AGEING_PERCENT: u64 = 20;
-/// Of the others, those that end with the loss and recovery of a cluster.
+/// Of those, the ones whose operators empty a database first, and load nothing more.
+const ABANDONED_PERCENT: u64 = 40;
+/// Of the seeds without that year, those that end with the loss and recovery of a cluster.
 const DISASTER_PERCENT: u64 = 30;
 /// How long the clusters run after time was skipped, before the operators go on.
 const WAKE_UP_MS: u64 = 500;
@@ -128,10 +130,15 @@ impl Scenario<'_> {
         self.both(async |operator| operator.wait_for_replicas().await.map(drop)).await?;
         trace::note(format_args!("a year passes"));
         // A leader doubts a long jump of its clock for a day, and what is dropped then stays in the trash for another.
-        let calm_ms = clock::true_ms() + DAY_MS;
+        let (calm_ms, is_abandoned) = (clock::true_ms() + DAY_MS, self.random.percent(ABANDONED_PERCENT));
+        if is_abandoned {
+            self.both(async |operator| operator.attempt(Step::EmptyDatabase).await).await?;
+        }
         for days in [356, 7, 2] {
             self.pass_days(days).await?;
-            self.both(async |operator| operator.attempt(Step::Insert).await).await?;
+            if !is_abandoned {
+                self.both(async |operator| operator.attempt(Step::Insert).await).await?;
+            }
             self.both(async |operator| operator.wait_for_schedules().await).await?;
         }
         self.both(async |operator| operator.check_retention(calm_ms).await).await?;

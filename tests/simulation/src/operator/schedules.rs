@@ -3,9 +3,13 @@
 use super::steps::Taken;
 use super::{Operator, now};
 use crate::model::retention::{Keep, Policy, RULES, Schedule};
+use crate::os::events;
 use crate::sql::Row;
 use crate::world::{DAY_MS, MINUTE_MS, other_repository};
 use anyhow::Result;
+
+/// How long a scheduled backup takes without faults.
+const RUN_MS: u64 = 400;
 
 /// Names every `keep_` property, so that the policy replaces the earlier one as a whole.
 fn keep_properties(prefix: &str, keep: &Keep) -> Vec<String> {
@@ -118,6 +122,23 @@ impl Operator<'_> {
     pub(super) async fn run_schedule(&self) -> Taken {
         let Some(name) = self.any_schedule().await? else { return Ok(None) };
         self.send(&format!("RUN BACKUP SCHEDULE {name}")).await
+    }
+
+    /// Empties tables by accident, and lets the schedule run until retention would reach the snapshot before that.
+    pub(super) async fn lose_rows_between_runs(&self) -> Taken {
+        let Some(name) = self.any_schedule().await? else { return Ok(None) };
+        for run in 0..self.random.between(2, 5) {
+            if run == 1 {
+                if self.random.percent(50) {
+                    self.empty_database().await?
+                } else {
+                    self.truncate().await?
+                };
+            }
+            self.send(&format!("RUN BACKUP SCHEDULE {name}")).await?;
+            events::sleep(RUN_MS).await;
+        }
+        self.check_jobs().await
     }
 
     pub(super) async fn control_schedule(&self) -> Taken {

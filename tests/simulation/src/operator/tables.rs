@@ -235,6 +235,21 @@ impl Operator<'_> {
         self.apply(target, &statement).await
     }
 
+    pub(super) async fn empty_database(&self) -> Taken {
+        let (database, state) = self.any_database();
+        for table in state.tables.keys() {
+            if !self.is_settled(database).await? {
+                return Ok(None);
+            }
+            let mut state = self.model().databases[database].current().clone();
+            let Some(rows) = state.tables.get_mut(table) else { continue };
+            rows.clear();
+            let statement = format!("TRUNCATE TABLE {}.{table}", state.name);
+            self.change(database, state, &statement).await?;
+        }
+        Ok(Some(()))
+    }
+
     pub(super) async fn overwrite(&self) -> Taken {
         let Some(mut target) = self.any_target().await? else { return Ok(None) };
         *target.rows() = self.new_rows();
