@@ -48,8 +48,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     for (outcome, count) in &totals.counts {
         writeln!(out, "{count:>8}  {outcome}")?;
     }
-    let (seconds, awake_minutes) = (began.elapsed().as_secs(), totals.awake_ms / 60_000);
-    writeln!(out, "{} seeds passed in {seconds} s; their clusters ran for {awake_minutes} minutes", totals.passed)?;
+    let (seconds, awake_s) = (began.elapsed().as_secs(), totals.awake_ms / 1_000);
+    writeln!(
+        out,
+        "seeds passed: {} in {seconds} s; their clusters ran for {awake_s} s, without skipped time",
+        totals.passed
+    )?;
     if !totals.failed.is_empty() {
         writeln!(out, "{} failed: {:?}", totals.failed.len(), totals.failed)?;
     }

@@ -112,6 +112,7 @@ impl Scenario<'_> {
         trace::note(format_args!("the faults have stopped"));
         self.both(async |operator| operator.settle().await).await?;
         self.both(async |operator| operator.revive_schedules().await).await?;
+        self.both(async |operator| operator.check_policies().await).await?;
         self.both(async |operator| operator.check_archives().await).await?;
         self.both(async |operator| operator.check_notifications().await).await?;
         self.random.any(&self.operators).expect("an operator").verify_everything(2).await

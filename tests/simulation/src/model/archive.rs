@@ -2,6 +2,7 @@
 
 use super::Model;
 use super::retention::Keep;
+use anyhow::{Result, ensure};
 use std::ops::RangeInclusive;
 
 /// A listed range of recovery points.
@@ -13,35 +14,55 @@ pub(crate) struct Range {
 }
 
 impl Model {
-    /// Why `ranges` break the `continuous_retention` of a schedule, if they do. Since `calm_ms` there has been no fault,
-    /// no new policy, and no interval between two runs that Coffer could take for a clock jump.
-    pub(crate) fn judge_archive(&self, name: &str, database: usize, calm_ms: u64, ranges: &[Range]) -> Option<String> {
+    /// Fails if `ranges` break the `continuous_retention` of a schedule, and else names the checks that applied. Since
+    /// `calm_ms` there has been no fault, no new policy, and no interval between two runs that looks like a clock jump.
+    pub(crate) fn judge_archive(
+        &self,
+        name: &str,
+        database: usize,
+        calm_ms: u64,
+        ranges: &[Range],
+    ) -> Result<Vec<&'static str>> {
         let schedule = &self.schedules[name];
-        let policy = schedule.policies.last()?;
+        let policy = schedule.policies.last().expect("a policy");
         let is_own = |label: &str| label.starts_with(&format!("{name}_")) && self.database_of(label) == Some(database);
-        let ranges: Vec<&Range> = ranges.iter().filter(|range| is_own(&range.label)).collect();
+        let ranges: Vec<&Range> =
+            ranges.iter().filter(|range| self.database_of(&range.label) == Some(database)).collect();
         let runs: Vec<_> = self
             .snapshots
             .iter()
             .filter(|one| !one.is_copy && one.written_ms >= calm_ms && is_own(&one.label))
             .collect();
-        let horizon_ms = runs.last()?.dated_ms - policy.archive_ms?;
+        let (Some(retention_ms), Some(newest), Some(oldest)) =
+            (policy.archive_ms, runs.last(), runs.iter().find(|run| run.exists()))
+        else {
+            return Ok(Vec::new());
+        };
+        let (horizon_ms, slack_ms, mut checks) = (newest.dated_ms - retention_ms, self.tolerance_ms(), Vec::new());
 
-        let oldest_ms = runs.iter().find(|run| run.exists())?.written_ms;
-        for sent_ms in self.databases[database].changes_since(oldest_ms.max(horizon_ms)) {
-            let holds_it = |range: &&Range| {
-                *range.times.start() <= sent_ms + self.tolerance_ms()
-                    && sent_ms <= range.times.end() + self.tolerance_ms()
-            };
-            if !ranges.iter().any(holds_it) {
-                return Some(format!("archive: {name} has lost the change of {sent_ms}: {ranges:?}"));
-            }
+        for sent_ms in self.databases[database].changes_since(oldest.written_ms.max(horizon_ms)) {
+            let has_it =
+                |range: &&Range| *range.times.start() <= sent_ms + slack_ms && sent_ms <= range.times.end() + slack_ms;
+            ensure!(ranges.iter().any(has_it), "archive: {name} has lost the change of {sent_ms}: {ranges:?}");
+            checks.push("an archive has a change within its retention");
         }
 
         // Without a `keep_` property, the schedule does not prune.
-        let base = runs.iter().rfind(|run| run.dated_ms < horizon_ms).filter(|_| policy.keep != Keep::default())?;
-        let stale =
-            ranges.iter().find(|range| range.times.start() + self.tolerance_ms() < base.dated_ms && base.exists())?;
-        Some(format!("leftovers: {name} should have expired its archive before {}: {stale:?}", base.label))
+        let base = runs.iter().rfind(|run| run.dated_ms < horizon_ms && run.exists() && policy.keep != Keep::default());
+        // A listed range does not say which schedule has archived it.
+        let archivers = self.schedules.values().filter(|other| {
+            (other.cluster, other.repository) == (schedule.cluster, schedule.repository)
+                && other.policies.iter().any(|policy| policy.archive_ms.is_some())
+        });
+        if let Some(base) = base.filter(|_| archivers.count() == 1) {
+            let stale = ranges.iter().find(|range| range.times.start() + slack_ms < base.dated_ms);
+            ensure!(
+                stale.is_none(),
+                "leftovers: {name} should have expired its archive before {}: {stale:?}",
+                base.label
+            );
+            checks.push("an archive has nothing older than its retention needs");
+        }
+        Ok(checks)
     }
 }

@@ -13,7 +13,7 @@ use history::Database;
 use retention::Schedule;
 use snapshots::Snapshot;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storms::Storms;
 
 /// A clock that is further off may date snapshots out of order.
@@ -36,6 +36,8 @@ pub(crate) struct Model {
     pub(crate) schedules: BTreeMap<String, Schedule>,
     /// By label.
     pub(crate) requests: BTreeMap<String, Request>,
+    /// The labels of the backups that were seen to end without finishing.
+    pub(crate) failed: BTreeSet<String>,
     /// Every snapshot that a repository has had, in the order of their arrival.
     pub(crate) snapshots: Vec<Snapshot>,
     /// Where each label's first snapshot is in `snapshots`.

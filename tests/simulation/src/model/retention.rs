@@ -23,6 +23,8 @@ pub(crate) type Keep = [u64; 6];
 #[derive(Debug, Clone)]
 pub(crate) struct Policy {
     pub(crate) keep: Keep,
+    /// `copy_to` is set.
+    pub(crate) copies: bool,
     pub(crate) copy_keep: Keep,
     /// `keep_after_loss` has its default.
     pub(crate) keeps_after_loss: bool,
@@ -111,9 +113,10 @@ impl Model {
             let keep = schedule.keep_in(snapshot.repository, policy);
             let mut later = self.later_in_series(snapshot);
             later.retain(|other| other.exists());
+            let is_empty = self.contents_of(&snapshot.label).is_some_and(|contents| !contents.iter().any(has_rows));
             let has_rows = |one: &&Snapshot| self.contents_of(&one.label).iter().flatten().all(has_rows);
             let dates: Vec<u64> = later.iter().map(|other| other.dated_ms).collect();
-            !schedule.keeps(&keep, snapshot.dated_ms, &dates) && later.iter().any(has_rows)
+            !schedule.keeps(&keep, snapshot.dated_ms, &dates) && (is_empty || later.iter().any(has_rows))
         };
         let own = self.snapshots.iter().filter(|one| one.scheduled().is_some_and(|(schedule, _)| schedule == name));
         own.filter(|one| is_owned(one) && one.exists() && !one.hold_sent)

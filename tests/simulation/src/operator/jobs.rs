@@ -38,6 +38,8 @@ impl Operator<'_> {
                 ensure!(self.may_end_so(job), "liveness: no fault explains how this job ended: {job:?}");
                 if job["State"] == "FINISHED" {
                     check(self, job)?;
+                } else if kind == "backup" {
+                    self.model().failed.insert(job["SnapshotName"].clone());
                 }
             }
         }

@@ -8,8 +8,8 @@ use crate::model::retention::Keep;
 use crate::os::{events, storage};
 use crate::sql::Row;
 use crate::trace;
-use crate::world::REPOSITORIES;
-use anyhow::{Result, bail, ensure};
+use crate::world::{REPOSITORIES, other_repository};
+use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -79,6 +79,28 @@ impl Operator<'_> {
         self.wait_for_jobs().await
     }
 
+    /// An idle schedule without an error has the archive and the copy that its policy asks for.
+    pub(crate) async fn check_policies(&self) -> Result<()> {
+        for row in self.schedules().await?.iter().filter(|row| row["LastError"] == "NULL") {
+            let (mut model, label) = (self.model(), &row["LastSnapshot"]);
+            let schedule = &model.schedules[&row["Name"]];
+            let (policy, target) =
+                (schedule.policies.last().expect("a policy").clone(), other_repository(schedule.repository));
+            if model.database_of(label).is_none() {
+                continue;
+            }
+            ensure!(policy.archive_ms.is_none() || row["ArchiveLag"] != "NULL", "archive: there is none for {row:?}");
+            if policy.copies {
+                ensure!(
+                    model.latest(target, label).is_some(),
+                    "copies: {target} never got the last snapshot of {row:?}"
+                );
+                trace::count("checked: a scheduled copy has arrived");
+            }
+        }
+        Ok(())
+    }
+
     /// With a lag of zero, the archive must have the latest change.
     pub(crate) async fn check_archives(&self) -> Result<()> {
         self.insert().await?;
@@ -117,11 +139,9 @@ impl Operator<'_> {
             let surplus = model.surplus(&row["Name"]);
             ensure!(surplus.is_empty(), "leftovers: {schedule:?} should have expired {surplus:?}");
             trace::count("checked: a schedule has expired all that it may");
-            for database in databases.into_iter().filter(|_| row["ArchiveLag"] != "NULL") {
-                if let Some(broken) = model.judge_archive(&row["Name"], database, calm_ms, &ranges) {
-                    bail!(broken);
-                }
-                trace::count("checked: an archive reaches back as far as its retention");
+            for database in databases {
+                let checks = model.judge_archive(&row["Name"], database, calm_ms, &ranges)?;
+                checks.iter().for_each(|check| trace::count(format!("checked: {check}")));
             }
         }
         Ok(())

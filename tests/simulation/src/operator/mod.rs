@@ -39,8 +39,7 @@ const BUSY_MS: u64 = 2_000;
 /// For how long each of these can keep work waiting: the lease of a lost job, that of a snapshot which another cluster
 /// has attached, and the intent of a killed deleter.
 const OBSTACLES: [(&str, u64); 3] = [("/leases/", 30 * MINUTE_MS), ("/leases/", DAY_MS), ("/deleting/", 8 * DAY_MS)];
-/// The clusters that have a notification from the start.
-const NOTIFYING_PERCENT: u64 = 20;
+const NOTIFYING_PERCENT: u64 = 30;
 
 pub(crate) struct Operator<'a> {
     world: &'a World,
@@ -51,6 +50,8 @@ pub(crate) struct Operator<'a> {
     repertoire: Vec<Step>,
     /// For names and values that are used once.
     counter: Cell<u64>,
+    /// The cluster has a notification from the start.
+    is_subscribed: bool,
     restores: RefCell<Vec<Restore>>,
     /// The ids of the ended jobs that have been checked.
     checked_jobs: RefCell<BTreeSet<String>>,
@@ -60,7 +61,18 @@ impl<'a> Operator<'a> {
     pub(crate) fn new(world: &'a World, cluster: &'a Cluster) -> Operator<'a> {
         let random = Random::new();
         let (repertoire, (counter, restores, checked_jobs)) = (steps::repertoire(&random), Default::default());
-        Operator { world, cluster, sql: cluster.client(), random, repertoire, counter, restores, checked_jobs }
+        let is_subscribed = random.percent(NOTIFYING_PERCENT);
+        Operator {
+            world,
+            cluster,
+            sql: cluster.client(),
+            random,
+            repertoire,
+            counter,
+            is_subscribed,
+            restores,
+            checked_jobs,
+        }
     }
 
     /// Attaches both repositories, directly or through the broker, and creates the databases.
@@ -69,7 +81,7 @@ impl<'a> Operator<'a> {
         for repository in REPOSITORIES {
             self.sql.run(&self.repository_definition(repository)).await?;
         }
-        if self.random.percent(NOTIFYING_PERCENT) {
+        if self.is_subscribed {
             self.subscribe().await?;
         }
         for name in &tables::DATABASES[..self.random.between(1, 2) as usize] {
@@ -125,6 +137,7 @@ impl<'a> Operator<'a> {
     /// Repeats `look` until it finds nothing missing. Otherwise fails with what was missing last.
     async fn until(&self, what: &str, mut look: impl AsyncFnMut() -> Result<Option<String>>) -> Result<()> {
         let (began, mut obstacles, mut patience_ms) = (events::awake_ms(), OBSTACLES.into_iter(), LONGEST_PAUSE_MS);
+        let mut earlier_jobs = None;
         loop {
             self.cluster.nodes.iter().try_for_each(|node| node.check_running())?;
             let missing = match look().await {
@@ -140,6 +153,7 @@ impl<'a> Operator<'a> {
                 REPOSITORIES.iter().flat_map(|name| storage::bucket(name).list("")).any(|one| one.path.contains(folder))
             };
             if waited > patience_ms
+                && !self.has_old_job(&mut earlier_jobs).await
                 && let Some((folder, lifetime_ms)) = obstacles.find(is_stored)
             {
                 trace::excuse(&format!("work may be waiting until an object in {folder} expires"));
@@ -152,6 +166,13 @@ impl<'a> Operator<'a> {
             }
             events::sleep(200 + waited / 4).await;
         }
+    }
+
+    /// Whether a job may have been running since the first call. Skipped time would end a hung job with a timeout.
+    async fn has_old_job(&self, earlier: &mut Option<BTreeSet<String>>) -> bool {
+        let Ok(jobs) = self.unfinished_jobs().await else { return true };
+        let jobs: BTreeSet<String> = jobs.iter().map(|job| job["JobId"].clone()).collect();
+        !earlier.get_or_insert_with(|| jobs.clone()).is_disjoint(&jobs)
     }
 
     /// Like [`Operator::until`], for background work after the faults. Most seeds skip the `pause_ms` before

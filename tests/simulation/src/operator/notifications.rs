@@ -3,7 +3,7 @@
 use super::Operator;
 use super::steps::Taken;
 use crate::{trace, webhook};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 /// Exists from the start, in the clusters that have it.
 const PERMANENT: &str = "journal";
@@ -25,28 +25,35 @@ impl Operator<'_> {
 
     /// Call this when no job is left.
     pub(crate) async fn check_notifications(&self) -> Result<()> {
+        if !self.is_subscribed {
+            return Ok(());
+        }
+        let is_own = |label: &str| label.starts_with(self.cluster.name);
         let finished: Vec<String> = {
             let model = self.model();
-            let own = model.snapshots.iter().filter(|one| one.label.starts_with(self.cluster.name));
-            own.filter(|one| one.finished && !one.is_copy && !one.is_global()).map(|one| one.label.clone()).collect()
+            let backups = model.snapshots.iter().filter(|one| one.finished && !one.is_copy && !one.is_global());
+            backups.filter(|one| is_own(&one.label)).map(|one| one.label.clone()).collect()
         };
-        let mut is_subscribed = false;
         self.until("every event is delivered", async || {
             let rows = self.sql.rows("SHOW NOTIFICATIONS").await?;
-            is_subscribed = rows.iter().any(|row| row["Name"] == PERMANENT);
             Ok(rows.into_iter().find(|row| row["Pending"] != "0").map(|row| format!("{row:?}")))
         })
         .await?;
         let (messages, model) = (webhook::messages(), self.model());
-        let ends = messages.iter().filter(|one| one["type"] == "finished" && one["data"]["job_kind"] == "backup");
-        let announced = ends.map(|one| one["data"]["label"].as_str().context("a label")).collect::<Result<Vec<_>>>()?;
-        let unknown = announced.iter().find(|label| model.original(label).is_none());
-        ensure!(unknown.is_none(), "events: {unknown:?} was announced as finished, but no repository got it");
-        // An import loses the events that were waiting.
-        if is_subscribed && !model.has_rolled_back {
-            let silent = finished.iter().find(|label| !announced.contains(&label.as_str()));
-            ensure!(silent.is_none(), "events: the backup {silent:?} has finished, but no event says so");
-            trace::count("checked: every finished backup was announced");
+        let ends = messages.iter().filter(|message| message["type"] == "finished").map(|message| &message["data"]);
+        let backups = ends.filter(|data| data["job_kind"] == "backup" && data["notification"] == PERMANENT);
+        let announced: Vec<&str> = backups.filter_map(|data| data["label"].as_str()).collect();
+        let wrong = announced.iter().find(|label| model.original(label).is_none() || model.failed.contains(**label));
+        ensure!(
+            wrong.is_none() || model.has_rolled_back,
+            "events: the backup {wrong:?} was announced, but has not finished"
+        );
+        for label in finished {
+            match announced.contains(&label.as_str()) {
+                true => trace::count("checked: a finished backup was announced"),
+                false if model.has_rolled_back => trace::excuse("a metadata import may have lost an event"),
+                false => bail!("events: the backup {label} has finished, but no event says so"),
+            }
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use crate::cluster::{Node, Role};
 use crate::model::history::State;
 use crate::model::snapshots::Snapshot;
 use crate::os::events;
+use crate::trace;
 use crate::world::MINUTE_MS;
 use anyhow::{Context, Result, ensure};
 use std::path::PathBuf;
@@ -86,18 +87,29 @@ impl Operator<'_> {
 
     /// Restores a global snapshot of either cluster. The schedules that it adds must be paused, and are dropped again.
     pub(super) async fn restore_global_snapshot(&self) -> Taken {
-        let Some(Snapshot { repository, label, .. }) = self.any_snapshot(Snapshot::is_global) else { return Ok(None) };
         self.in_calm(async {
+            let Some(snapshot) = self.any_snapshot(Snapshot::is_global) else { return Ok(None) };
             let before: Vec<String> = self.schedules().await?.into_iter().map(|row| row["Name"].clone()).collect();
+            let (Snapshot { repository, label, .. }, sent_ms) = (&snapshot, now());
             let restored = self.send(&format!("RESTORE GLOBAL SNAPSHOT {label} FROM {repository}")).await;
+            let mut seen = before.clone();
             self.until("the restored schedules are dropped", async || {
                 for row in self.schedules().await?.iter().filter(|row| !before.contains(&row["Name"])) {
                     ensure!(row["State"] == "PAUSED", "recovery: a restored schedule is running: {row:?}");
+                    seen.push(row["Name"].clone());
                     self.sql.run(&format!("DROP BACKUP SCHEDULE {}", row["Name"])).await?;
                 }
                 Ok(None)
             })
             .await?;
+            let is_whole = self.model().stored(repository, label).is_some_and(|stored| stored.is_whole());
+            if let Err(error) = &restored {
+                let is_excused = !is_whole || self.model().has_rot(repository) || self.world.disturbed_since(sent_ms);
+                ensure!(is_excused, "recovery: without faults, {label} cannot be restored: {error}");
+            } else if let Some((taker, _)) = snapshot.scheduled() {
+                ensure!(seen.iter().any(|name| name == taker), "recovery: {label} lacks the schedule that took it");
+                trace::count("checked: a global snapshot has its schedule");
+            }
             restored
         })
         .await

@@ -43,6 +43,7 @@ impl Operator<'_> {
         let schedule = model.schedules.get_mut(name).expect("a schedule of the operator");
         schedule.policies.push(Policy {
             keep,
+            copies,
             copy_keep,
             keeps_after_loss,
             archive_ms,
