@@ -39,10 +39,12 @@ pub struct Candidate {
     time_ms: u64,
     /// Whether its recovery point is misdated.
     misdated: bool,
-    /// Whether it follows a long clock jump that is in doubt, or is dated after a later run or the log's time.
+    /// Whether it follows a long clock jump that is in doubt, or is dated after a later run.
     ahead: bool,
     /// Whether it is the first after one that is `ahead`. The correction of the clock may have caused its run.
     follows_ahead: bool,
+    /// Whether it is dated after the time in the log, as it is between a correction of the clock and the next run.
+    in_future: bool,
     /// Whether a hold or a later loss keeps it.
     held: bool,
     /// Whether a verification found damage in it.
@@ -83,7 +85,6 @@ fn owned_series(
         readable.filter(|summary| is_owned(summary)).map(|summary| (&summary.id, summary)).collect();
     let clock = state.history.clock();
     let jump = clock.jumps.iter().find(|jump| jump.is_long());
-    // A correction ends the doubt about a jump. Until the next run, only the log's time shows which snapshots are ahead.
     let logged_ms = if *clock == Clock::default() { u64::MAX } else { clock.next_tick_ms() };
     for point in RecoveryPoints::of_snapshots(&listed).iter() {
         let Some((summary, tag)) = owned.get(&point.snapshot).zip(point.schedule.as_ref()) else { continue };
@@ -101,6 +102,7 @@ fn owned_series(
             misdated: point.misdated,
             ahead: jump.is_some_and(|jump| point.start_ms >= jump.to_ms),
             follows_ahead: false,
+            in_future: point.start_ms.saturating_sub(logged_ms) > MAX_SKEW_MS,
             held: point.held,
             damaged: point.damage.is_some(),
         };
@@ -108,7 +110,7 @@ fn owned_series(
     }
     for candidates in all.values_mut() {
         candidates.sort_by_key(|candidate| Reverse(candidate.sequence));
-        let mut next_ms = logged_ms;
+        let mut next_ms = u64::MAX;
         for one in candidates.iter_mut() {
             one.ahead |= one.time_ms.saturating_sub(next_ms) > MAX_SKEW_MS;
             next_ms = next_ms.min(one.time_ms);
@@ -172,8 +174,8 @@ pub fn expired(
     }
     // Times alone cannot prove which side of a clock step was wrong, so keep what any reading keeps.
     // The last reading leaves out the runs that a right clock would not have started.
-    let readings: [fn(&Candidate) -> bool; 3] =
-        [|one| one.misdated, |one| one.ahead, |one| one.ahead || one.follows_ahead];
+    let readings: [fn(&Candidate) -> bool; 4] =
+        [|one| one.misdated, |one| one.ahead, |one| one.ahead || one.in_future, |one| one.ahead || one.follows_ahead];
     for (&(period, count), is_misdated) in policy.iter().flat_map(|rule| readings.map(|reading| (rule, reading))) {
         let (mut seen, mut misdated) = (BTreeSet::new(), BTreeSet::new());
         for (one, kept) in series.iter().zip(keep.iter_mut()) {

@@ -156,3 +156,13 @@ fn a_pass_between_a_correction_and_the_next_run_displaces_nothing() {
         assert_eq!(site.retain(), [0, 1, 2].into());
     }
 }
+
+#[test]
+fn a_clock_that_is_set_back_does_not_hide_an_earlier_jump() {
+    let (mut site, at_ms) = (Site::new(0), |hour| 1_000 * DAY + hour * HOUR);
+    for (hour, ahead_ms) in [(1, 0), (2, 0), (3, 90 * DAY), (4, 0)] {
+        site.run(Truth { at_ms: at_ms(hour), rows: [Some(8); 3], held: false }, ahead_ms);
+    }
+    site.log_time(at_ms(5) - 90 * DAY);
+    assert_eq!(site.retain(), [0, 1, 2, 3].into());
+}
