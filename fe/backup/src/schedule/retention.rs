@@ -43,7 +43,7 @@ pub struct Candidate {
     ahead: bool,
     /// Whether it is the first after one that is `ahead`. The correction of the clock may have caused its run.
     follows_ahead: bool,
-    /// Whether it is dated after the time in the log, as it is between a correction of the clock and the next run.
+    /// Whether it is dated after the last time that the log trusts. After a correction, no later run may show that yet.
     in_future: bool,
     /// Whether a hold or a later loss keeps it.
     held: bool,
@@ -86,6 +86,7 @@ fn owned_series(
     let clock = state.history.clock();
     let jump = clock.jumps.iter().find(|jump| jump.is_long());
     let logged_ms = if *clock == Clock::default() { u64::MAX } else { clock.next_tick_ms() };
+    let trusted_ms = jump.map_or(logged_ms, |jump| jump.from_ms);
     for point in RecoveryPoints::of_snapshots(&listed).iter() {
         let Some((summary, tag)) = owned.get(&point.snapshot).zip(point.schedule.as_ref()) else { continue };
         let current =
@@ -102,7 +103,7 @@ fn owned_series(
             misdated: point.misdated,
             ahead: jump.is_some_and(|jump| point.start_ms >= jump.to_ms),
             follows_ahead: false,
-            in_future: point.start_ms.saturating_sub(logged_ms) > MAX_SKEW_MS,
+            in_future: point.start_ms.saturating_sub(trusted_ms) > MAX_SKEW_MS,
             held: point.held,
             damaged: point.damage.is_some(),
         };

@@ -166,3 +166,13 @@ fn a_clock_that_is_set_back_does_not_hide_an_earlier_jump() {
     site.log_time(at_ms(5) - 90 * DAY);
     assert_eq!(site.retain(), [0, 1, 2, 3].into());
 }
+
+#[test]
+fn a_wrong_clock_that_leads_twice_displaces_nothing() {
+    let mut site = Site::new(0);
+    let mut run = |hour, ahead_ms| {
+        site.run(Truth { at_ms: 1_000 * DAY + hour * HOUR, rows: [Some(8); 3], held: false }, ahead_ms)
+    };
+    let [.., left] = [run(1, 0), run(2, 0), run(3, 90 * DAY), run(4, 90 * DAY)];
+    assert!(left.contains(&0) && left.contains(&1), "{left:?}");
+}
