@@ -16,7 +16,7 @@ static MESSAGES: Mutex<Vec<serde_json::Value>> = Mutex::new(Vec::new());
 
 pub(crate) fn start() {
     process::start(MACHINE, QUANTUM_MS, async {
-        let listener = Listener::bind(&format!("{MACHINE}:80")).await.expect("a free port");
+        let listener = Listener::bind(&format!("{MACHINE}:80")).await.expect("nothing else listens on this machine");
         while let Ok((socket, _)) = listener.accept().await {
             // A connection breaks when its sender is killed, and the next leader sends the message again.
             tokio::spawn(receive(socket));
@@ -30,6 +30,7 @@ async fn receive(socket: Socket) -> Result<()> {
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).context("a length")?;
     let mut body = vec![0; length.parse()?];
     socket.read_exact(&mut body).await?;
+    // A panic fails the seed, as a malformed message should.
     lock(&MESSAGES).push(serde_json::from_slice(&body).expect("a message in JSON"));
     Ok(socket.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await?)
 }

@@ -24,7 +24,7 @@ impl Model {
         ranges: &[Range],
     ) -> Result<Vec<&'static str>> {
         let schedule = &self.schedules[name];
-        let policy = schedule.policies.last().expect("a policy");
+        let policy = schedule.policy();
         let is_own = |label: &str| label.starts_with(&format!("{name}_")) && self.database_of(label) == Some(database);
         let ranges: Vec<&Range> =
             ranges.iter().filter(|range| self.database_of(&range.label) == Some(database)).collect();

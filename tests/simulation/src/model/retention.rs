@@ -59,6 +59,11 @@ fn has_rows(tables: &Tables) -> bool {
 }
 
 impl Schedule {
+    /// The policy that was sent last.
+    pub(crate) fn policy(&self) -> &Policy {
+        self.policies.last().expect("a schedule gets its first policy before its CREATE is sent")
+    }
+
     /// Whether `keep` selects a snapshot, given the dates of the later ones in its series.
     pub(crate) fn keeps(&self, keep: &Keep, dated_ms: u64, later: &[u64]) -> bool {
         let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(self.zone_hours));
@@ -104,7 +109,7 @@ impl Model {
     /// A copy counts only if the backup was taken under that policy, because others may have come by a COPY statement.
     pub(crate) fn surplus(&self, name: &str) -> Vec<&str> {
         let schedule = &self.schedules[name];
-        let policy = schedule.policies.last().expect("a policy");
+        let policy = schedule.policy();
         let is_owned = |one: &Snapshot| {
             one.repository == schedule.repository
                 || self.original(&one.label).is_some_and(|original| original.dated_ms > policy.sent_ms + MAX_SKEW_MS)

@@ -4,7 +4,6 @@ use super::{LONGEST_PAUSE_MS, Operator, PATIENCE_MS, now, parse_time};
 use crate::cluster::Role;
 use crate::model::MAX_SKEW_MS;
 use crate::model::archive::Range;
-use crate::model::retention::Keep;
 use crate::os::{events, storage};
 use crate::sql::Row;
 use crate::trace;
@@ -69,7 +68,7 @@ impl Operator<'_> {
         for row in self.schedules().await? {
             let name = &row["Name"];
             self.insist(&format!("ALTER BACKUP SCHEDULE {name} EVERY 1 DAY")).await?;
-            let keep = self.model().schedules[name].policies.last().map_or(Keep::default(), |policy| policy.keep);
+            let keep = self.model().schedules[name].policy().keep;
             self.until("the policy is set", async || Ok(self.set_policy(name, keep).await.map(|_| None)?)).await?;
             self.insist(&format!("RESUME BACKUP SCHEDULE {name}")).await?;
             self.insist(&format!("ALTER BACKUP SCHEDULE {name} ADOPT SNAPSHOTS")).await?;
@@ -84,8 +83,7 @@ impl Operator<'_> {
         for row in self.schedules().await?.iter().filter(|row| row["LastError"] == "NULL") {
             let (mut model, label) = (self.model(), &row["LastSnapshot"]);
             let schedule = &model.schedules[&row["Name"]];
-            let (policy, target) =
-                (schedule.policies.last().expect("a policy").clone(), other_repository(schedule.repository));
+            let (policy, target) = (schedule.policy().clone(), other_repository(schedule.repository));
             if model.database_of(label).is_none() {
                 continue;
             }
