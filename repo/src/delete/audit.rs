@@ -28,7 +28,7 @@ impl Repository {
         if lost.is_empty() {
             return Ok(());
         }
-        Err(Error::corrupt(format!("snapshot {} cannot be restored, because {OBJECTS_DELETED}", lost.join(", "))))
+        Err(Error::corrupt(format!("snapshot {} is damaged, because {OBJECTS_DELETED}", lost.join(", "))))
     }
 
     async fn lacks_something(&self, snapshot: &SnapshotId) -> Result<bool> {

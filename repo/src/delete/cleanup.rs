@@ -1,17 +1,20 @@
 //! Removes the leftovers of a failed or cancelled backup job.
 //!
-//! `__info_` is deleted first, so a crash never leaves a snapshot that looks complete. Packs, manifest parts and
+//! `__info_` is the first to be deleted, so a crash never leaves a snapshot that looks complete. Packs, manifest parts and
 //! `__meta_` follow. The cleanup is idempotent, and [`crate::read::ownership`] protects other jobs' objects.
 
 use crate::delete::collector::Collector;
-use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::delete::garbage::GarbageObject;
+use crate::delete::removal::marker_for;
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::format::meta::SnapshotMeta;
 use crate::protect::lease::Remover;
-use crate::read::ownership::{self, Owner};
+use crate::read::ownership::{self, Owned, Owner};
 use crate::read::survey::evidence_of_meta;
 use crate::repository::Repository;
+use crate::repository::objects::unless_transient;
 use crate::write::writer::meta_object;
-use coffer_stdx::Result;
+use coffer_stdx::{ErrorKind, Result};
 
 impl Repository {
     /// Removes all objects of a job, including packs that a lost backend never reported. Writes nothing, so it works on
@@ -56,12 +59,43 @@ impl Repository {
     ) -> Result<()> {
         let folder = self.survey(snapshot).await?;
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
-        self.delete_infos(snapshot, &owned).await?;
-        let mut garbage = self.garbage_of(snapshot, &owned).await?;
         let mut collector = Collector::new(self, remover);
+        let marker = self.unlink_cancelled(snapshot, &owned, &mut collector).await?;
+        let mut garbage = self.garbage_of(snapshot, &owned).await?;
+        garbage.objects.entry(snapshot.clone()).or_default().extend(marker);
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
         collector.sweep(&mut garbage).await
+    }
+
+    /// Deletes the info, after writing a `__drop_` marker unless there is one. Returns the new marker. The job may have
+    /// released its lease already, and without either, VERIFY would report that a snapshot has lost its info.
+    async fn unlink_cancelled(
+        &self,
+        snapshot: &SnapshotId,
+        owned: &Owned<'_>,
+        collector: &mut Collector<'_>,
+    ) -> Result<Option<GarbageObject>> {
+        if owned.infos().is_empty() {
+            return Ok(None);
+        }
+        let earlier = owned.objects.iter().map(|found| &found.object).find(|object| object.kind == ObjectKind::Drop);
+        let (marker, bytes) = marker_for(snapshot, owned)?;
+        let path = self.layout.path_of(snapshot, earlier.unwrap_or(&marker));
+        if earlier.is_none() {
+            match self.put_small(&path, bytes.clone()).await {
+                Err(full) if full.kind() == ErrorKind::NoSpace => {
+                    collector.unwritten_marker = Some((path.clone(), bytes));
+                }
+                written => written?,
+            }
+        }
+        // A locked snapshot stays, and must not look half dropped.
+        if let Err(refusal) = unless_transient(self.delete_infos(snapshot, owned).await)? {
+            self.delete(path, false).await?;
+            return Err(refusal);
+        }
+        Ok(earlier.is_none().then(|| GarbageObject { object: marker, jobs: owned.jobs.clone() }))
     }
 }
 

@@ -305,7 +305,7 @@ fn uses(lease: &Lease, snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>) -> bo
 }
 
 /// A new `__drop_` marker and its content.
-fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(SnapshotObject, Vec<u8>)> {
+pub(super) fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(SnapshotObject, Vec<u8>)> {
     let needs_naming = |found: &&&Surveyed| {
         !found.is_root() && !found.evidence.packs.iter().any(|pack| owned.jobs.contains(&pack.prefix()))
     };

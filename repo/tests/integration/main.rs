@@ -15,3 +15,4 @@ mod simulation;
 mod snapshots;
 mod unmounted;
 mod verify;
+mod withdrawal;

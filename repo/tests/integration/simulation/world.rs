@@ -287,7 +287,7 @@ impl World {
             // A deleter without an intent may report a backup that is about to withdraw. `check` covers the finished ones.
             ErrorKind::Corrupt => {
                 matches!(operation, Operation::Backup(_))
-                    || (self.fills_up.get() && error.message().contains("cannot be restored"))
+                    || (self.fills_up.get() && error.message().contains("is damaged, because"))
             }
             _ => false,
         };
