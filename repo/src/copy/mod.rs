@@ -125,6 +125,7 @@ impl<'a> Copier<'a> {
                 target.put_small(&target.layout.copy_probe(), b"copies\n".to_vec()).await?;
             }
             round.compare(&mut BTreeSet::new()).boxed().await?;
+            round.refuse_announced().boxed().await?;
             round.transfer(mover).boxed().await?;
             round.commit().boxed().await?;
             entries.extend(round.into_entries());

@@ -2,7 +2,7 @@
 
 use super::packs::{Mover, PackCopy};
 use super::report::Entry;
-use super::snapshot::Snapshot;
+use super::snapshot::{Snapshot, being_deleted};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
 use crate::format::pack::FOOTER_BYTES;
 use crate::read::health::OBJECTS_DELETED;
@@ -142,6 +142,22 @@ impl<'a> Round<'a> {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Fails the snapshots that would bring back a pack which an intent covers. They could not be committed, and each
+    /// attempt would keep a killed deleter's intent from ending, because that waits until its packs are gone.
+    pub(super) async fn refuse_announced(&mut self) -> Result<()> {
+        if self.wanted.is_empty() {
+            return Ok(());
+        }
+        let deletions = self.target.pending_deletions().await?;
+        let is_blocked = |snapshot: &Snapshot| {
+            snapshot.references.packs.keys().any(|pack| self.wanted.contains_key(pack) && deletions.covers(pack))
+        };
+        let results = self.members.iter().map(|(one, _)| if is_blocked(one) { Err(being_deleted()) } else { Ok(()) });
+        self.settle(results.collect()).await?;
+        self.wanted.retain(|pack, _| self.members.iter().any(|(one, _)| one.references.packs.contains_key(pack)));
         Ok(())
     }
 

@@ -188,11 +188,15 @@ impl Snapshot {
         if has_packs && has_info && !is_leaving && check_complete(&self.info, folder).is_ok() {
             return Ok(());
         }
-        Err(Error::conflict(
-            "a DROP SNAPSHOT or PRUNE in the target is deleting objects that it needs. Copy again when it has ended. If \
-             it was interrupted, run PRUNE REPOSITORY there; if that does not help, take a full backup and copy that",
-        ))
+        Err(being_deleted())
     }
+}
+
+pub(super) fn being_deleted() -> Error {
+    Error::conflict(
+        "a DROP SNAPSHOT or PRUNE in the target is deleting objects that it needs. Copy again when it has ended. If \
+         it was interrupted, run PRUNE REPOSITORY there; if that does not help, take a full backup and copy that",
+    )
 }
 
 fn label_taken() -> Error {

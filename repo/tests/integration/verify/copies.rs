@@ -1,10 +1,11 @@
 //! Copies from and to damaged repositories.
 
-use crate::verify::fixture::{Fixture, LABELS, Objects, everything, objects_of, store_of};
+use crate::verify::fixture::{Fixture, LABELS, Objects, everything, id, objects_of, store_of};
 use coffer_repo::copy::{Copier, Leases, LocalMover, Report};
 use coffer_repo::verify::PackContents;
-use coffer_repo::{Credential, Repository};
-use coffer_stdx::{ErrorKind, Result};
+use coffer_repo::{Credential, Remover, Repository};
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use std::sync::Arc;
 
@@ -112,4 +113,25 @@ async fn another_snapshot_with_the_same_label_stays() {
     );
     assert_eq!(copy(&source, &target, None).await.unwrap().error().unwrap().kind(), ErrorKind::AlreadyExists);
     assert!(other.unrestorable(&target).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_copy_does_not_bring_back_the_packs_of_a_killed_deleter() {
+    let fixture = Fixture::new(false).await;
+    let (source, store) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), store_of(&fixture.objects).await);
+    let target = fixture.open(Arc::clone(&store)).await.unwrap();
+    assert!(copy(&source, &target, None).await.unwrap().error().is_none());
+    let dying = Faulty::new(Arc::clone(&store), |call| {
+        (call.operation == "delete" && call.path.contains("/__meta_")).then(|| Error::unavailable("killed"))
+    });
+    let remover = Remover { now_ms: 1_800_000_000_000, ..Remover::default() };
+    fixture.open(Arc::new(dying)).await.unwrap().drop_snapshot(&id("s2"), &remover, &|| Ok(())).await.unwrap_err();
+    target.prune(&remover, false).await.unwrap();
+
+    let report = copy(&source, &target, None).await.unwrap();
+    let refused = report.entries.iter().filter(|entry| entry.failed_with(ErrorKind::Conflict));
+    assert_eq!(refused.map(|entry| entry.label.as_str()).collect::<Vec<_>>(), ["s2"]);
+    let left = objects_of(&*store).await;
+    assert!(left.keys().all(|path| *path != fixture.pack(2).1 && !path.contains("/__ss_s2/")), "{:?}", left.keys());
 }
