@@ -8,6 +8,7 @@ use coffer_fe_schema::dynamic::{plan, spec};
 use coffer_proto::ids::PartitionId;
 use coffer_repo::{Loss, PartitionMeta, Run, Tally};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// With this many losses, a run adds only one more, which is enough to keep the snapshot before it.
 const MAX_LOSSES: usize = 10_000;
@@ -40,6 +41,15 @@ pub(super) fn aged(mut losses: Vec<Loss>, from_ms: u64, to_ms: u64, clock: &Cloc
     losses.iter_mut().for_each(|loss| loss.age_ms = loss.age_ms.saturating_add(forward_ms).saturating_sub(back_ms));
     losses.retain(|loss| loss.age_ms < keep_ms);
     losses
+}
+
+/// Like [`aged`], from the start of the run `previous`. The losses that it found age only from its end, when they were
+/// announced: a backup that is paused for a week must not use up their time.
+pub(super) fn carried(losses: Vec<Loss>, previous: Range<u64>, to_ms: u64, clock: &Clock, keep_ms: u64) -> Vec<Loss> {
+    let (new, old) = losses.into_iter().partition(|loss| loss.age_ms == 0);
+    // They age at least a little, or the next run would take them for new again.
+    let announced_ms = previous.end.min(to_ms.saturating_sub(1)).max(previous.start);
+    [aged(old, previous.start, to_ms, clock, keep_ms), aged(new, announced_ms, to_ms, clock, keep_ms)].concat()
 }
 
 /// Adds the losses since the run `before`, except for tables that already have one.
@@ -128,4 +138,25 @@ pub(super) fn describe(losses: &[Loss]) -> String {
     };
     let more = (losses.len() > MAX_NAMED_TABLES).then(|| format!("and {} more", losses.len() - MAX_NAMED_TABLES));
     losses.iter().take(MAX_NAMED_TABLES).map(one).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_ages_from_the_end_of_the_run_that_found_it() {
+        let ages = |previous: Range<u64>, to_ms| -> Vec<u64> {
+            let losses = [5, 0].map(|age_ms| {
+                let mut loss = Loss::default();
+                loss.age_ms = age_ms;
+                loss
+            });
+            carried(losses.into(), previous, to_ms, &Clock::default(), 70).iter().map(|loss| loss.age_ms).collect()
+        };
+        assert_eq!(ages(100..110, 130), [35, 20]);
+        assert_eq!(ages(100..190, 200), [10], "the run took longer than a loss is kept");
+        assert_eq!(ages(100..130, 130), [35, 1], "the next run follows at once");
+        assert_eq!(ages(100..100, 130), [35, 30], "its end is unknown");
+    }
 }

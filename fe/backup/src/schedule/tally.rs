@@ -7,7 +7,7 @@ use crate::backup::snapshot;
 use crate::context::Context;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::catalog::ledger::Ledger;
-use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::catalog::schedule::{Schedule, Success};
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
 use coffer_fe_meta::feature_version;
@@ -58,11 +58,14 @@ pub(crate) async fn take(context: &Context, open: &Repository, job: &BackupJob) 
     // A run that outlives its schedule passes the losses on, for a schedule that adopts it.
     let schedule = state.schedules.get(&run.id);
     let keep_ms = schedule.map_or(u64::MAX, |schedule| schedule.spec.keep_after_loss_ms());
-    let last = last_success(open, schedule, job).await?;
+    let last = match last_success(schedule, job) {
+        Some(success) => read(open, &success.label, success.sequence).await?.map(|found| (found, success.finished_ms)),
+        None => None,
+    };
     let ledger = state.ledgers.get(&run.id).filter(|_| last.is_none());
-    let previous = match last {
-        None => search(&state, open, &run.name, job).await?,
-        found => found,
+    let (previous, finished_ms) = match last {
+        Some((found, finished_ms)) => (Some(found), finished_ms),
+        None => (search(&state, open, &run.name, job).await?, 0),
     };
     let mut rows = previous.as_ref().map(|one| one.unchanged(&state, job, &one.rows())).unwrap_or_default();
     rows.extend(row_counts::count(context, uncounted(&state, job, &rows)).await);
@@ -78,7 +81,8 @@ pub(crate) async fn take(context: &Context, open: &Repository, job: &BackupJob) 
     // The clock may have been corrected since the job began. Another cluster's clock is not comparable at all.
     let (from_ms, at_ms) = (previous.info.backup_time_ms, job.times.created.min(now_ms()));
     let to_ms = if previous.info.cluster_id == state.cluster_id { at_ms } else { from_ms };
-    tally.losses = loss::aged(previous.tally.losses.clone(), from_ms, to_ms, state.history.clock(), keep_ms);
+    tally.losses =
+        loss::carried(previous.tally.losses.clone(), from_ms..finished_ms, to_ms, state.history.clock(), keep_ms);
     let kept = ledger.into_iter().flat_map(Ledger::kept).filter(|(db, kept)| *db == job.db && kept.age_ms < keep_ms);
     loss::recall(&mut tally.losses, kept.map(|(_, kept)| kept));
     let baseline = match &previous.tally.baseline {
@@ -141,10 +145,8 @@ async fn read(open: &Repository, label: &str, sequence: u64) -> Result<Option<Ea
     Ok(found.map(|(info, tally)| Earlier { run, info, tally }))
 }
 
-async fn last_success(open: &Repository, schedule: Option<&Schedule>, job: &BackupJob) -> Result<Option<Earlier>> {
-    let target = schedule.and_then(|schedule| schedule.targets.values().find(|target| target.job == Some(job.id)));
-    let Some(success) = target.and_then(|target| target.success.as_ref()) else { return Ok(None) };
-    read(open, &success.label, success.sequence).await
+fn last_success<'a>(schedule: Option<&'a Schedule>, job: &BackupJob) -> Option<&'a Success> {
+    schedule?.targets.values().find(|target| target.job == Some(job.id))?.success.as_ref()
 }
 
 /// The newest snapshot of the database by any schedule with this name, preferably of this cluster.
