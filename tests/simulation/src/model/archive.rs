@@ -48,7 +48,9 @@ impl Model {
         }
 
         // Without a `keep_` property, the schedule does not prune.
-        let base = runs.iter().rfind(|run| run.dated_ms < horizon_ms && run.exists() && policy.keep != Keep::default());
+        // The prune after a run may come before the archive has reached that run, and then counts from the one before.
+        let counted_ms = runs.iter().nth_back(1).map_or(0, |run| run.dated_ms - retention_ms);
+        let base = runs.iter().rfind(|run| run.dated_ms < counted_ms && run.exists() && policy.keep != Keep::default());
         // A listed range does not say which schedule has archived it.
         let archivers = self.schedules.values().filter(|other| {
             (other.cluster, other.repository) == (schedule.cluster, schedule.repository)

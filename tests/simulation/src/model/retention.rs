@@ -124,7 +124,7 @@ impl Model {
             !schedule.keeps(&keep, snapshot.dated_ms, &dates) && (is_empty || later.iter().any(has_rows))
         };
         let own = self.snapshots.iter().filter(|one| one.scheduled().is_some_and(|(schedule, _)| schedule == name));
-        own.filter(|one| is_owned(one) && one.exists() && !one.hold_sent)
+        own.filter(|one| is_owned(one) && one.exists() && !one.has_hold_object)
             .filter(|one| self.knows_series_of(one) && is_surplus(one))
             .map(|one| one.label.as_str())
             .collect()
@@ -190,8 +190,10 @@ impl Model {
 
     pub(crate) fn judge_removal(&self, snapshot: &Snapshot, at_ms: u64) -> Removal {
         // A backup that does not finish withdraws its snapshot; a copy stays. The model does not see a scheduled global
-        // snapshot finish, but a withdrawal writes no drop marker.
-        let is_owed = snapshot.finished || snapshot.is_copy || (snapshot.is_global() && snapshot.marked);
+        // snapshot finish, but a withdrawal comes soon, and without a later run.
+        let has_stayed = !self.storms.may_linger(snapshot.written_ms, at_ms)
+            || self.later_in_series(snapshot).iter().any(|later| later.written_ms <= at_ms);
+        let is_owed = snapshot.finished || snapshot.is_copy || (snapshot.is_global() && snapshot.marked && has_stayed);
         let removal = match self.schedule_of(snapshot) {
             _ if is_owed && snapshot.was_held_at(at_ms) => return Removal::Forbidden("it was held"),
             _ if snapshot.drop_sent => Removal::Dropped,

@@ -26,8 +26,8 @@ pub(crate) struct Snapshot {
     pub(crate) finished: bool,
     /// A DROP SNAPSHOT was sent, whatever its answer.
     pub(crate) drop_sent: bool,
-    /// A hold was sent, whatever its answer.
-    pub(crate) hold_sent: bool,
+    /// The repository has a hold for it, whatever the statement's answer was.
+    pub(crate) has_hold_object: bool,
     pub(crate) holds: Vec<Hold>,
     /// When the last release of a hold was sent.
     pub(crate) release_sent_ms: Option<u64>,
@@ -71,10 +71,15 @@ impl Snapshot {
 }
 
 impl Model {
-    /// Learns that an object was written or removed. Only names such as `__ss_LABEL/__info_TIMESTAMP.HASH` matter.
+    /// Learns that an object was written or removed. Only names matter, such as `__ss_LABEL/__info_TIMESTAMP.HASH`.
     pub(crate) fn observe(&mut self, repository: &'static str, path: &str, exists: bool, at_ms: u64) {
         if !exists && (path.contains("/__info_") || path.contains("/archive/")) {
             self.shrunk_ms.insert(repository, at_ms);
+        }
+        if let Some((label, _)) = path.split_once("/holds/").and_then(|(_, rest)| rest.split_once('/'))
+            && let Some(snapshot) = self.latest(repository, label)
+        {
+            snapshot.has_hold_object = exists;
         }
         let Some((label, name)) = path.split_once("/__ss_").and_then(|(_, rest)| rest.split_once('/')) else { return };
         let timestamp = name.strip_prefix("__info_").and_then(|rest| rest.split('.').next());
@@ -91,7 +96,8 @@ impl Model {
                     dated_ms: parse_utc("%Y-%m-%d-%H-%M-%S", timestamp).expect("the timestamp of an info"),
                     written_ms: at_ms,
                     is_copy,
-                    drop_sent: earlier.is_some_and(|earlier| earlier.drop_sent),
+                    drop_sent: earlier.as_ref().is_some_and(|earlier| earlier.drop_sent),
+                    has_hold_object: earlier.is_some_and(|earlier| earlier.has_hold_object),
                     ..Snapshot::default()
                 };
                 self.originals.entry(label.to_owned()).or_insert(self.snapshots.len());

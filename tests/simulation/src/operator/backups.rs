@@ -64,7 +64,6 @@ impl Operator<'_> {
     pub(super) async fn hold(&self) -> Taken {
         let Some(snapshot) = self.any_snapshot(|_| true) else { return Ok(None) };
         let (Snapshot { repository, label, .. }, sent_ms) = (&snapshot, now());
-        self.edit(&snapshot, |snapshot| snapshot.hold_sent = true);
         self.send(&format!("ALTER SNAPSHOT {label} ON {repository} SET ('hold' = 'true')")).await?;
         let mut model = self.model();
         let held = model.latest(repository, label).expect("a known snapshot").clone();

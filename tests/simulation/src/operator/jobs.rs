@@ -56,7 +56,8 @@ impl Operator<'_> {
             "NO_SPACE" => model.storage_was_full,
             "TIMEOUT" => model.time_has_jumped(),
             "CORRUPT" if job["Status"].contains("paused for longer than repository_lease_s") => {
-                model.time_has_jumped() || !model.rotten.is_empty()
+                let was_dropped = model.original(&job["SnapshotName"]).is_some_and(|snapshot| snapshot.drop_sent);
+                was_dropped || model.time_has_jumped() || !model.rotten.is_empty()
             }
             // The findings of a verification are checked one by one.
             "CORRUPT" => job["State"] == "FINISHED" || !model.rotten.is_empty(),

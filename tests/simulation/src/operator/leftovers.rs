@@ -80,11 +80,12 @@ impl Operator<'_> {
 
     /// An idle schedule without an error has the archive and the copy that its policy asks for.
     pub(crate) async fn check_policies(&self) -> Result<()> {
-        for row in self.schedules().await?.iter().filter(|row| row["LastError"] == "NULL") {
+        for row in self.schedules().await? {
             let (mut model, label) = (self.model(), &row["LastSnapshot"]);
             let schedule = &model.schedules[&row["Name"]];
             let (policy, target) = (schedule.policy().clone(), other_repository(schedule.repository));
-            if model.database_of(label).is_none() {
+            if row["LastError"] != "NULL" || model.database_of(label).is_none() {
+                trace::excuse("a schedule has an error or no snapshot of a known database, so it may lack a copy");
                 continue;
             }
             ensure!(policy.archive_ms.is_none() || row["ArchiveLag"] != "NULL", "archive: there is none for {row:?}");
@@ -202,8 +203,7 @@ impl Operator<'_> {
     pub(crate) async fn drop_snapshots(&self) -> Result<()> {
         self.until("all snapshots are dropped", async || {
             while let Some(snapshot) = self.any_snapshot(|_| true) {
-                let holds = storage::bucket(snapshot.repository).list("");
-                if holds.iter().any(|object| object.path.contains(&format!("/holds/{}/", snapshot.label))) {
+                if snapshot.has_hold_object {
                     self.release_hold(&snapshot).await?;
                 }
                 self.drop(&snapshot).await?;

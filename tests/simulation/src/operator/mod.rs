@@ -149,22 +149,24 @@ impl<'a> Operator<'a> {
             if waited > PATIENCE_MS {
                 bail!("liveness: cluster {} waited in vain until {what}: {missing}", self.cluster.name);
             }
-            let is_stored = |(folder, _): &(&str, u64)| {
-                REPOSITORIES.iter().flat_map(|name| storage::bucket(name).list("")).any(|one| one.path.contains(folder))
-            };
             if waited > patience_ms
                 && !self.has_old_job(&mut earlier_jobs).await
-                && let Some((folder, lifetime_ms)) = obstacles.find(is_stored)
+                && let Some((folder, lifetime_ms)) = obstacles.find(|(folder, _)| has_objects(folder))
             {
-                trace::excuse(&format!("work may be waiting until an object in {folder} expires"));
-                self.world.skip(lifetime_ms);
-                events::sleep(BUSY_MS).await;
-                for repository in REPOSITORIES {
-                    self.sql.run(&format!("PRUNE REPOSITORY {repository}")).await.ok();
-                }
+                self.outlive(folder, lifetime_ms).await;
                 patience_ms = waited + 5 * BUSY_MS;
             }
             events::sleep(200 + waited / 4).await;
+        }
+    }
+
+    /// Skips to the time when the objects in `folder` have expired, and prunes them.
+    async fn outlive(&self, folder: &str, lifetime_ms: u64) {
+        trace::excuse(&format!("work may be waiting until an object in {folder} expires"));
+        self.world.skip(lifetime_ms);
+        events::sleep(BUSY_MS).await;
+        for repository in REPOSITORIES {
+            self.sql.run(&format!("PRUNE REPOSITORY {repository}")).await.ok();
         }
     }
 
@@ -198,6 +200,10 @@ impl<'a> Operator<'a> {
     async fn insist(&self, statement: &str) -> Result<()> {
         self.until(&format!("{statement} succeeds"), async || Ok(self.sql.run(statement).await.map(|_| None)?)).await
     }
+}
+
+fn has_objects(folder: &str) -> bool {
+    REPOSITORIES.iter().flat_map(|name| storage::bucket(name).list("")).any(|one| one.path.contains(folder))
 }
 
 /// `None` if a statement failed.

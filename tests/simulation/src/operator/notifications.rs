@@ -44,10 +44,10 @@ impl Operator<'_> {
         let backups = ends.filter(|data| data["job_kind"] == "backup" && data["notification"] == PERMANENT);
         let announced: Vec<&str> = backups.filter_map(|data| data["label"].as_str()).collect();
         let wrong = announced.iter().find(|label| model.original(label).is_none() || model.failed.contains(**label));
-        ensure!(
-            wrong.is_none() || model.has_rolled_back,
-            "events: the backup {wrong:?} was announced, but has not finished"
-        );
+        if let Some(wrong) = wrong {
+            ensure!(model.has_rolled_back, "events: the backup {wrong} was announced, but has not finished");
+            trace::excuse("a metadata import may have cancelled a backup that was announced");
+        }
         for label in finished {
             match announced.contains(&label.as_str()) {
                 true => trace::count("checked: a finished backup was announced"),

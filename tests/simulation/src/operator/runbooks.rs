@@ -37,7 +37,7 @@ impl Operator<'_> {
             let mut members = self.sql.rows("SHOW FRONTENDS").await?;
             members.extend(self.sql.rows("SHOW BACKENDS").await?);
             members.extend(self.sql.rows("SHOW BROKER").await?);
-            members.retain(|row| row["Alive"] == "true" && row.get("Join").is_none_or(|joined| joined == "true"));
+            members.retain(|row| row["Alive"] == "true" && row.get("Votes").is_none_or(|votes| votes == "Yes"));
             Ok((members.len() != self.cluster.nodes.len()).then(|| format!("{members:?}")))
         })
         .await
