@@ -186,7 +186,11 @@ impl Operator<'_> {
             let jobs = self.sql.rows(&format!("SHOW BRIEF RESTORE FROM {}", restore.target)).await?;
             let Some(job) = jobs.last() else { bail!("liveness: the acknowledged {restore:?} has no job") };
             match job["State"].as_str() {
-                "FINISHED" => self.check_restored(&restore, self.read(&restore.target).await?.unwrap_or_default())?,
+                "FINISHED" => {
+                    let found = self.read(&restore.target).await?.unwrap_or_default();
+                    let expected = self.expected_of(&restore, &found).await?;
+                    self.check_restored(&Restore { expected, ..restore.clone() }, found)?;
+                }
                 "CANCELLED" => self.judge_failure(&restore, &job["Status"]).await?,
                 _ => continue,
             }
@@ -194,6 +198,24 @@ impl Operator<'_> {
             tolerate(self.send(&format!("DROP DATABASE {} FORCE", restore.target)).await)?;
         }
         Ok(self.restores.borrow().first().map(|restore| format!("{restore:?}")))
+    }
+
+    /// If the archive after the named snapshot has just expired, a restore may give that snapshot, but must say so.
+    async fn expected_of(&self, restore: &Restore, found: &Tables) -> Result<Expected> {
+        let Expected::At { database, at_ms } = restore.expected else { return Ok(restore.expected) };
+        if restore.label.is_none()
+            || self.model().contents_at(database, at_ms).contains(found)
+            || !self.model().has_lost_objects_since(restore.repository, restore.sent_ms)
+        {
+            return Ok(restore.expected);
+        }
+        let jobs = self.sql.rows(&format!("SHOW RESTORE FROM {}", restore.target)).await?;
+        let Some(job) = jobs.last().filter(|job| job["Warnings"].contains("restored without later changes")) else {
+            return Ok(restore.expected);
+        };
+        trace::note(format_args!("the restore into {} warns: {}", restore.target, job["Warnings"]));
+        trace::excuse("a restore's archive had expired, and it warned of that");
+        Ok(Expected::Snapshot)
     }
 
     fn check_restored(&self, restore: &Restore, found: Tables) -> Result<()> {
