@@ -22,6 +22,8 @@ const MAX_KEYS: usize = 4_096;
 const BURST_SECONDS: f64 = 0.1;
 /// A limit counts as unused after this long without traffic. Longer than the pauses between a job's objects.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A tiny debt must not round to no wait at all, which would spin for ever on a paused clock.
+const MIN_SLEEP: Duration = Duration::from_nanos(1);
 /// Cap on a single sleep, so that a limit of a few bytes per second cannot overflow the clock.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
@@ -72,7 +74,7 @@ impl TokenBucket {
         self.used = Some(now);
         if self.balance < 0.0 {
             let wait = -self.balance / self.per_second as f64;
-            return Some(Duration::try_from_secs_f64(wait).unwrap_or(MAX_SLEEP).min(MAX_SLEEP));
+            return Some(Duration::try_from_secs_f64(wait).unwrap_or(MAX_SLEEP).clamp(MIN_SLEEP, MAX_SLEEP));
         }
         self.balance -= bytes as f64;
         None
@@ -215,6 +217,14 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
+    fn a_debt_of_less_than_a_nanosecond_still_takes_time() {
+        let now = Instant::now();
+        let mut meter = TokenBucket { per_second: 1_000, balance: -1e-9, ..TokenBucket::new(now) };
+        let wait = meter.pay(now, 1).unwrap();
+        assert_eq!(meter.pay(now + wait, 1), None);
+    }
+
+    #[test]
     fn the_average_holds_whatever_the_size_of_the_chunks() {
         for chunk in [1_u64, 700, 100_000] {
             let start = Instant::now();
@@ -224,7 +234,7 @@ mod tests {
             while passed < 500_000 {
                 match meter.pay(now, chunk) {
                     None => passed += chunk,
-                    Some(wait) => now += wait.max(Duration::from_nanos(1)),
+                    Some(wait) => now += wait,
                 }
             }
             // The last chunk passes before its tokens are earned, so it adds no wait.
