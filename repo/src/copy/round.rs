@@ -152,8 +152,10 @@ impl<'a> Round<'a> {
             return Ok(());
         }
         let deletions = self.target.pending_deletions().await?;
+        // A snapshot that the target has already keeps its packs there anyway, and may need a repair.
         let is_blocked = |snapshot: &Snapshot| {
-            snapshot.references.packs.keys().any(|pack| self.wanted.contains_key(pack) && deletions.covers(pack))
+            let mut packs = snapshot.references.packs.keys();
+            !snapshot.is_present && packs.any(|pack| self.wanted.contains_key(pack) && deletions.covers(pack))
         };
         let results = self.members.iter().map(|(one, _)| if is_blocked(one) { Err(being_deleted()) } else { Ok(()) });
         self.settle(results.collect()).await?;

@@ -14,7 +14,7 @@ use crate::read::survey::evidence_of_meta;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
 use crate::write::writer::meta_object;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 
 impl Repository {
     /// Removes all objects of a job, including packs that a lost backend never reported. Writes nothing, so it works on
@@ -83,12 +83,9 @@ impl Repository {
         let (marker, bytes) = marker_for(snapshot, owned)?;
         let path = self.layout.path_of(snapshot, earlier.unwrap_or(&marker));
         if earlier.is_none() {
-            match self.put_small(&path, bytes.clone()).await {
-                Err(full) if full.kind() == ErrorKind::NoSpace => {
-                    collector.unwritten_marker = Some((path.clone(), bytes));
-                }
-                written => written?,
-            }
+            // A cancelled backup must disappear even from storage that refuses writes.
+            let written = unless_transient(self.put_small(&path, bytes.clone()).await)?;
+            collector.unwritten_marker = written.is_err().then(|| (path.clone(), bytes));
         }
         // A locked snapshot stays, and must not look half dropped.
         if let Err(refusal) = unless_transient(self.delete_infos(snapshot, owned).await)? {

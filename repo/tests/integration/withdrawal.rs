@@ -64,3 +64,9 @@ async fn a_snapshot_whose_info_is_locked_stays_usable() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_cancelled_backup_disappears_from_storage_that_denies_writes() {
+    let denied = |call: &Call<'_>| is(call, "put", "").then(|| Error::denied("no"));
+    withdraw_twice(denied, async |repository, _| drop(repository.read_info(&id("s2")).await.unwrap_err())).await;
+}
