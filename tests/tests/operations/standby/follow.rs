@@ -20,7 +20,14 @@ async fn contents(cluster: &Cluster) -> anyhow::Result<Vec<Vec<String>>> {
 /// Runs statements on the source, and waits until the standby equals it.
 async fn run_and_compare(pair: &Pair, statements: &[&str]) -> Outcome {
     for statement in statements {
-        pair.source.sql().run(statement).await?;
+        // The source refuses to drop a column while one of the follower's backups runs.
+        let attempt = || async {
+            match pair.source.sql().run(statement).await {
+                Err(refusal) if format!("{refusal:#}").contains("is being backed up") => Err(refusal),
+                outcome => Ok(outcome),
+            }
+        };
+        eventually("a statement runs between two backups", TIMEOUT, attempt).await??;
     }
     pair.next_pass().await?;
     let (source, target) = (contents(&pair.source).await?, contents(&pair.target).await?);
