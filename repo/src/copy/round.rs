@@ -145,20 +145,18 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Fails the snapshots that would bring back a pack which an intent covers. They could not be committed, and each
-    /// attempt would keep a killed deleter's intent from ending, because that waits until its packs are gone.
+    /// Fails the snapshots that would bring back an object which an intent covers. They could not be committed, and each
+    /// attempt would keep a killed deleter's intent from ending, because that waits until its objects are gone.
     pub(super) async fn refuse_announced(&mut self) -> Result<()> {
-        if self.wanted.is_empty() {
+        // A snapshot that the target has already keeps its objects there anyway, and may need a repair.
+        if self.members.iter().all(|(one, _)| one.is_present) {
             return Ok(());
         }
         let deletions = self.target.pending_deletions().await?;
-        // A snapshot that the target has already keeps its packs there anyway, and may need a repair.
-        let is_blocked = |snapshot: &Snapshot| {
-            let mut packs = snapshot.references.packs.keys();
-            !snapshot.is_present && packs.any(|pack| self.wanted.contains_key(pack) && deletions.covers(pack))
-        };
-        let results = self.members.iter().map(|(one, _)| if is_blocked(one) { Err(being_deleted()) } else { Ok(()) });
-        self.settle(results.collect()).await?;
+        let is_blocked = |one: &Snapshot| !one.is_present && one.is_announced(self.target, &deletions);
+        for (_, entry) in self.members.extract_if(.., |(one, _)| is_blocked(one)) {
+            self.failed.push(Entry { error: Some(being_deleted()), packs: 0, bytes: 0, ..entry });
+        }
         self.wanted.retain(|pack, _| self.members.iter().any(|(one, _)| one.references.packs.contains_key(pack)));
         Ok(())
     }

@@ -4,6 +4,7 @@ use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_INFO_BYTES, MetaRef, SnapshotInfo, StoredInfo, to_json};
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::meta::MAX_META_BYTES;
+use crate::protect::intent::Intent;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently};
@@ -178,24 +179,30 @@ impl Snapshot {
         if objects().any(|found| found.kind == ObjectKind::Info && *found != own) {
             return Err(label_taken());
         }
-        let has_packs = self.references.packs.iter().all(|(pack, usage)| {
-            !known.deletions.covers(pack) && stored.get(pack).is_some_and(|stat| usage.fits(stat.bytes))
-        });
-        let is_leaving = objects().filter(|found| found.timestamp == own.timestamp).any(|found| {
-            found.kind == ObjectKind::Drop || known.deletions.objects.contains(&target.layout.path_of(&self.id, found))
-        });
+        let mut packs = self.references.packs.iter();
+        let has_packs = packs.all(|(pack, usage)| stored.get(pack).is_some_and(|stat| usage.fits(stat.bytes)));
+        let is_leaving = self.is_announced(target, &known.deletions)
+            || objects().any(|found| found.timestamp == own.timestamp && found.kind == ObjectKind::Drop);
         let has_info = !is_published || objects().any(|found| *found == own);
         if has_packs && has_info && !is_leaving && check_complete(&self.info, folder).is_ok() {
             return Ok(());
         }
         Err(being_deleted())
     }
+
+    /// Whether an intent covers one of its packs or metadata objects, even if the target does not have that object.
+    pub(super) fn is_announced(&self, target: &Repository, deletions: &Intent) -> bool {
+        let names = self.info.manifests.iter().map(|part| &part.name).chain([&self.info.meta.name]);
+        let paths = names.map(|name| target.layout.snapshot_object(self.id.label(), name));
+        paths.chain([target.guard_path(&self.id)]).any(|path| deletions.objects.contains(&path))
+            || self.references.packs.keys().any(|pack| deletions.covers(pack))
+    }
 }
 
 pub(super) fn being_deleted() -> Error {
     Error::conflict(
         "a DROP SNAPSHOT or PRUNE in the target is deleting objects that it needs. Copy again when it has ended. If \
-         it was interrupted, run PRUNE REPOSITORY there; if that does not help, take a full backup and copy that",
+         it was interrupted, run PRUNE REPOSITORY there, and again after a week. A new full backup can be copied at once",
     )
 }
 

@@ -11,7 +11,7 @@ use coffer_stdx::Result;
 const GUARD: &[u8; 16] = b"CFRMANI\n\x02\0\0\0\0\0\0\0";
 
 impl Repository {
-    fn guard_path(&self, snapshot: &SnapshotId) -> String {
+    pub(crate) fn guard_path(&self, snapshot: &SnapshotId) -> String {
         let (timestamp, kind) = (snapshot.timestamp().to_owned(), ObjectKind::Manifest(GUARD_PART));
         self.layout.path_of(snapshot, &SnapshotObject { timestamp, kind, checksum: Checksum::of(GUARD) })
     }

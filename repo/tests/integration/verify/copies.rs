@@ -116,22 +116,28 @@ async fn another_snapshot_with_the_same_label_stays() {
 }
 
 #[tokio::test]
-async fn a_copy_does_not_bring_back_the_packs_of_a_killed_deleter() {
-    let fixture = Fixture::new(false).await;
-    let (source, store) =
-        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), store_of(&fixture.objects).await);
-    let target = fixture.open(Arc::clone(&store)).await.unwrap();
-    assert!(copy(&source, &target, None).await.unwrap().error().is_none());
-    let dying = Faulty::new(Arc::clone(&store), |call| {
-        (call.operation == "delete" && call.path.contains("/__meta_")).then(|| Error::unavailable("killed"))
-    });
-    let remover = Remover { now_ms: 1_800_000_000_000, ..Remover::default() };
-    fixture.open(Arc::new(dying)).await.unwrap().drop_snapshot(&id("s2"), &remover, &|| Ok(())).await.unwrap_err();
-    target.prune(&remover, false).await.unwrap();
+async fn a_copy_does_not_bring_back_the_objects_of_a_killed_deleter() {
+    // Snapshot s2 has a pack of its own. All packs of s1 are shared, so its intent covers only metadata.
+    for label in ["s2", "s1"] {
+        let fixture = Fixture::new(false).await;
+        let (source, store) =
+            (fixture.open(store_of(&fixture.objects).await).await.unwrap(), store_of(&fixture.objects).await);
+        let target = fixture.open(Arc::clone(&store)).await.unwrap();
+        assert!(copy(&source, &target, None).await.unwrap().error().is_none());
+        let dying = Faulty::new(Arc::clone(&store), |call| {
+            (call.operation == "delete" && call.path.contains("/__meta_")).then(|| Error::unavailable("killed"))
+        });
+        let remover = Remover { now_ms: 1_800_000_000_000, ..Remover::default() };
+        let deleter = fixture.open(Arc::new(dying)).await.unwrap();
+        deleter.drop_snapshot(&id(label), &remover, &|| Ok(())).await.unwrap_err();
+        target.prune(&remover, false).await.unwrap();
+        let before = objects_of(&*store).await;
 
-    let report = copy(&source, &target, None).await.unwrap();
-    let refused = report.entries.iter().filter(|entry| entry.failed_with(ErrorKind::Conflict));
-    assert_eq!(refused.map(|entry| entry.label.as_str()).collect::<Vec<_>>(), ["s2"]);
-    let left = objects_of(&*store).await;
-    assert!(left.keys().all(|path| *path != fixture.pack(2).1 && !path.contains("/__ss_s2/")), "{:?}", left.keys());
+        let report = copy(&source, &target, None).await.unwrap();
+        let refused = report.entries.iter().filter(|entry| entry.failed_with(ErrorKind::Conflict));
+        assert_eq!(refused.map(|entry| (entry.label.as_str(), entry.bytes)).collect::<Vec<_>>(), [(label, 0)]);
+        let mut new = objects_of(&*store).await;
+        new.retain(|path, _| !before.contains_key(path) && !path.contains("/leases/"));
+        assert!(new.is_empty(), "{label}: {:?}", new.keys());
+    }
 }
