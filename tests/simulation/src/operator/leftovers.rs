@@ -48,6 +48,12 @@ impl Operator<'_> {
 
     /// Waits until no schedule has work left. Its lags must then be zero.
     pub(crate) async fn wait_for_schedules(&self) -> Result<()> {
+        self.idle_schedules().await.map(drop)
+    }
+
+    /// The listing that ended the wait. A later one could show a schedule at work whose error had excused it.
+    async fn idle_schedules(&self) -> Result<Vec<Row>> {
+        let mut rows = Vec::new();
         self.until_done("the schedules are idle", LONGEST_PAUSE_MS, async || {
             let is_busy = |row: &Row| {
                 let lags = ["ArchiveLag", "CopyLag"].iter().any(|lag| !["0", "NULL"].contains(&row[*lag].as_str()));
@@ -55,9 +61,11 @@ impl Operator<'_> {
                 (row["Activity"] != "IDLE" || (lags && row["State"] == "ACTIVE"))
                     && !(may_fail && row["LastError"] != "NULL")
             };
-            Ok(self.schedules().await?.into_iter().find(is_busy).map(|row| format!("{row:?}")))
+            rows = self.schedules().await?;
+            Ok(rows.iter().find(|row| is_busy(row)).map(|row| format!("{row:?}")))
         })
-        .await
+        .await?;
+        Ok(rows)
     }
 
     /// Every schedule must work again. From here on they run once a day, with a policy that the model is sure of.
@@ -80,7 +88,7 @@ impl Operator<'_> {
 
     /// An idle schedule without an error has the archive and the copy that its policy asks for.
     pub(crate) async fn check_policies(&self) -> Result<()> {
-        for row in self.schedules().await? {
+        for row in self.idle_schedules().await? {
             let (mut model, label) = (self.model(), &row["LastSnapshot"]);
             let schedule = &model.schedules[&row["Name"]];
             let (policy, target) = (schedule.policy().clone(), other_repository(schedule.repository));
