@@ -4,7 +4,7 @@
 //! `__meta_` follow. The cleanup is idempotent, and [`crate::read::ownership`] protects other jobs' objects.
 
 use crate::delete::collector::Collector;
-use crate::delete::garbage::GarbageObject;
+use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::delete::removal::marker_for;
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::format::meta::SnapshotMeta;
@@ -49,7 +49,7 @@ impl Repository {
     }
 
     /// Like [`Repository::delete_leftovers`], for a job whose `__info_` object may have been visible. Another backup
-    /// may have taken the snapshot as a base, so referenced packs are kept.
+    /// may have taken the snapshot as a base, so referenced packs are kept. `Conflict` if the snapshot is held and intact.
     pub async fn withdraw(
         &self,
         snapshot: &SnapshotId,
@@ -60,8 +60,8 @@ impl Repository {
         let folder = self.survey(snapshot).await?;
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
         let mut collector = Collector::new(self, remover);
-        let marker = self.unlink_cancelled(snapshot, &owned, &mut collector).await?;
         let mut garbage = self.garbage_of(snapshot, &owned).await?;
+        let marker = self.unlink_cancelled(snapshot, &owned, &garbage, &mut collector).await?;
         garbage.objects.entry(snapshot.clone()).or_default().extend(marker);
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
@@ -74,25 +74,42 @@ impl Repository {
         &self,
         snapshot: &SnapshotId,
         owned: &Owned<'_>,
+        contents: &Garbage,
         collector: &mut Collector<'_>,
     ) -> Result<Option<GarbageObject>> {
         if owned.infos().is_empty() {
             return Ok(None);
         }
-        let earlier = owned.objects.iter().map(|found| &found.object).find(|object| object.kind == ObjectKind::Drop);
-        let (marker, bytes) = marker_for(snapshot, owned)?;
-        let path = self.layout.path_of(snapshot, earlier.unwrap_or(&marker));
-        if earlier.is_none() {
+        let (mut written, (marker, bytes)) = (None, marker_for(snapshot, owned)?);
+        let path = self.layout.path_of(snapshot, &marker);
+        if owned.objects.iter().all(|found| found.object.kind != ObjectKind::Drop) {
             // A cancelled backup must disappear even from storage that refuses writes.
-            let written = unless_transient(self.put_small(&path, bytes.clone()).await)?;
-            collector.unwritten_marker = written.is_err().then(|| (path.clone(), bytes));
+            let put = unless_transient(self.put_small(&path, bytes.clone()).await)?;
+            collector.unwritten_marker = put.is_err().then(|| (path.clone(), bytes));
+            written = Some(GarbageObject { object: marker, jobs: owned.jobs.clone() });
         }
-        // A locked snapshot stays, and must not look half dropped.
-        if let Err(refusal) = unless_transient(self.delete_infos(snapshot, owned).await)? {
-            self.delete(path, false).await?;
-            return Err(refusal);
+        let unlink = async {
+            self.check_not_held_intact(snapshot, owned, contents).await?;
+            self.delete_infos(snapshot, owned).await
+        };
+        let Err(refusal) = unlink.await else { return Ok(written) };
+        // A held or locked snapshot stays, and must not look half dropped. After a timeout the info may be gone.
+        if written.is_some()
+            && !refusal.kind().is_transient()
+            && let Err(error) = self.delete(path, false).await
+        {
+            tracing::warn!(%snapshot, %error, "the drop marker of a snapshot that stays cannot be deleted");
         }
-        Ok(earlier.is_none().then(|| GarbageObject { object: marker, jobs: owned.jobs.clone() }))
+        Err(refusal)
+    }
+
+    /// A hold keeps the snapshot, which a copy of this cluster may have finished. It does not keep one that fails the
+    /// checks of a commit, because that would be listed as OK.
+    async fn check_not_held_intact(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<()> {
+        let Err(held) = unless_transient(self.check_not_held(snapshot).await)? else { return Ok(()) };
+        let is_broken = self.is_being_deleted(snapshot, owned, contents).await?
+            || unless_transient(self.lacks_something(snapshot).await)?.unwrap_or(false);
+        if is_broken { Ok(()) } else { Err(held) }
     }
 }
 

@@ -218,7 +218,12 @@ impl Repository {
     }
 
     /// Whether an object or pack that the snapshot had in `contents` is announced for deletion or already gone.
-    async fn is_being_deleted(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<bool> {
+    pub(super) async fn is_being_deleted(
+        &self,
+        snapshot: &SnapshotId,
+        owned: &Owned<'_>,
+        contents: &Garbage,
+    ) -> Result<bool> {
         let deletions = self.pending_deletions().await?;
         let (packs, objects) = (self.packs_of(&contents.folders).await?, self.objects_of(snapshot).await?);
         let is_lost = |pack| contents.packs.contains_key(pack) && (deletions.covers(pack) || !packs.contains_key(pack));
@@ -234,7 +239,7 @@ impl Repository {
         self.delete_all(paths).await
     }
 
-    async fn check_not_held(&self, id: &SnapshotId) -> Result<()> {
+    pub(super) async fn check_not_held(&self, id: &SnapshotId) -> Result<()> {
         if self.exists(&self.layout.hold(id)).await? {
             return Err(Error::conflict(format!(
                 "snapshot {id} is on hold. Release it first with ALTER SNAPSHOT ... SET (\"hold\" = \"false\")"

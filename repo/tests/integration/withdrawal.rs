@@ -70,3 +70,23 @@ async fn a_cancelled_backup_disappears_from_storage_that_denies_writes() {
     let denied = |call: &Call<'_>| is(call, "put", "").then(|| Error::denied("no"));
     withdraw_twice(denied, async |repository, _| drop(repository.read_info(&id("s2")).await.unwrap_err())).await;
 }
+
+#[tokio::test]
+async fn a_hold_keeps_a_cancelled_backup_only_if_it_is_intact() {
+    for is_intact in [true, false] {
+        let fixture = Fixture::new(false).await;
+        let store: Arc<dyn Store> = store_of(&fixture.objects).await;
+        let (repository, snapshot) = (fixture.open(Arc::clone(&store)).await.unwrap(), id("s2"));
+        let info = repository.read_info(&snapshot).await.unwrap();
+        let (packs, meta) = (info.pack_prefix.parse().unwrap(), repository.read_meta(&info).await.unwrap());
+        repository.set_hold(&snapshot, true).await.unwrap();
+        if !is_intact {
+            store.delete(&fixture.pack(2).1, false).await.unwrap();
+        }
+        let before = objects_of(&*store).await;
+        let withdrawn = repository.withdraw(&snapshot, &packs, &meta, &Remover::default()).await;
+        assert_eq!(withdrawn.is_err(), is_intact, "{withdrawn:?}");
+        assert_eq!(repository.read_info(&snapshot).await.is_ok(), is_intact);
+        assert!(!is_intact || objects_of(&*store).await == before);
+    }
+}

@@ -281,6 +281,7 @@ impl World {
         let is_expected = match error.kind() {
             ErrorKind::Unavailable => true,
             ErrorKind::NoSpace => self.fills_up.get() && !matches!(operation, Operation::Prune | Operation::Cancel(_)),
+            ErrorKind::Conflict if matches!(operation, Operation::Cancel(_)) => error.message().contains("is on hold"),
             ErrorKind::NotFound | ErrorKind::Conflict => {
                 !matches!(operation, Operation::Prune | Operation::PruneCopies | Operation::Cancel(_))
             }
@@ -410,7 +411,7 @@ impl World {
     }
 
     /// Checks that a FINISHED backup can be restored, unless it was dropped and has no hold. Unfinished backups are
-    /// skipped: a cancelled job deletes its snapshot despite a hold.
+    /// skipped: a cancelled job deletes a broken snapshot despite a hold.
     fn check(&self, backup: &Backup) {
         if let Some(Err(error)) = self.copies.as_ref().map(|copies| copies.check(&self.observer, &backup.job)) {
             self.report(Violation::CopyLost, format!("{}: {error}", backup.job.id));
