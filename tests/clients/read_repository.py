@@ -100,7 +100,7 @@ def unwrap(path, passphrase):
     from argon2.low_level import Type, hash_secret_raw
     expect(path.stat().st_size <= 4096, "is too large")
     data = path.read_bytes()
-    expect(blake3(data).hexdigest() == path.name, "damaged, the BLAKE3 is not that of the name")
+    expect(blake3(data).hexdigest() == path.name[-64:], "damaged, the BLAKE3 is not that of the name")
     key = json.loads(data)
     check_version(key["format"], 2)
     expect(key["kdf"] == "argon2id", f"key derivation {key['kdf']!r} is not known")
@@ -131,7 +131,10 @@ def unlock(root, key_id, passphrases, problems):
     global unlocked
     expect(any(passphrases), "missing encryption key: give --key-file or set COFFER_PASSPHRASE")
     tried = 0
-    for path in sorted(root.glob("keys/" + "[0-9a-f]" * 64))[:16]:
+    now_ms = datetime.now(timezone.utc).timestamp() * 1000
+    names = ((re.fullmatch(r"replaced\.([0-9]{1,20})\.[0-9a-f]{64}", path.name), path) for path in root.glob("keys/*"))
+    replaced = sorted(path for name, path in names if name and int(name[1]) > now_ms)
+    for path in sorted(root.glob("keys/" + "[0-9a-f]" * 64))[:16] + replaced[:32]:
         with going_on(problems), reading(f"keys/{path.name}"):
             master = next(filter(None, (unwrap(path, passphrase) for passphrase in passphrases)), None)
             tried += 1

@@ -37,6 +37,11 @@ impl Leases {
         [format!("restore-{id}"), format!("backup-{id}")]
     }
 
+    /// The path of the lease in `repository` if that is the target.
+    pub(super) fn target_path(&self, repository: &Repository) -> String {
+        repository.layout.lease(&self.names[1])
+    }
+
     fn lease(&self, snapshots: &[SnapshotId], duration_ms: u64) -> Lease {
         Lease { holder: self.holder.clone(), duration_ms, writes: None, reads: snapshots.to_vec() }
     }
@@ -58,7 +63,7 @@ impl Leases {
         held.target = Some((snapshots, prefixes.into_iter().take(MAX_PREFIXES).collect()));
         self.write_target(target, &held, self.duration_ms).await?;
         // Neither locations nor ids tell: a location has many spellings, and a folder may have been duplicated.
-        if source.exists(&source.layout.lease(&self.names[1])).await? {
+        if source.exists(&self.target_path(source)).await? {
             return Err(Error::invalid("the source and the target are the same repository; choose another target"));
         }
         Ok(())

@@ -34,12 +34,19 @@ pub struct Copier<'a> {
     source: &'a Repository,
     target: &'a Repository,
     labels: Option<&'a [String]>,
+    is_scheduled: bool,
 }
 
 impl<'a> Copier<'a> {
     /// Copies the snapshots with these labels, or all.
     pub fn new(source: &'a Repository, target: &'a Repository, labels: Option<&'a [String]>) -> Copier<'a> {
-        Copier { source, target, labels }
+        Copier { source, target, labels, is_scheduled: false }
+    }
+
+    /// Makes this one of a schedule's copies. Those also bring the holds of snapshots that were copied earlier, and do not
+    /// repeat the warnings about the schedule's definition.
+    pub fn for_schedule(self) -> Copier<'a> {
+        Copier { is_scheduled: true, ..self }
     }
 
     /// What a copy would do. Reads no blob and writes nothing.
@@ -117,8 +124,8 @@ impl<'a> Copier<'a> {
     async fn copy(self, mut queue: VecDeque<SnapshotId>, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
         let (Copier { source, target, .. }, mut entries) = (self, Vec::new());
         while !queue.is_empty() {
-            let next = queue.iter().take(round::MAX_SNAPSHOTS).cloned().collect();
-            leases.take_source(source, next).await;
+            let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).cloned().collect();
+            leases.take_source(source, next.clone()).await;
             let mut round = Round::read(source, target, &mut queue).await?;
             leases.take_target(source, target, round.snapshots(), round.prefixes()).await?;
             if !target.exists(&target.layout.copy_probe()).await? {
@@ -126,11 +133,30 @@ impl<'a> Copier<'a> {
             }
             round.compare(&mut BTreeSet::new()).boxed().await?;
             round.refuse_announced().boxed().await?;
+            round.plan_locks(&leases.target_path(target)).boxed().await?;
             round.transfer(mover).boxed().await?;
             round.commit().boxed().await?;
+            self.bring_holds(&next).boxed().await?;
             entries.extend(round.into_entries());
         }
         Ok(entries)
+    }
+
+    /// Holds those of `snapshots` that are held in the source, if the target has them. It releases no hold, so that one
+    /// mistake cannot unprotect both sides.
+    async fn bring_holds(self, snapshots: &[SnapshotId]) -> Result<()> {
+        let mut wanted = self.source.holds().await?;
+        self.source.check_there().await?;
+        wanted.retain(|id| self.is_scheduled || snapshots.contains(id));
+        if !wanted.is_empty() {
+            for id in &wanted - &self.target.holds().await? {
+                match self.target.set_hold(&id, true).await {
+                    Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => {}
+                    held => held?,
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn conclude(self, mut report: Report) -> Result<Report> {
@@ -138,6 +164,13 @@ impl<'a> Copier<'a> {
         warn(
             self.source.is_encrypted() && !self.target.is_encrypted(),
             "The target is not encrypted, so all data is stored decrypted. Global snapshots arrive there without repository credentials",
+        );
+        warn(
+            !self.is_scheduled
+                && self.source.is_encrypted()
+                && self.target.is_encrypted()
+                && report.entries.iter().any(|entry| entry.is_global && entry.action() == "COPY"),
+            "Global snapshots are copied with the repository keys that they hold, so the target's passphrase opens those repositories too",
         );
         warn(
             report.entries.iter().any(|entry| entry.damaged_metadata),
@@ -149,6 +182,10 @@ impl<'a> Copier<'a> {
             "The target has recorded damage; run VERIFY REPOSITORY on it to see what remains",
         );
         if self.labels.is_none() {
+            warn(
+                self.source.object_lock.is_some() && self.target.object_lock.is_none(),
+                "The target has no Object Lock, unlike the source; set object_lock.retention on it and copy again to lock the copies",
+            );
             let has_archive = !self.source.segments().await?.readable.is_empty();
             warn(
                 has_archive,

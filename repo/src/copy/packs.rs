@@ -21,6 +21,9 @@ pub struct PackCopy {
     /// The pack, with its size in the source.
     pub contents: PackContents,
     pub(super) is_metadata: bool,
+    /// The target has it under a governance lock, and needs a new version that can be locked in compliance mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) needs_new_version: bool,
 }
 
 /// The packs that are damaged in the source, each with its problem.
@@ -72,6 +75,7 @@ impl LocalMover {
         }
         // Never overwrite the pack: it may have blobs that the source has lost.
         let remaining = match target.diagnosis(contents).await? {
+            None if pack.needs_new_version => self.store_again(pack, &path).await.map(|()| None)?,
             None => None,
             Some(found) if found.is_missing => {
                 return Err(Error::unavailable(format!("'{path}' was deleted during the copy")));
@@ -94,6 +98,16 @@ impl LocalMover {
             Some(error) => self.damage(error).await,
             None => sent.map(|()| None),
         }
+    }
+
+    /// Writes the target's own bytes as a new version without a lock. The old version keeps its lock.
+    async fn store_again(&self, pack: &PackCopy, path: &str) -> Result<()> {
+        if self.target.governance_lock(path).await?.is_none() {
+            return Ok(());
+        }
+        let (body, failure) = Failure::watch(self.target.read_checked(&pack.contents).await?);
+        let options = PutOptions { create_new: false, length_hint: Some(pack.contents.bytes) };
+        self.target.put_as(path, body, options, pack.is_metadata, || failure.get()).await
     }
 
     async fn damage(&self, error: Error) -> Result<Option<String>> {

@@ -28,12 +28,14 @@ pub struct Entry {
     /// The size of these packs.
     pub bytes: u64,
     /// Why it was not copied: `Corrupt` for damage in the source, `NotFound` if the source does not have it,
-    /// `AlreadyExists` if its label is taken, and `Conflict` if the target is deleting something that it needs.
+    /// `AlreadyExists` if its label is taken, and `Conflict` if the target is deleting something that it needs. Other kinds
+    /// come from the target's Object Lock.
     pub error: Option<Error>,
     /// Its packs that are damaged in the source.
     pub damaged_packs: Vec<PackId>,
     /// Whether the target had the snapshot with a damaged info, meta or manifest part.
     pub(super) damaged_metadata: bool,
+    pub(super) is_global: bool,
 }
 
 impl Entry {

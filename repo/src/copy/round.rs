@@ -5,7 +5,7 @@ use super::report::Entry;
 use super::snapshot::{Snapshot, being_deleted};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
 use crate::format::pack::FOOTER_BYTES;
-use crate::read::health::OBJECTS_DELETED;
+use crate::read::health::{OBJECTS_DELETED, UNLOCKED};
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
 use crate::verify::PackContents;
@@ -28,6 +28,8 @@ pub(super) struct Round<'a> {
     references: References,
     /// The packs to move, with their sizes in the source.
     wanted: BTreeMap<PackId, u64>,
+    /// Those of them that the target has under a lock that is too weak.
+    weakly_locked: BTreeSet<PackId>,
 }
 
 impl<'a> Round<'a> {
@@ -37,8 +39,8 @@ impl<'a> Round<'a> {
         target: &'a Repository,
         queue: &mut VecDeque<SnapshotId>,
     ) -> Result<Round<'a>> {
-        let (members, failed, references, wanted) = Default::default();
-        let (mut round, mut count) = (Round { source, target, members, failed, references, wanted }, 0);
+        let (members, failed, references, wanted, weakly_locked) = Default::default();
+        let (mut round, mut count) = (Round { source, target, members, failed, references, wanted, weakly_locked }, 0);
         while round.members.len() + round.failed.len() < MAX_SNAPSHOTS
             && count < MAX_REFERENCES
             && let Some(id) = queue.pop_front()
@@ -49,8 +51,12 @@ impl<'a> Round<'a> {
                 Ok(snapshot) => {
                     count += snapshot.references.packs.len();
                     round.references.include(&snapshot.references);
-                    let entry =
-                        Entry { was_present: snapshot.is_present, damaged_metadata: snapshot.is_damaged, ..entry };
+                    let entry = Entry {
+                        was_present: snapshot.is_present,
+                        damaged_metadata: snapshot.is_damaged,
+                        is_global: snapshot.info.is_global(),
+                        ..entry
+                    };
                     round.members.push((snapshot, entry));
                 }
                 Err(error) => round.fail(entry, error).await?,
@@ -93,13 +99,22 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Takes one result per member, and removes the members that failed.
-    async fn settle(&mut self, results: Vec<Result<()>>) -> Result<()> {
+    /// Takes one result per member, and removes and returns the members that failed.
+    fn take_failures(&mut self, results: Vec<Result<()>>) -> Vec<(Entry, Error)> {
+        let mut failures = Vec::new();
         for ((snapshot, entry), result) in std::mem::take(&mut self.members).into_iter().zip(results) {
             match result {
                 Ok(()) => self.members.push((snapshot, entry)),
-                Err(error) => self.fail(entry, error).await?,
+                Err(error) => failures.push((entry, error)),
             }
+        }
+        failures
+    }
+
+    /// Removes the members that failed. An error that concerns more than one snapshot ends the copy.
+    async fn settle(&mut self, results: Vec<Result<()>>) -> Result<()> {
+        for (entry, error) in self.take_failures(results) {
+            self.fail(entry, error).await?;
         }
         Ok(())
     }
@@ -161,6 +176,36 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
+    /// Finds the snapshots to lock, and adds the packs that they cannot reuse in compliance mode. `new_object` is the path
+    /// of an object that was just written to the target.
+    pub(super) async fn plan_locks(&mut self, new_object: &str) -> Result<()> {
+        let target = self.target;
+        if target.object_lock.is_none() {
+            return Ok(());
+        }
+        // A default retention would lock new versions as weakly, and each attempt would store them again.
+        let replaces = target.wants_compliance() && target.governance_lock(new_object).await?.is_none();
+        let mut packs = BTreeSet::new();
+        for (snapshot, _) in &mut self.members {
+            let is_written = !snapshot.is_present
+                || snapshot.is_damaged
+                || snapshot.references.packs.keys().any(|pack| self.wanted.contains_key(pack));
+            snapshot.needs_lock = is_written
+                || snapshot.is_unlocked(target).await?
+                || target.snapshot_lock(&snapshot.id).await?.is_none();
+            snapshot.replaces_weak_locks = snapshot.needs_lock && replaces;
+            if snapshot.replaces_weak_locks {
+                packs.extend(snapshot.references.packs.keys().copied());
+            }
+        }
+        self.weakly_locked = target.weakly_locked(packs.into_iter().collect()).await?;
+        let stored = target.packs_of(&self.weakly_locked.iter().map(PackId::prefix).collect()).await?;
+        for (pack, stat) in stored.into_iter().filter(|(pack, _)| self.weakly_locked.contains(pack)) {
+            self.wanted.entry(pack).or_insert(stat.bytes);
+        }
+        Ok(())
+    }
+
     pub(super) async fn transfer(&mut self, mover: &dyn Mover) -> Result<()> {
         let (mut left, mut damaged) = (self.wanted.keys().copied().collect::<BTreeSet<_>>(), BTreeMap::new());
         while !left.is_empty() {
@@ -169,7 +214,8 @@ impl<'a> Round<'a> {
             for contents in self.source.expected_blobs(&infos, &left).boxed().await? {
                 left.remove(&contents.id);
                 let (bytes, is_metadata) = (self.wanted[&contents.id], self.references.packs[&contents.id].is_metadata);
-                packs.push(PackCopy { contents: PackContents { bytes, ..contents }, is_metadata });
+                let needs_new_version = self.weakly_locked.contains(&contents.id);
+                packs.push(PackCopy { contents: PackContents { bytes, ..contents }, is_metadata, needs_new_version });
             }
             if packs.is_empty() {
                 return Err(Error::bug("the manifests do not name the packs to copy"));
@@ -187,7 +233,7 @@ impl<'a> Round<'a> {
         self.settle(results).await
     }
 
-    /// Writes the metadata and confirms it, in the order that [`crate::protect::intent`] requires.
+    /// Writes and locks the metadata, and confirms it in the order that [`crate::protect::intent`] requires.
     pub(super) async fn commit(&mut self) -> Result<()> {
         let (target, mut staged) = (self.target, Vec::new());
         for (snapshot, _) in &self.members {
@@ -196,20 +242,33 @@ impl<'a> Round<'a> {
         self.settle(staged).await?;
         let ready = self.check(false).await?;
         self.settle(ready).await?;
+        let mut published = Vec::new();
         for (snapshot, _) in &self.members {
-            snapshot.publish(target).await?;
+            published.push(self.publish(snapshot).boxed().await?);
         }
         let confirmed = self.check(true).await?;
-        self.mark_unconfirmed(&confirmed).await?;
-        self.settle(confirmed).await?;
-        for (snapshot, _) in &self.members {
-            let packs: Vec<PackId> = snapshot.references.packs.keys().copied().collect();
-            let has_changed = !snapshot.is_present || packs.iter().any(|pack| self.wanted.contains_key(pack));
-            if target.object_lock.is_some() && (has_changed || target.snapshot_lock(&snapshot.id).await?.is_none()) {
-                target.lock_snapshot(&snapshot.info, packs).await?;
-            }
-        }
+        self.mark_doubtful(&published, &confirmed).boxed().await?;
+        let results = published.into_iter().zip(confirmed).map(|(published, confirmed)| published.and(confirmed));
+        let failures = self.take_failures(results.collect());
+        self.failed.extend(failures.into_iter().map(|(entry, error)| Entry { error: Some(error), ..entry }));
         Ok(())
+    }
+
+    /// Writes the info and locks the snapshot. The inner error is a refused lock, which concerns only this snapshot.
+    async fn publish(&self, snapshot: &Snapshot) -> Result<Result<()>> {
+        let (target, mut retention) = (self.target, None);
+        if snapshot.needs_lock {
+            // A snapshot whose contents cannot be locked must not appear.
+            let packs = snapshot.references.packs.keys().copied().collect();
+            retention = match unless_transient(target.lock_contents(&snapshot.info, packs).await)? {
+                Ok(retention) => retention,
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Err(being_deleted())),
+                Err(error) => return Ok(Err(error)),
+            };
+        }
+        snapshot.publish(target).await?;
+        let Some(retention) = retention else { return Ok(Ok(())) };
+        unless_transient(target.lock_info(&snapshot.id, retention).await)
     }
 
     async fn check(&self, is_published: bool) -> Result<Vec<Result<()>>> {
@@ -228,13 +287,20 @@ impl<'a> Round<'a> {
         target.check_there().await.map(|()| results)
     }
 
-    /// Lists a snapshot as damaged until a copy confirms it. Its info stays, since another copy may have just done so.
-    async fn mark_unconfirmed(&self, results: &[Result<()>]) -> Result<()> {
+    /// Lists a snapshot as damaged until a copy has confirmed and locked it. Its info stays, since another copy may have
+    /// just done so.
+    async fn mark_doubtful(&self, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<()> {
         let (mut health, mut has_changed) = (self.target.health().await?, false);
-        for ((snapshot, _), result) in self.members.iter().zip(results) {
-            let mark = result.is_err().then(|| UNCONFIRMED.to_owned());
+        for (at, (snapshot, _)) in self.members.iter().enumerate() {
+            let mark = match &published[at] {
+                Err(_) if !self.target.has_info(&snapshot.id).await? => continue,
+                _ if confirmed[at].is_err() => Some(UNCONFIRMED.to_owned()),
+                Err(_) if snapshot.is_unlocked(self.target).await? => Some(UNLOCKED.to_owned()),
+                _ => None,
+            };
             let known = &mut health.snapshots.entry(snapshot.id.clone()).or_default().metadata_damage;
-            if known.as_ref().is_none_or(|text| text == UNCONFIRMED || text == OBJECTS_DELETED) && *known != mark {
+            let is_own = |text: &str| [UNCONFIRMED, UNLOCKED, OBJECTS_DELETED].contains(&text);
+            if known.as_deref().is_none_or(is_own) && *known != mark {
                 (*known, has_changed) = (mark, true);
             }
         }

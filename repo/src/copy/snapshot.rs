@@ -29,6 +29,10 @@ pub(super) struct Snapshot {
     pub(super) is_present: bool,
     /// Whether it is present with damaged metadata.
     pub(super) is_damaged: bool,
+    /// Whether the target asks for Object Lock, and the snapshot lacks it or gets new objects.
+    pub(super) needs_lock: bool,
+    /// Whether its objects that have a governance lock are stored again, to be locked in compliance mode.
+    pub(super) replaces_weak_locks: bool,
 }
 
 impl Snapshot {
@@ -75,6 +79,8 @@ impl Snapshot {
             references: References::default(),
             is_present: false,
             is_damaged: false,
+            needs_lock: false,
+            replaces_weak_locks: false,
         })
     }
 
@@ -141,7 +147,7 @@ impl Snapshot {
 
     async fn store(&self, target: &Repository, kind: ObjectKind, bytes: &[u8]) -> Result<()> {
         let object = object(&self.id, kind, bytes);
-        if self.is_intact(target, &object).await? {
+        if self.is_reusable(target, &object).await? {
             return Ok(());
         }
         target.put_small(&target.layout.path_of(&self.id, &object), bytes.to_vec()).await
@@ -149,13 +155,26 @@ impl Snapshot {
 
     async fn copy_object(&self, source: &Repository, target: &Repository, name: String, bytes: u64) -> Result<()> {
         let object = checksum_in(&name, "an object of a snapshot")?;
-        if self.is_intact(target, &object).await? {
+        if self.is_reusable(target, &object).await? {
             return Ok(());
         }
         let body = source.store.get(&source.layout.path_of(&self.id, &object), None).await?;
         let (body, failure) = Failure::watch(checked(body, object.checksum));
         let options = PutOptions { create_new: false, length_hint: Some(bytes) };
         target.put(&target.layout.path_of(&self.id, &object), body, options, || failure.get()).await
+    }
+
+    async fn is_reusable(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {
+        let path = target.layout.path_of(&self.id, object);
+        let is_weak = self.replaces_weak_locks && target.governance_lock(&path).await?.is_some();
+        Ok(!is_weak && self.is_intact(target, object).await?)
+    }
+
+    /// Whether its info in the target was never locked, or only by a default retention that ends before the meta's lock.
+    pub(super) async fn is_unlocked(&self, target: &Repository) -> Result<bool> {
+        let info = target.locked_until(&target.layout.path_of(&self.id, &self.info_object())).await?;
+        let meta = target.locked_until(&target.layout.snapshot_object(self.id.label(), &self.info.meta.name)).await?;
+        Ok(info.is_none() || info < meta)
     }
 
     async fn is_intact(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {

@@ -7,14 +7,17 @@ use crate::crypto::{Credential, KeyObject, MAX_KEY_OBJECT_BYTES, MasterKey, Pass
 use crate::format::checksum::Checksum;
 use crate::format::layout::Layout;
 use coffer_stdx::error::{Context, Reason};
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{Store, read_all};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, future};
 
 /// Maximum key objects to read. A repository normally has one, and two during a passphrase change.
 const MAX_KEY_OBJECTS: usize = 1_000;
 /// Maximum key objects to try a passphrase on, each at the cost of an Argon2 run.
 const MAX_KEYS_TRIED: usize = 16;
+/// Maximum replaced key objects whose lock has not ended. A passphrase is tried on all of them.
+pub(crate) const MAX_REPLACED_KEYS: usize = 32;
 
 /// A key object's path, and its content or the error that makes it unusable.
 pub(crate) type FoundKey = (String, Result<KeyObject>);
@@ -45,6 +48,28 @@ pub(crate) async fn read_keys(store: &dyn Store, layout: &Layout) -> Result<Vec<
     Ok(found)
 }
 
+/// The copy of a key object that a passphrase change replaced while it was locked.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReplacedKey {
+    /// The end of its lock, after which its passphrase is no longer accepted.
+    pub(crate) until_ms: u64,
+    pub(crate) path: String,
+    checksum: Checksum,
+}
+
+/// Lists the replaced key objects, earliest end first.
+pub(crate) async fn replaced_keys(store: &dyn Store, layout: &Layout) -> Result<Vec<ReplacedKey>> {
+    let folder = layout.keys();
+    let listing = store.list(&folder).await.context(|| format!("list '{folder}'"))?;
+    let parsed = listing.try_filter_map(|object| {
+        let name = layout.parse_replaced_key(&object.path);
+        future::ok(name.map(|(until_ms, checksum)| ReplacedKey { until_ms, path: object.path, checksum }))
+    });
+    let mut found: Vec<_> = parsed.take(MAX_KEY_OBJECTS).try_collect().await.context(|| format!("list '{folder}'"))?;
+    found.sort();
+    Ok(found)
+}
+
 pub(crate) async fn read_key(store: &dyn Store, path: &str, checksum: Checksum) -> Result<KeyObject> {
     let bytes = read_all(store, path, MAX_KEY_OBJECT_BYTES).await.context(|| format!("read '{path}'"))?;
     if Checksum::of(&bytes) == checksum { KeyObject::parse(&bytes, path) } else { Err(mismatch(path)) }
@@ -54,20 +79,31 @@ fn mismatch(path: &str) -> Error {
     Error::corrupt(format!("key object '{path}' does not match the BLAKE3 in its name"))
 }
 
+pub(crate) struct Unlocked {
+    pub(crate) master: MasterKey,
+    /// If the passphrase has been replaced: until when it is accepted.
+    pub(crate) until_ms: Option<u64>,
+}
+
 /// Obtains the master key of an encrypted repository. `key_id` is from `__repo_info`; `None` if that is unavailable.
 pub(crate) async fn unlock(
     store: &dyn Store,
     layout: &Layout,
     key_id: Option<&str>,
     credential: &Credential,
-) -> Result<MasterKey> {
-    let root = layout.root();
+) -> Result<Unlocked> {
+    let (root, current) = (layout.root(), |master| Unlocked { master, until_ms: None });
     match credential {
         Credential::None => Err(key_error(format!(
             "missing encryption key: '{root}' is encrypted. Give its passphrase in the property encryption.passphrase, or \
              use encryption.key_file"
         ))),
-        Credential::Passphrase(passphrase) => unwrap(layout, read_keys(store, layout).await?, key_id, passphrase).await,
+        Credential::Passphrase(passphrase) => {
+            match unwrap(layout, read_keys(store, layout).await?, key_id, passphrase).await {
+                Ok(master) => Ok(current(master)),
+                Err(refusal) => unwrap_replaced(store, layout, key_id, passphrase).await?.ok_or(refusal),
+            }
+        }
         Credential::MasterKey(master) => {
             let id = master.id()?;
             let fits = match key_id {
@@ -79,7 +115,7 @@ pub(crate) async fn unlock(
                     keys.is_empty() || keys.iter().any(|key| key.key_id() == id)
                 }
             };
-            fits.then(|| master.clone()).ok_or_else(|| {
+            fits.then(|| current(master.clone())).ok_or_else(|| {
                 key_error(format!(
                     "wrong encryption key: '{root}' now holds a repository with another master key. If it was created \
                      again on purpose, DROP REPOSITORY and CREATE REPOSITORY with its passphrase"
@@ -122,6 +158,29 @@ async fn unwrap(
             damage.map(|error| format!(". One key object could not be tried: {error}")).unwrap_or_default()
         ))),
     }
+}
+
+/// Tries the replaced key objects that are still locked. A read-only caller cannot ask the storage for its time, so this
+/// goes by the local clock.
+async fn unwrap_replaced(
+    store: &dyn Store,
+    layout: &Layout,
+    key_id: Option<&str>,
+    passphrase: &Passphrase,
+) -> Result<Option<Unlocked>> {
+    let mut locked = replaced_keys(store, layout).await?;
+    locked.retain(|key| key.until_ms > now_ms());
+    locked.truncate(MAX_REPLACED_KEYS);
+    for ReplacedKey { until_ms, path, checksum } in locked {
+        let key = match read_key(store, &path, checksum).await {
+            Err(error) if error.kind().is_transient() => return Err(error),
+            key => key,
+        };
+        if let Ok(master) = unwrap(layout, vec![(path, key)], key_id, passphrase).await {
+            return Ok(Some(Unlocked { master, until_ms: Some(until_ms) }));
+        }
+    }
+    Ok(None)
 }
 
 fn key_error(message: String) -> Error {

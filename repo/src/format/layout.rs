@@ -6,6 +6,7 @@
 //!   __probe_locks                                  only in a repository that uses Object Lock
 //!   __probe_copies                                 only in the target of a copy
 //!   keys/<b3>                                      only in an encrypted repository
+//!   keys/replaced.<until ms>.<b3>                  a replaced key object, while Object Lock protects it
 //!   packs/<prefix>/<aa>/<pack id>                  pack id = <prefix> <aa> <random>, 32 hex digits
 //!   __ss_<label>/__manifest_<timestamp>.<n>.<b3>
 //!   __ss_<label>/__meta_<timestamp>.<b3>
@@ -35,6 +36,7 @@ const ROOT_PREFIX: &str = "__coffer_repository_";
 pub(crate) const REPO_INFO: &str = "__repo_info";
 const PROBE_PREFIX: &str = "__probe_";
 const KEYS: &str = "keys";
+const REPLACED_KEY: &str = "replaced.";
 const PACKS: &str = "packs";
 pub(crate) const SNAPSHOT_PREFIX: &str = "__ss_";
 const MANIFEST_PREFIX: &str = "__manifest_";
@@ -277,6 +279,16 @@ impl Layout {
 
     pub(crate) fn parse_key(&self, path: &str) -> Option<Checksum> {
         path.strip_prefix(&self.keys())?.strip_prefix('/')?.parse().ok()
+    }
+
+    pub(crate) fn replaced_key(&self, until_ms: u64, checksum: &Checksum) -> String {
+        format!("{}/{REPLACED_KEY}{until_ms}.{checksum}", self.keys())
+    }
+
+    pub(crate) fn parse_replaced_key(&self, path: &str) -> Option<(u64, Checksum)> {
+        let name = path.strip_prefix(&self.keys())?.strip_prefix('/')?;
+        let (until_ms, checksum) = name.strip_prefix(REPLACED_KEY)?.split_once('.')?;
+        Some((until_ms.parse().ok()?, checksum.parse().ok()?))
     }
 
     /// The path that an object's encryption key is bound to. `None` for the objects that are never encrypted.

@@ -27,7 +27,8 @@ impl Repository {
         self.check_not_dropped(snapshot).await
     }
 
-    pub(crate) async fn holds(&self) -> Result<BTreeSet<SnapshotId>> {
+    /// The snapshots that are on hold. Costs one listing.
+    pub async fn holds(&self) -> Result<BTreeSet<SnapshotId>> {
         let objects = self.list_small(&self.layout.holds()).await?;
         Ok(objects.iter().filter_map(|object| self.layout.parse_hold(&object.path)).collect())
     }

@@ -2,9 +2,14 @@
 //!
 //! A change writes the new key object, reads it back, and only then deletes the key objects that existed at its start.
 //! After a crash at any step the old or the new passphrase works. Of two concurrent changes, the later write survives.
+//!
+//! A change needs no old passphrase, so it must not lock the owner out of snapshots under Object Lock. A locked key object
+//! is therefore first copied to a name that unlocks the repository until its lock ends. No backup extends that lock, and
+//! older releases ignore the name.
 
-use crate::crypto::unlock::{REWRITE_ADVICE, no_key_object, read_keys};
+use crate::crypto::unlock::{MAX_REPLACED_KEYS, REWRITE_ADVICE, no_key_object, read_keys, replaced_keys};
 use crate::crypto::{Credential, KeyObject};
+use crate::format::layout::timestamp_text;
 use crate::repository::{Repository, put_key};
 use coffer_stdx::{Error, Result};
 
@@ -33,8 +38,8 @@ impl Repository {
         Ok(problems)
     }
 
-    /// Makes `new` the only passphrase, without rewriting data, and replaces damaged or missing key objects. Returns
-    /// warnings.
+    /// Replaces the passphrase without rewriting data, and replaces damaged or missing key objects. A locked one stays
+    /// valid until its lock ends; `Conflict` if too many do already. Returns warnings.
     pub async fn change_passphrase(&self, new: &Credential) -> Result<Vec<String>> {
         let (Some(master), Credential::Passphrase(passphrase)) = (self.master_key(), new) else {
             return Err(Error::invalid(format!(
@@ -45,18 +50,71 @@ impl Repository {
         let key = KeyObject::wrap(master, passphrase).await?;
         let old = read_keys(&*self.store, &self.layout).await?;
         self.check_there().await?;
-        let path = put_key(&*self.store, &self.layout, &key).await?;
+        // Whatever can refuse comes before the new key object, or failed attempts would crowd out the old one.
+        let (repository, mut clock, mut locked) = (self.lock_aware().await?, None, Vec::new());
+        for (path, key) in &old {
+            locked.extend(repository.lock_on(path, &mut clock).await?.map(|lock| (path, key.as_ref().ok(), lock)));
+        }
+        if repository.remove_ended_keys(&mut clock).await? + locked.len() > MAX_REPLACED_KEYS {
+            return Err(Error::conflict(format!(
+                "the passphrase was not changed, because Object Lock keeps up to {MAX_REPLACED_KEYS} earlier ones valid and \
+                 there is no room for more. Wait until a lock ends, or copy to a new repository"
+            )));
+        }
+        let mut warnings = Vec::new();
+        for (path, key, lock) in locked {
+            let effect = match repository.keep_until_unlocked(path, key, &mut clock).await? {
+                Some(until_ms) => format!("Its passphrase is accepted until {} UTC, and", timestamp_text(until_ms)),
+                None => "Coffer no longer accepts its passphrase, but".to_owned(),
+            };
+            warnings.push(format!(
+                "The old key object '{path}' is {lock}. {effect} anyone who can read old object versions can use it until \
+                 that version is deleted"
+            ));
+        }
+        let path = put_key(&*self.store, &key, |checksum| self.layout.key(checksum)).await?;
         self.lock_like_newest(&path).await?;
-        let (repository, mut warnings) = (self.lock_aware().await?, Vec::new());
         for (path, _) in old {
-            if let Some(lock) = repository.lock_on(&path, &mut None).await? {
-                warnings.push(format!(
-                    "The old key object '{path}' is {lock}. Coffer no longer accepts its passphrase, but anyone who can read \
-                     old object versions can use it until that version is deleted"
-                ));
-            }
             repository.delete(path, false).await?;
         }
         Ok(warnings)
+    }
+
+    /// Copies a key object that is about to be replaced, with its retention. Returns the end of that, unless the object is
+    /// damaged or its retention is over.
+    async fn keep_until_unlocked(
+        &self,
+        path: &str,
+        key: Option<&KeyObject>,
+        clock: &mut Option<u64>,
+    ) -> Result<Option<u64>> {
+        let Some((key, retention)) = key.zip(self.lock_state(path).await?.retention) else { return Ok(None) };
+        if retention.until_ms <= self.store_time(clock).await? {
+            return Ok(None);
+        }
+        let copy =
+            put_key(&*self.store, key, |checksum| self.layout.replaced_key(retention.until_ms, checksum)).await?;
+        self.lock_unless_ending(&copy, retention).await.map(|()| Some(retention.until_ms))
+    }
+
+    /// Deletes the replaced key objects whose lock has ended, and returns the number of the others. Call it on a
+    /// [lock-aware](Repository::lock_aware) handle.
+    pub(crate) async fn remove_ended_keys(&self, clock: &mut Option<u64>) -> Result<usize> {
+        let mut keys = replaced_keys(&*self.store, &self.layout).await?;
+        if !keys.is_empty() {
+            let now_ms = self.store_time(clock).await?;
+            let ended = keys.extract_if(.., |key| key.until_ms < now_ms).map(|key| key.path).collect();
+            self.delete_all(ended).await?;
+        }
+        Ok(keys.len())
+    }
+
+    /// A warning if this handle was opened with a passphrase that has been replaced.
+    pub fn passphrase_warning(&self) -> Option<String> {
+        Some(format!(
+            "This passphrase has been replaced. Object Lock keeps it valid only until {} UTC. If you do not know the new \
+             one, find out who changed it, and set another with ALTER REPOSITORY on a writable attachment",
+            timestamp_text(self.passphrase_until_ms?)
+        ))
     }
 }

@@ -22,10 +22,13 @@ use coffer_store::{PutOptions, Store, from_bytes};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
+/// How many of the newest snapshots are searched for an earlier lock.
+const MAX_INFOS_TRIED: usize = 32;
+
 fn weaker_lock_error(path: &str) -> Error {
     Error::invalid(format!(
         "cannot lock '{path}' in compliance mode: it has a governance lock that the service does not change. Remove the \
-         bucket's default retention if it has one, and run the backup again"
+         bucket's default retention if it has one, and try again"
     ))
 }
 
@@ -134,7 +137,7 @@ impl Repository {
         self.purges || self.lock_support == LockSupport::Visible
     }
 
-    async fn lock_state(&self, path: &str) -> Result<LockState> {
+    pub(super) async fn lock_state(&self, path: &str) -> Result<LockState> {
         match if_present(self.store.lock_state(path).await) {
             // A broker that predates Object Lock support cannot report locks, so assume that there is none.
             Err(error) if error.kind() == ErrorKind::NotSupported && !self.purges => Ok(LockState::default()),
@@ -170,9 +173,13 @@ impl Repository {
 
     /// Locks a committed snapshot and the packs that it uses, if this handle has a retention period. Idempotent.
     pub(crate) async fn lock_snapshot(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<()> {
-        let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(()) };
-        let now_ms = self.clock_for_locks().await?;
-        let retention = Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) };
+        let Some(retention) = self.lock_contents(info, packs).await? else { return Ok(()) };
+        self.lock_info(&info.id()?, retention).await
+    }
+
+    /// Locks everything that a snapshot needs but its info, which need not exist yet. Returns the retention for the info.
+    pub(crate) async fn lock_contents(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<Option<Retention>> {
+        let Some(retention) = self.retention_from_now().await? else { return Ok(None) };
         let lock = |path: String| self.lock_strictly(path, retention).boxed();
         match self.store_info().await {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
@@ -190,29 +197,58 @@ impl Repository {
         concurrently(packs, |pack| lock(self.layout.pack(&pack))).await?;
         let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);
         let paths: Vec<String> = names.map(|name| self.layout.snapshot_object(&info.label, name)).collect();
-        concurrently(paths, lock).await?;
-        let id = info.id()?;
-        for object in self.objects_of(&id).await? {
+        concurrently(paths, lock).await.map(|_| Some(retention))
+    }
+
+    pub(crate) async fn lock_info(&self, id: &SnapshotId, retention: Retention) -> Result<()> {
+        for object in self.objects_of(id).await? {
             if object.kind == ObjectKind::Info {
-                lock(self.layout.path_of(&id, &object)).await?;
+                self.lock_strictly(self.layout.path_of(id, &object), retention).await?;
             }
         }
         Ok(())
     }
 
+    /// The lock of the newest snapshot that got one, even if it has ended. Its period is measured from the write of the
+    /// info, so it is too long if the lock was renewed. `Denied` if these credentials cannot see the repository's locks.
+    pub async fn newest_lock(&self) -> Result<Option<ObjectLock>> {
+        if self.lock_state(&self.layout.repo_info()).await?.retention.is_none() {
+            let probe = self.layout.lock_probe();
+            if self.lock_support_of(&probe).await? == Some(LockSupport::Hidden) {
+                return Err(Error::denied("it uses S3 Object Lock, and these credentials lack s3:GetObjectRetention"));
+            }
+            return Ok(None);
+        }
+        let mut infos = self.all_infos().await?;
+        infos.sort_by(|(a, _), (b, _)| b.timestamp().cmp(a.timestamp()));
+        infos.truncate(MAX_INFOS_TRIED);
+        for (id, info) in infos {
+            let path = self.layout.path_of(&id, &info);
+            if let Some(Retention { mode, until_ms }) = self.lock_state(&path).await?.retention {
+                let period_ms = until_ms.saturating_sub(self.store.stat(&path).await?.modified_ms);
+                return Ok(Some(ObjectLock { mode, period_ms }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// When the retention of the object at `path` ends or has ended.
+    pub(crate) async fn locked_until(&self, path: &str) -> Result<Option<u64>> {
+        Ok(self.lock_state(path).await?.retention.map(|retention| retention.until_ms))
+    }
+
     /// Locks an archive record after its packs, if this handle has a retention period. Idempotent.
     pub(crate) async fn lock_record(&self, path: &str, packs: Vec<PackId>) -> Result<()> {
-        let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(()) };
-        let now_ms = self.clock_for_locks().await?;
-        let retention = Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) };
+        let Some(retention) = self.retention_from_now().await? else { return Ok(()) };
         concurrently(packs, |pack| self.lock_strictly(self.layout.pack(&pack), retention).boxed()).await?;
         self.lock_strictly(path.to_owned(), retention).await
     }
 
-    async fn clock_for_locks(&self) -> Result<u64> {
+    async fn retention_from_now(&self) -> Result<Option<Retention>> {
+        let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(None) };
         match self.probe_clock().await? {
             0 => Err(Error::unavailable("a concurrent PRUNE removed the probe that reads the storage's clock")),
-            now_ms => Ok(now_ms),
+            now_ms => Ok(Some(Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) })),
         }
     }
 
@@ -229,7 +265,7 @@ impl Repository {
         }
     }
 
-    async fn governance_lock(&self, path: &str) -> Result<Option<Retention>> {
+    pub(crate) async fn governance_lock(&self, path: &str) -> Result<Option<Retention>> {
         Ok(self.lock_state(path).await?.retention.filter(|found| found.mode == LockMode::Governance))
     }
 
@@ -243,9 +279,13 @@ impl Repository {
         self.lock_object(path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock_error(path)))
     }
 
+    pub(crate) fn wants_compliance(&self) -> bool {
+        self.object_lock.is_some_and(|lock| lock.mode == LockMode::Compliance)
+    }
+
     /// Which of `packs` a backup in compliance mode must not reuse, because they are locked only in governance mode.
     pub(crate) async fn weakly_locked(&self, packs: Vec<PackId>) -> Result<BTreeSet<PackId>> {
-        if self.object_lock.is_none_or(|lock| lock.mode != LockMode::Compliance) {
+        if !self.wants_compliance() {
             return Ok(BTreeSet::new());
         }
         let check = |pack: PackId| {
@@ -257,7 +297,11 @@ impl Repository {
     /// Locks an object written outside a backup, such as a repaired pack, for as long as the newest snapshot is locked.
     pub(crate) async fn lock_like_newest(&self, path: &str) -> Result<()> {
         let Some(retention) = self.lock_state(&self.layout.repo_info()).await?.retention else { return Ok(()) };
-        // S3 refuses a date in the past, so a lock that is about to expire is not copied.
+        self.lock_unless_ending(path, retention).await
+    }
+
+    /// Locks an object that was just written, unless the retention is about to end: S3 refuses a date in the past.
+    pub(super) async fn lock_unless_ending(&self, path: &str, retention: Retention) -> Result<()> {
         if retention.until_ms <= self.store.stat(path).await?.modified_ms + 2_000 {
             return Ok(());
         }

@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The damage that a deleter records for a snapshot which lacks objects. A copy that passes its checks clears it.
 pub(crate) const OBJECTS_DELETED: &str = "objects that it needs have been deleted; copy it again, or take a new backup";
+/// What a copy records for a snapshot that it could not lock. A verification keeps it while the repository asks for locks.
+pub(crate) const UNLOCKED: &str = "it could not be locked when it was copied here; copy it again";
 
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 const MAX_RECORDED_PACKS: usize = 100_000;

@@ -14,7 +14,7 @@ pub(crate) mod parts;
 mod put;
 pub(crate) mod summary_cache;
 
-use crate::crypto::unlock::{not_encrypted, read_key, read_keys, unlock};
+use crate::crypto::unlock::{Unlocked, not_encrypted, read_key, read_keys, unlock};
 use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};
 use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
@@ -57,6 +57,8 @@ pub struct Repository {
     /// The underlying store, without encryption.
     pub(crate) raw: Arc<dyn Store>,
     master: Option<MasterKey>,
+    /// If a replaced passphrase opened this handle: until when that is accepted.
+    pub(crate) passphrase_until_ms: Option<u64>,
     pub(crate) layout: Layout,
     info: RepositoryInfo,
     /// Whether `__repo_info` exists.
@@ -116,7 +118,8 @@ impl Repository {
             (None, Credential::None) => (Repository::with_defaults(Arc::clone(&store), name, now_ms)?, Opened::Created),
             (None, Credential::Passphrase(passphrase)) => {
                 let master = MasterKey::generate()?;
-                new_key = Some(put_key(&*store, &layout, &KeyObject::wrap(&master, passphrase).await?).await?);
+                let key = KeyObject::wrap(&master, passphrase).await?;
+                new_key = Some(put_key(&*store, &key, |checksum| layout.key(checksum)).await?);
                 (Repository::with_defaults(Arc::clone(&store), name, now_ms)?.encrypted(master)?, Opened::Created)
             }
             (None, Credential::MasterKey(_)) => return Err(not_found_error(name, &layout)),
@@ -179,6 +182,7 @@ impl Repository {
             raw: Arc::clone(&store),
             store,
             master: None,
+            passphrase_until_ms: None,
             layout: Layout::new(name)?,
             info: RepositoryInfo::new(name, created_ms),
             info_is_stored: false,
@@ -214,8 +218,9 @@ impl Repository {
         };
         match credential {
             _ if is_encrypted => {
-                let master = unlock(&**store, &found.layout, found.info.key_id(), credential).await?;
-                found.encrypted(master).map(Some)
+                let Unlocked { master, until_ms } =
+                    unlock(&**store, &found.layout, found.info.key_id(), credential).await?;
+                Repository { passphrase_until_ms: until_ms, ..found }.encrypted(master).map(Some)
             }
             Credential::None => Ok(Some(found)),
             Credential::Passphrase(_) => {
@@ -375,11 +380,14 @@ fn not_found_error(name: &str, layout: &Layout) -> Error {
 }
 
 /// Writes a key object, reads it back, and returns its path.
-pub(crate) async fn put_key(store: &dyn Store, layout: &Layout, key: &KeyObject) -> Result<String> {
+pub(crate) async fn put_key(
+    store: &dyn Store,
+    key: &KeyObject,
+    path_of: impl FnOnce(&Checksum) -> String,
+) -> Result<String> {
     let bytes = to_json_within(key, MAX_KEY_OBJECT_BYTES, "the key object")?;
     let checksum = Checksum::of(&bytes);
-    let (path, options) =
-        (layout.key(&checksum), PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) });
+    let (path, options) = (path_of(&checksum), PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) });
     store.put_metadata(&path, from_bytes(bytes), options).await.context(|| format!("write '{path}'"))?;
     read_key(store, &path, checksum).await.map(|_| path)
 }

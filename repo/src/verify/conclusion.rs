@@ -6,7 +6,7 @@ use super::inventory::{Inventory, Window};
 use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
 use super::request::Selection;
 use crate::format::layout::{PackId, SnapshotId};
-use crate::read::health::{Health, PackDamage};
+use crate::read::health::{Health, PackDamage, UNLOCKED};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
@@ -89,7 +89,7 @@ impl Repository {
         if impact.unreadable.is_empty() {
             health.packs.retain(|pack, _| impact.referenced.contains(pack));
         }
-        update(&mut health, inventory, &impact, &top.labels, stamp);
+        update(&mut health, inventory, &impact, &top.labels, stamp, self.object_lock.is_some());
         self.check_there().await?;
 
         let (mut findings, mut warnings) = (inventory.findings.clone(), Vec::new());
@@ -188,7 +188,14 @@ impl Repository {
 }
 
 /// Updates each snapshot's health. `labels` lists all existing labels, sorted.
-fn update(health: &mut Health, inventory: &Inventory, impact: &Impact, labels: &[String], stamp: Option<Stamp>) {
+fn update(
+    health: &mut Health,
+    inventory: &Inventory,
+    impact: &Impact,
+    labels: &[String],
+    stamp: Option<Stamp>,
+    wants_locks: bool,
+) {
     let assessed = health.snapshots.iter_mut().filter(|(id, _)| !impact.unreadable.contains(*id));
     assessed.for_each(|(_, known)| known.data_damage = None);
     for (id, text) in &impact.snapshots {
@@ -196,7 +203,8 @@ fn update(health: &mut Health, inventory: &Inventory, impact: &Impact, labels: &
     }
     for (id, committed_ms) in &inventory.snapshots {
         let known = health.snapshots.entry(id.clone()).or_default();
-        known.metadata_damage = inventory.metadata_damage.get(id).cloned();
+        let unlocked = known.metadata_damage.take().filter(|text| wants_locks && text == UNLOCKED);
+        known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
         let Some(stamp) = stamp else { continue };
         known.checked_ms = stamp.checked_ms;
         if let Some(verified) = stamp.verified.filter(|verified| *committed_ms <= verified.committed_ms) {

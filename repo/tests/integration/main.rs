@@ -9,6 +9,7 @@ mod encryption;
 mod fuzz;
 mod golden;
 mod late_deleters;
+mod locks;
 mod removal;
 mod sample;
 mod simulation;

@@ -112,7 +112,17 @@ async fn a_schedule_keeps_its_copy_current_under_its_own_retention() -> Outcome 
     let health = db.protection().await?;
     assert_eq!(["Status", "CopyRepository", "CopyLag"].map(|name| health.get(name)), ["OK", "b", "0"]);
 
-    db.run(&format!("DROP SNAPSHOT {} ON b", labels[2])).await?;
+    // A hold on the original keeps the copy, even if retention runs before the next COPY job.
+    db.run(&format!("ALTER SNAPSHOT {} ON d SET ('hold' = 'true')", labels[2])).await?;
+    db.load("t", 1).await?;
+    labels.push(db.run_schedule().await?);
+    db.check_refused(&format!("DROP SNAPSHOT {} ON b", labels[2]), "is on hold").await?;
+    db.run(&format!("ALTER SNAPSHOT {} ON b SET ('hold' = 'false')", labels[2])).await?;
+    db.run("ALTER BACKUP SCHEDULE d SET ('copy_keep_last' = '1')").await?;
+    db.wait_for_schedule(|row| row.get("Activity") == "IDLE").await?;
+    assert_eq!(db.labels_in("b").await?, labels[2..].iter().cloned().collect());
+
+    db.run(&format!("DROP SNAPSHOT {} ON b", labels[3])).await?;
     assert!(db.protection().await?.get("Detail").contains("is gone"));
 
     let (there, away) = (site.cluster.repos().join("b"), site.cluster.repos().join("away"));
@@ -147,7 +157,7 @@ async fn cofferctl_copies_without_a_cluster_and_keeps_credentials_out_of_a_plain
     let other = site.peer().await?;
     other.cluster.sql().run(&format!("CREATE REPOSITORY b WITH LOCAL ON LOCATION '{to}'")).await?;
     let plan = format!("{:?}", other.cluster.sql().query("EXPLAIN RESTORE GLOBAL SNAPSHOT g FROM b").await?);
-    assert!(plan.contains("lacks encryption."), "{plan}");
+    assert!(plan.contains("ALTER REPOSITORY `d` SET PROPERTIES") && plan.contains("encryption.passphrase"), "{plan}");
 
     create_second(&db, "LOCAL", "").await?;
     assert_eq!(copy(&db, "COPY REPOSITORY b TO d").await?.get("Unchanged"), "2");

@@ -137,6 +137,59 @@ async fn nothing_makes_an_encrypted_repository_plain() -> Outcome {
     sql.timestamp("r", "two").await.map(drop)
 }
 
+/// Follows "Rotate the master key" in `docs/encryption.md`.
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_key_rotation_the_old_passphrase_opens_nothing_new() -> Outcome {
+    let (cluster, mut sql) = backed_up().await?;
+    let warnings = async |sql: &mut Sql| anyhow::Ok(sql.table("SHOW WARNINGS").await?.concat().concat());
+    let schedule = |target: &str| format!("CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO {target} EVERY 1 DAY");
+    let runs = async || {
+        eventually("the schedule is idle", Duration::from_secs(60), || async {
+            let row = cluster.sql().query("SHOW BACKUP SCHEDULES").await?.remove(0);
+            anyhow::ensure!(row.get("Activity") == "IDLE" && row.get("LastSnapshot") != "NULL", "{row:?}");
+            Ok(())
+        })
+        .await
+    };
+    sql.run(&schedule("r")).await?;
+    assert_eq!(warnings(&mut sql).await?, "");
+    runs().await?;
+    let create = format!("CREATE REPOSITORY fresh WITH LOCAL ON LOCATION '{}' PROPERTIES", cluster.location("fresh"));
+    refused(&mut sql, &format!("{create} ('encryption.in_global_snapshots' = 'false')"), "is not encrypted").await?;
+    sql.run(&format!("{create} ({})", passphrase(NEW))).await?;
+    let warning = warnings(&mut sql).await?;
+    assert!(warning.contains("The passphrase of r also opens repository fresh"), "{warning}");
+    sql.run(&warning[warning.find("ALTER").unwrap_or_default()..]).await?;
+    sql.run("BACKUP GLOBAL SNAPSHOT meanwhile TO r").await?;
+    assert_eq!(warnings(&mut sql).await?, "");
+    sql.run("DROP BACKUP SCHEDULE s").await?;
+    sql.run("COPY REPOSITORY r TO fresh").await?;
+    assert!(sql.job_finished("SHOW COPY").await?.get("Warnings").contains("Global snapshots"));
+    sql.run("DROP REPOSITORY r").await?;
+    sql.run(&schedule("fresh")).await?;
+    assert_eq!(sql.query("ALTER BACKUP SCHEDULE s ADOPT SNAPSHOTS").await?.len(), 2);
+    runs().await?;
+    sql.run("DROP BACKUP SCHEDULE s").await?;
+
+    // Someone with the old passphrase gets the new repository's definition, but not its key.
+    eventually("nothing uses the repository", Duration::from_secs(60), || async {
+        cluster.sql().run("DROP REPOSITORY fresh").await
+    })
+    .await?;
+    sql.run(&repository("", &cluster.location("r"), &passphrase(OLD))).await?;
+    let rows = sql.query("RESTORE GLOBAL SNAPSHOT meanwhile FROM r").await?;
+    let detail = rows.iter().find(|row| row.get("Name") == "fresh").map_or("", |row| row.get("Detail"));
+    let alter = &detail[detail.find("ALTER").unwrap_or_default()..];
+    refused(&mut sql, "SHOW SNAPSHOT ON fresh", "missing encryption key").await?;
+    refused(&mut sql, &alter.replace("...", OLD), "wrong encryption key").await?;
+    sql.run(&alter.replace("...", NEW)).await?;
+    sql.run("RESTORE SNAPSHOT back.one FROM fresh PROPERTIES ('force_download' = 'true', 'replication_num' = '1')")
+        .await?;
+    sql.job_finished("SHOW RESTORE FROM back").await?;
+    assert_eq!(fingerprint(&mut sql, "back.confidential_orders").await?, fingerprint(&mut sql, TABLE).await?);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_python_reader_decrypts_a_snapshot_and_finds_damage() -> Outcome {
     let test = "encryption::the_python_reader_decrypts_a_snapshot_and_finds_damage";
@@ -157,6 +210,9 @@ async fn the_python_reader_decrypts_a_snapshot_and_finds_damage() -> Outcome {
         let (succeeded, said) = read(passphrase, "intact").await?;
         assert!(succeeded == succeeds && said.contains(says), "{said}");
     }
+    let key = std::fs::read_dir(folder.join("keys"))?.next().transpose()?.map(|entry| entry.path()).unwrap_or_default();
+    let name = key.file_name().unwrap_or_default().to_string_lossy();
+    std::fs::rename(&key, key.with_file_name(format!("replaced.{}.{name}", i64::MAX)))?;
     let pack = found_below(&folder.join("packs"), b"CFRE", "")?.remove(0);
     let mut bytes = std::fs::read(&pack)?;
     bytes[70_000] ^= 1;

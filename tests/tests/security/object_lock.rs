@@ -110,6 +110,10 @@ async fn back_up(sql: &mut Sql, label: &str) -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await.map(drop)
 }
 
+async fn warnings(sql: &mut Sql) -> anyhow::Result<String> {
+    Ok(sql.table("SHOW WARNINGS").await?.concat().concat())
+}
+
 async fn refused(sql: &mut Sql, statement: &str, says: &str) -> Outcome {
     let message = sql.error(statement).await?.message;
     anyhow::ensure!(message.contains(says), "{statement}: {message}");
@@ -146,6 +150,10 @@ async fn locks_are_extended_and_respected(bucket: &Bucket, access: &str, key: &s
     sql.run("DROP REPOSITORY r").await?;
     refused(&mut sql, &bucket.repository("S3", &format!("{key} 'delete_if_exists' = 'true',")), "locked by S3").await?;
     sql.run(&bucket.repository(access, key)).await?;
+    let advice = "New backups get no Object Lock, but earlier ones were locked for";
+    assert!(warnings(&mut sql).await?.contains(advice));
+    let plan = sql.table("EXPLAIN RESTORE ALL DATABASES FROM r").await?;
+    assert!(plan.iter().any(|row| row[0] == "WARNING" && row.concat().contains(advice)), "{plan:?}");
     refused(&mut sql, "DROP SNAPSHOT one ON r", "locked by S3 Object Lock until").await?;
     sql.run("PRUNE REPOSITORY r").await?;
     let hidden = bucket.versions().await?.1;
@@ -153,12 +161,15 @@ async fn locks_are_extended_and_respected(bucket: &Bucket, access: &str, key: &s
 
     if !key.is_empty() {
         sql.run("ALTER REPOSITORY r SET PROPERTIES ('encryption.passphrase' = 'second')").await?;
-        assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("old key object"));
+        assert!(warnings(&mut sql).await?.contains("old key object"));
         let keys = bucket.locks().await?;
         assert!(keys.iter().any(|(key, until)| key.contains("/keys/") && !locks.contains_key(key) && until == newest));
         sql.run("DROP REPOSITORY r").await?;
-        refused(&mut sql, &bucket.repository(access, key), "wrong encryption key").await?;
         sql.run(&bucket.repository(access, "'encryption.passphrase' = 'second',")).await?;
+        sql.run("DROP REPOSITORY r").await?;
+        let reader = bucket.as_plain_writer(&bucket.repository(access, key)).await?;
+        sql.run(&reader.replacen("CREATE", "CREATE READ ONLY", 1)).await?;
+        assert!(warnings(&mut sql).await?.contains("This passphrase has been replaced"));
     }
     let (rows, timestamp) = (fingerprint(&mut sql, "d.t").await?, sql.timestamp("r", "one").await?);
     sql.run("DROP TABLE d.t").await?;
@@ -293,8 +304,8 @@ async fn a_repository_without_retention_respects_legal_holds_and_needs_no_permis
     bucket.legal_hold(&info, "OFF").await?;
     bucket.legal_hold(&pack, "ON").await?;
     sql.run("DROP SNAPSHOT one ON r").await?;
-    let warnings = sql.table("SHOW WARNINGS").await?;
-    assert!(warnings.len() == 1 && warnings[0].concat().contains("on its info object"), "{warnings:?}");
+    let shown = sql.table("SHOW WARNINGS").await?;
+    assert!(shown.len() == 1 && shown[0].concat().contains("on its info object"), "{shown:?}");
     assert!(!bucket.versions().await?.1.contains(&pack));
     bucket.legal_hold(&pack, "OFF").await?;
 
@@ -302,7 +313,7 @@ async fn a_repository_without_retention_respects_legal_holds_and_needs_no_permis
     sql.run("DROP REPOSITORY r").await?;
     sql.run(&bucket.as_plain_writer(&bucket.repository("S3", "")).await?).await?;
     sql.run("DROP SNAPSHOT two ON r").await?;
-    assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("locks were not checked"));
+    assert!(warnings(&mut sql).await?.contains("locks were not checked"));
     Ok(())
 }
 
@@ -326,6 +337,30 @@ async fn a_compliance_snapshot_needs_nothing_that_is_locked_in_governance_mode()
             assert!(bucket.curl(&format!("/{key}?retention="), &[]).await?.contains("COMPLIANCE"), "{key}");
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_in_compliance_mode_gets_new_versions_of_packs_in_governance_mode() -> Outcome {
+    let Some(bucket) = Bucket::of("a_copy_in_compliance_mode") else { return Ok(()) };
+    let (cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "'encryption.passphrase' = 'p', 'object_lock.retention' = '1h',")).await?;
+    sql.run(&format!("CREATE REPOSITORY source WITH LOCAL ON LOCATION '{}'", cluster.location("source"))).await?;
+    for (label, mode) in [("one", "governance"), ("two", "compliance")] {
+        sql.run(&format!("ALTER REPOSITORY r SET PROPERTIES ('object_lock.mode' = '{mode}')")).await?;
+        sql.run(&format!("BACKUP SNAPSHOT d.{label} TO source PROPERTIES ('type' = 'incremental')")).await?;
+        sql.job_finished("SHOW BACKUP FROM d").await?;
+        sql.run("COPY REPOSITORY source TO r").await?;
+        sql.job_finished("SHOW COPY").await?;
+    }
+    let mut needed = bucket.versions().await?.0;
+    needed.retain(|key| key.contains("/__ss_two/__info_") || key.contains("/packs/"));
+    for key in &needed {
+        assert!(bucket.curl(&format!("/{key}?retention="), &[]).await?.contains("COMPLIANCE"), "{key}");
+    }
+    assert!(needed.len() > 2, "{needed:?}");
+    sql.run("VERIFY REPOSITORY r").await?;
+    assert_eq!(sql.job_finished("SHOW VERIFY").await?.get("Status"), "[OK]");
     Ok(())
 }
 

@@ -85,6 +85,7 @@ impl Copying {
     async fn copy(&self, context: &Context) -> Result<Report> {
         let (spec, (source, target)) = (&self.job.spec, self.open(context).await?);
         let copier = Copier::new(&source, &target, spec.labels.as_deref());
+        let copier = if spec.schedule.is_some() { copier.for_schedule() } else { copier };
         // With labels, the mover learns the total soon enough without reading the manifests twice.
         if spec.labels.is_none() || self.progress.borrow().total_bytes > 0 {
             let left: u64 = copier.estimate().boxed().await?.entries.iter().map(|entry| entry.bytes).sum();

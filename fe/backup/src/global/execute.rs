@@ -2,7 +2,7 @@
 
 use super::{Change, Content, Options, Plan};
 use crate::context::Context;
-use crate::repository::check_writable;
+use crate::repository::{check_writable, exposure};
 use crate::restore::submit::choose;
 use crate::submit::backup::properties::{lower_keys, none_left};
 use crate::submit::simulate;
@@ -23,15 +23,14 @@ const REPOSITORY: &str = "the repository";
 pub async fn backup(context: &Context, statement: &GlobalSnapshot) -> Result<Vec<String>> {
     none_left("global backup", &statement.properties)?;
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    let mut warnings = Vec::new();
-    if !write(context, &record, &statement.label, None).await? {
-        warnings.push(format!(
-            "Repository {} is not encrypted: the snapshot has no repository credentials, and anyone who can read it can \
-             read the password hashes",
-            record.name
-        ));
+    if write(context, &record, &statement.label, None).await? {
+        return Ok(context.meta.view(|state| exposure::by_snapshot(state, &record)));
     }
-    Ok(warnings)
+    Ok(vec![format!(
+        "Repository {} is not encrypted: the snapshot has no repository credentials, and anyone who can read it can read \
+         the password hashes",
+        record.name
+    )])
 }
 
 /// Writes a global snapshot. Returns whether the repository is encrypted; only then are credentials included.

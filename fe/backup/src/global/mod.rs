@@ -2,7 +2,8 @@
 
 pub mod execute;
 
-use coffer_fe_cluster::protection::{MASTER_KEY, PASSPHRASE};
+use crate::repository::{exposure, weakening};
+use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE};
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::database::{Database, portable};
@@ -52,6 +53,20 @@ struct SavedRepository {
     omitted: Vec<String>,
 }
 
+impl SavedRepository {
+    /// Names the statement that gives the repository its omitted secrets.
+    fn how_to_complete(&self) -> String {
+        let names = self.omitted.iter().filter(|name| *name != KEY_FILE);
+        let names = names.map(|name| if name == MASTER_KEY { PASSPHRASE } else { name.as_str() });
+        let properties: Vec<String> = names.map(|name| format!("{name:?} = \"...\"")).collect();
+        format!(
+            "the snapshot lacks its secrets; give them with ALTER REPOSITORY `{}` SET PROPERTIES ({})",
+            self.definition.name.replace('`', "``"),
+            properties.join(", ")
+        )
+    }
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 struct SavedSchedule {
     repository: String,
@@ -66,7 +81,7 @@ pub struct Change {
     /// ROLE, USER, REPOSITORY or SCHEDULE.
     pub kind: &'static str,
     pub name: String,
-    /// CREATE, REPLACE, UNCHANGED, KEEP, SKIP or DROP.
+    /// CREATE, REPLACE, UNCHANGED, KEEP, SKIP, DROP or WARNING.
     pub action: &'static str,
     /// The reason for the action, or a manual step that remains.
     pub detail: String,
@@ -92,15 +107,23 @@ pub struct Plan {
 
 impl Content {
     /// Captures a cluster's users, roles, repositories and schedules. Credentials are included only if `decrypt` is
-    /// given.
+    /// given, and a master key only if its repository allows it.
     pub fn of(state: &State, decrypt: Option<Decrypt<'_>>) -> Result<Content> {
         let mut content = Content { users: state.users.clone(), roles: state.roles.clone(), ..Content::default() };
         for repository in state.repositories.values() {
-            let (mut definition, mut omitted) = (repository.clone(), Vec::new());
-            match decrypt {
-                Some(decrypt) => definition.properties = decrypt(&repository.properties)?,
-                None => omitted
-                    .extend(definition.properties.extract_if(.., |key, _| is_secret_key(key)).map(|(key, _)| key)),
+            let mut definition = repository.clone();
+            let is_left_out = |name: &String| match decrypt {
+                Some(_) => name == MASTER_KEY && exposure::is_kept_out(&repository.properties),
+                None => is_secret_key(name),
+            };
+            let left_out = definition.properties.extract_if(.., |name, _| is_left_out(name));
+            let mut omitted: Vec<String> = left_out.map(|(name, _)| name).collect();
+            // The definition may itself have been restored without its key.
+            if repository.properties.contains_key(CIPHER) && !repository.properties.contains_key(MASTER_KEY) {
+                omitted.push(MASTER_KEY.to_owned());
+            }
+            if let Some(decrypt) = decrypt {
+                definition.properties = decrypt(&definition.properties)?;
             }
             content.repositories.push(SavedRepository { definition, omitted });
         }
@@ -240,8 +263,10 @@ impl Plan {
     fn add_repository(&mut self, state: &State, saved: &SavedRepository, now_ms: u64) {
         let Repository { name, remote_name, read_only, access, location, properties, limits, .. } =
             saved.definition.clone();
+        let mut warnings = Vec::new();
         let (action, detail) = match (state.find_repository(&name), &access) {
             (Some(old), _) if (&old.location, &old.remote_name) == (&location, &remote_name) => {
+                warnings = weakening::against_definition(old, &saved.definition);
                 ("UNCHANGED", "it is already attached, and keeps the settings that it has here".to_owned())
             }
             (Some(_), _) => ("KEEP", format!("a repository of this name exists, but not at {location}")),
@@ -249,12 +274,10 @@ impl Plan {
                 ("SKIP", format!("broker {broker} does not exist; add it and run the restore again"))
             }
             (None, _) if saved.omitted.is_empty() => ("CREATE", String::new()),
-            (None, _) => {
-                let omitted = saved.omitted.join(", ").replace(MASTER_KEY, PASSPHRASE);
-                ("CREATE", format!("the snapshot is not encrypted and lacks {omitted}; use ALTER REPOSITORY"))
-            }
+            (None, _) => ("CREATE", saved.how_to_complete()),
         };
         self.note("REPOSITORY", &name, action, &detail);
+        warnings.iter().for_each(|warning| self.note("REPOSITORY", &name, "WARNING", warning));
         if action == "CREATE" {
             let new = NewRepository { name, remote_name, read_only, access, location, properties, now_ms, limits };
             self.restore.repositories.push(new);

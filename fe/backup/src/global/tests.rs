@@ -85,6 +85,30 @@ fn credentials_are_saved_only_on_request() {
 }
 
 #[test]
+fn a_key_that_is_kept_out_is_not_saved_and_a_restore_says_how_to_get_it_back() {
+    let (mut old, decrypt) = (source(), |sealed: &Properties| -> Result<Properties> { Ok(sealed.clone()) });
+    let settings =
+        [(MASTER_KEY, "the master key"), (exposure::IN_GLOBAL_SNAPSHOTS, "FALSE"), ("object_lock.retention", "1d")];
+    let properties = &mut old.repositories.values_mut().next().unwrap().properties;
+    properties.extend(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let content = Content::of(&old, Some(&decrypt)).unwrap();
+    let saved = serde_json::to_string(&content).unwrap();
+    assert!(saved.contains("sealed") && !saved.contains("the master key"));
+
+    let rows = |state: &State| {
+        let changes = content.plan(state, Options { overwrite: false, holds_node: true, now_ms: 2 }).changes;
+        let own = changes.into_iter().filter(|change| change.name == "r");
+        Vec::from_iter(own.map(|one| (one.action, one.detail.split_once("ALTER").map(|(_, rest)| rest.to_owned()))))
+    };
+    let alter = |properties: &str| Some(format!(" REPOSITORY `r` SET PROPERTIES ({properties})"));
+    assert_eq!(rows(&cluster()), [("CREATE", alter(r#""encryption.passphrase" = "...""#))]);
+    assert_eq!(rows(&old), [("UNCHANGED", None)]);
+    let lock = alter(r#""object_lock.retention" = "1d", "object_lock.mode" = "governance""#);
+    let key = alter(r#""encryption.in_global_snapshots" = "false""#);
+    assert_eq!(rows(&source()), [("UNCHANGED", None), ("WARNING", lock), ("WARNING", key)]);
+}
+
+#[test]
 fn a_schedule_is_not_pointed_at_another_repository_of_the_same_name() {
     let mut state = State { schedules: Default::default(), ..source() };
     state.repositories.values_mut().for_each(|repository| repository.location = "s3://elsewhere".to_owned());

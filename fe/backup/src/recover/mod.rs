@@ -9,6 +9,7 @@ mod databases;
 use crate::context::Context;
 use crate::global::{self, Change, Content};
 use crate::repository::points::{self, Listing};
+use crate::repository::weakening;
 use crate::restore::submit::as_of;
 use crate::restore::submit::properties::{self, parse_bool};
 use crate::restore::submit::search::{self, Search};
@@ -76,6 +77,10 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     // Placement needs a new leader to have heard from the backends.
     context.live_backends().await;
     let (accounts, mut changes) = plan_accounts(context, who, &cluster, &options)?;
+    // The lock may be newer than the global snapshot, or there may be none.
+    let weaker = weakening::against_storage(&record, &listing.open).boxed().await;
+    let weaker = weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail));
+    changes.extend(weaker.filter(|warning| !changes.contains(warning)));
     let search = Search {
         context,
         repository: &record,

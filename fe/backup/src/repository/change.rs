@@ -7,8 +7,8 @@
 //! DROP only unregisters the repository and leaves its files. Secrets are encrypted before they enter the Raft log.
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, take_delete_if_exists, translated};
-use super::protection::{check_lock, check_names, key_file_warning, take_credential};
-use super::{folder, overlap, store};
+use super::protection::{check_exposure, check_lock, check_names, key_file_warning, take_credential};
+use super::{exposure, folder, overlap, store, weakening};
 use crate::context::Context;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
 use coffer_fe_cluster::rate_hours;
@@ -22,6 +22,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{CreateRepository, Properties, RepositoryAccess};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::{Credential, Opened, probe_object_lock};
+use coffer_stdx::ErrorKind;
 use coffer_stdx::time::now_ms;
 use coffer_store::{Store, azure, hdfs, s3};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         context.meta.view(|state| overlap::check(&wanted, state.repositories.values()))?;
     }
     let credential = within("the key file", take_credential(&mut wanted.properties)).await?;
+    check_exposure(&wanted.properties, !matches!(credential, Credential::None))?;
     let proven = within("it", async {
         let store = store(context, &wanted).await?;
         let nested = folder::check_outside(&wanted.location, &*store, given.as_deref()).await?;
@@ -80,6 +82,10 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
     let mut warnings = unused_property_warnings(&wanted.location, &wanted.properties);
     warnings.extend(hours_without_limit(&wanted, wanted.limits.unwrap_or_default()));
     warnings.extend(nested.into_iter().chain(key_file_warning(&wanted.properties, &credential)));
+    warnings.extend(open.passphrase_warning());
+    if opened == Opened::Attached {
+        warnings.extend(weakening::against_storage(&wanted, &open).await);
+    }
     let new = NewRepository {
         name: wanted.name.clone(),
         remote_name,
@@ -91,6 +97,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         limits: wanted.limits,
     };
     context.meta.propose(Command::CreateRepository(new)).await?;
+    warnings.extend(context.meta.view(|state| exposure::of_repository(state, &wanted.name)));
     // Repeat `info` as a warning, because the user may have meant to create a new repository instead of attaching.
     warnings.extend((!info.is_empty()).then(|| info.clone()));
     Ok(Created { info, warnings })
@@ -264,6 +271,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     }
     let mut altered = altered(&repository, &properties);
     check_lock(&altered)?;
+    check_exposure(&properties, repository.properties.contains_key(CIPHER))?;
     // If the repository is read-only or has no usable master key, the passphrase unlocks it instead of replacing the
     // old passphrase.
     let sealed_key: Properties =
@@ -271,7 +279,12 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     let unlocks = rekeys
         && (repository.read_only || sealed_key.is_empty() || context.backends.keyring().lacks_key_of(&sealed_key));
     if unlocks {
-        let key = within("it", unlock(context, &altered, &credential)).await.context(|| target(&altered))?;
+        let open = within("it", unlock(context, &altered, &credential)).await.context(|| target(&altered))?;
+        let key = open
+            .master_key()
+            .map(key_properties)
+            .ok_or_else(|| Error::bug("a passphrase opened a plain repository"))?;
+        warnings.extend(open.passphrase_warning());
         altered.properties.extend(key.clone());
         properties.extend(key);
     }
@@ -280,16 +293,30 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         let proven = within("it", check_access(context, &altered)).await;
         let open = proven.context(|| format!("Repository ping failed with new properties: {}", target(&altered)))?;
         if rekeys && !unlocks {
-            let changed = within("it", open.change_passphrase(&credential)).await;
-            warnings.extend(changed.context(|| {
-                format!("the passphrase of {} may be the old or the new one; run the statement again", target(&altered))
-            })?);
+            warnings.extend(change_passphrase(&altered, &open, &credential).await?);
         }
     }
+    let may_expose = unlocks || properties.contains_key(exposure::IN_GLOBAL_SNAPSHOTS);
     let properties = context.backends.keyring().seal(&properties)?;
     let change = AlteredRepository { repository: repository.id, properties, limits };
     context.meta.propose(Command::AlterRepository(change)).await?;
+    if may_expose {
+        warnings.extend(context.meta.view(|state| exposure::of_repository(state, name)));
+    }
     Ok(warnings)
+}
+
+async fn change_passphrase(
+    record: &Repository,
+    open: &coffer_repo::Repository,
+    new: &Credential,
+) -> Result<Vec<String>> {
+    match within("it", open.change_passphrase(new)).await {
+        Err(refusal) if refusal.kind() == ErrorKind::Conflict => Err(refusal).context(|| target(record)),
+        changed => changed.context(|| {
+            format!("the passphrase of {} may be the old or the new one; run the statement again", target(record))
+        }),
+    }
 }
 
 fn hours_without_limit(repository: &Repository, limits: RateLimits) -> Option<String> {
@@ -330,13 +357,15 @@ async fn check_access(context: &Context, altered: &Repository) -> Result<coffer_
     Ok(open.with_object_lock(lock))
 }
 
-/// The master key that `credential` unwraps, as the catalog stores it.
-async fn unlock(context: &Context, repository: &Repository, credential: &Credential) -> Result<Properties> {
+/// Opens a repository with `credential` instead of the key that the catalog has.
+async fn unlock(
+    context: &Context,
+    repository: &Repository,
+    credential: &Credential,
+) -> Result<coffer_repo::Repository> {
     let mut keyless = repository.clone();
     keyless.properties.retain(|name, _| name != MASTER_KEY && name != CIPHER);
-    let open =
-        coffer_repo::Repository::open_with(store(context, &keyless).await?, &keyless.remote_name, credential).await?;
-    open.master_key().map(key_properties).ok_or_else(|| Error::bug("a passphrase opened a plain repository"))
+    coffer_repo::Repository::open_with(store(context, &keyless).await?, &keyless.remote_name, credential).await
 }
 
 /// DROP REPOSITORY. Waits briefly for cancelled backups to remove their files, then reports any leftovers.

@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub mod change;
 pub mod details;
 pub mod directory;
+pub(crate) mod exposure;
 mod folder;
 pub mod hold;
 pub(crate) mod overlap;
@@ -11,6 +12,7 @@ pub mod points;
 pub mod properties;
 mod protection;
 pub mod removal;
+pub(crate) mod weakening;
 
 pub use protection::hide_master_key;
 

@@ -1,5 +1,6 @@
 //! The encryption and Object Lock properties of CREATE and ALTER REPOSITORY.
 
+use super::exposure::IN_GLOBAL_SNAPSHOTS;
 use coffer_fe_cluster::protection::{
     CIPHER, KEY_FILE, LOCK_MODE, LOCK_RETENTION, MASTER_KEY, PASSPHRASE, is_protection_property, object_lock,
 };
@@ -12,7 +13,7 @@ use coffer_repo::Credential;
 use coffer_stdx::secret::MASK;
 use std::path::PathBuf;
 
-const KNOWN: [&str; 4] = [PASSPHRASE, KEY_FILE, LOCK_RETENTION, LOCK_MODE];
+const KNOWN: [&str; 5] = [PASSPHRASE, KEY_FILE, IN_GLOBAL_SNAPSHOTS, LOCK_RETENTION, LOCK_MODE];
 
 /// Rejects misspelt property names, which HDFS would ignore, leaving the data unencrypted. Also rejects names that an
 /// older frontend would misread.
@@ -22,7 +23,10 @@ pub(super) fn check_names(state: &State, properties: &Properties) -> Result<()> 
         if !KNOWN.contains(&name.as_str()) {
             return Err(Error::invalid(format!("property '{name}' is unknown; use one of {}", KNOWN.join(", "))));
         }
-        if state.rules < feature_version::PROTECTION {
+        // A leader of an earlier release would accept the property, and still store the key.
+        let needed =
+            if name == IN_GLOBAL_SNAPSHOTS { feature_version::LIFE_CYCLE } else { feature_version::PROTECTION };
+        if state.rules < needed {
             return Err(Error::not_supported(format!(
                 "property {name} needs every frontend to be upgraded: SHOW FRONTENDS lists their versions"
             )));
@@ -61,6 +65,18 @@ pub(super) fn key_file_warning(properties: &Properties, credential: &Credential)
         "The content of the key file '{path}' {hazard}, and every byte of it counts. Keep an exact copy of the file, because \
          typing the text as it looks may not unlock the repository"
     ))
+}
+
+/// Checks the value of [`IN_GLOBAL_SNAPSHOTS`], which needs an encrypted repository.
+pub(super) fn check_exposure(properties: &Properties, is_encrypted: bool) -> Result<()> {
+    match properties.get(IN_GLOBAL_SNAPSHOTS).map(|value| value.to_ascii_lowercase()).as_deref() {
+        None | Some("") => Ok(()),
+        Some("true" | "false") if is_encrypted => Ok(()),
+        Some("true" | "false") => Err(Error::invalid(format!(
+            "{IN_GLOBAL_SNAPSHOTS} has no effect, because the repository is not encrypted; omit it"
+        ))),
+        Some(value) => Err(Error::invalid(format!("Invalid {IN_GLOBAL_SNAPSHOTS}: '{value}'; use true or false"))),
+    }
 }
 
 /// Checks that the Object Lock properties are valid and that the location supports them.

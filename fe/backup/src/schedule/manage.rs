@@ -3,7 +3,7 @@
 use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, retention_pass, timing};
 use crate::context::Context;
-use crate::repository::check_copy_target;
+use crate::repository::{check_copy_target, exposure};
 use crate::submit::backup::objects;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
@@ -32,7 +32,11 @@ pub async fn alter(
     let mut warnings = timing::warnings(timing.as_ref(), &properties);
     let state = context.meta.view(State::clone);
     warnings.extend(check_copies(&state, &state.find_schedule(name).ok_or_else(|| unknown(name))?.spec, &properties)?);
+    let has_new_target = properties.get(COPY_TO).is_some_and(|target| !target.is_empty());
     propose(context, name, ScheduleChange::Alter { timing, properties }).await?;
+    if has_new_target {
+        warnings.extend(context.meta.view(|state| exposure::by_schedule(state, name)));
+    }
     Ok(warnings)
 }
 
@@ -79,6 +83,7 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
     let id = uuid::Uuid::new_v4().simple().to_string();
     let change = ScheduleChange::Create(Box::new(spec));
     context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
+    warnings.extend(context.meta.view(|state| exposure::by_schedule(state, &statement.name)));
     Ok(warnings)
 }
 

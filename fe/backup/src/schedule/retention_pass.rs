@@ -119,6 +119,9 @@ pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool>
             }
             ids.extend(found.inspect_err(|error| report.add(error)).unwrap_or_default());
         }
+        let ids = without_held_originals(context, repository_of(&state, schedule)?, ids).await;
+        let ids = ids.context(|| "all were kept, because the holds of their originals cannot be read");
+        let ids = ids.inspect_err(|error| report.add(error)).unwrap_or_default();
         expire_all(context, schedule, record, &open, ids, &mut report).await
     };
     if let Err(error) = pass.await {
@@ -130,6 +133,21 @@ pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool>
         (copies.target.clone(), report.retry || !context.meta.view(|state| is_current(state, schedule)));
     let error = report.error.map(|error| format!("in repository {target}: {error}"));
     context.propose(Extension::CopiesRetained { schedule: id, target, gone, error, retry }).await.map(|_| !retry)
+}
+
+/// Leaves out the copies whose originals are held. The next COPY job brings those holds.
+async fn without_held_originals(
+    context: &Context,
+    source: &cluster::Repository,
+    mut copies: Vec<SnapshotId>,
+) -> Result<Vec<SnapshotId>> {
+    if !copies.is_empty() {
+        let open = within(REPOSITORY, context.open(source)).await?;
+        let held = within(REPOSITORY, open.holds()).await?;
+        within(REPOSITORY, open.check_there()).await?;
+        copies.retain(|id| !held.contains(id));
+    }
+    Ok(copies)
 }
 
 /// Expires these snapshots, and then prunes the repository.

@@ -61,6 +61,9 @@ impl PrunePlan<'_> {
         if self.has_marks {
             self.repository.prune_marks().await?;
         }
+        if self.repository.is_encrypted() && self.repository.purges {
+            self.repository.remove_ended_keys(&mut self.collector.clock).await?;
+        }
         Ok(self.report())
     }
 

@@ -9,7 +9,7 @@ use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use std::sync::Arc;
 
-async fn copy(source: &Repository, target: &Repository, labels: Option<&[String]>) -> Result<Report> {
+pub(crate) async fn copy(source: &Repository, target: &Repository, labels: Option<&[String]>) -> Result<Report> {
     let (scratch, leases) = (tempfile::tempdir()?, Leases::new("1", String::new(), 60_000, true));
     let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
     let report = Copier::new(source, target, labels).run_once(&mover, &leases).await;
@@ -140,4 +140,31 @@ async fn a_copy_does_not_bring_back_the_objects_of_a_killed_deleter() {
         new.retain(|path, _| !before.contains_key(path) && !path.contains("/leases/"));
         assert!(new.is_empty(), "{label}: {:?}", new.keys());
     }
+}
+
+#[tokio::test]
+async fn a_copy_brings_holds_and_releases_none() {
+    let fixture = Fixture::new(false).await;
+    let (source, target) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), empty(&Credential::None).await);
+    let held = async || {
+        let listed = target.overview(None).await.unwrap().0;
+        Vec::from_iter(listed.into_iter().filter(|one| one.held).map(|one| one.entry.label))
+    };
+    let only = |label: &str| [label.to_owned()];
+    copy(&source, &target, Some(&only("s0"))).await.unwrap();
+    for label in LABELS {
+        source.set_hold(&id(label), true).await.unwrap();
+    }
+    Copier::new(&source, &target, None).estimate().await.unwrap();
+    copy(&source, &target, Some(&only("s1"))).await.unwrap();
+    assert_eq!(held().await, ["s1"]);
+
+    let (labels, leases) = (only("s1"), Leases::new("2", String::new(), 60_000, true));
+    let mover = LocalMover::new(source.clone(), target.clone(), std::env::temp_dir(), |_| ());
+    Copier::new(&source, &target, Some(&labels)).for_schedule().run_once(&mover, &leases).await.unwrap();
+    assert_eq!(held().await, ["s0", "s1"], "the target lacks s2");
+    source.set_hold(&id("s0"), false).await.unwrap();
+    copy(&source, &target, None).await.unwrap();
+    assert_eq!(held().await, LABELS);
 }

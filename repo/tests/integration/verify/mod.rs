@@ -1,6 +1,6 @@
 //! Verification and repair against a repository in memory.
 
-mod copies;
+pub(crate) mod copies;
 mod damage;
 pub(crate) mod fixture;
 pub(crate) mod layers;

@@ -1,0 +1,128 @@
+//! A copy is listed as OK only with its lock.
+
+use super::bucket::{Bucket, HOUR_MS, Settings};
+use crate::verify::copies::copy;
+use crate::verify::fixture::{Fixture, LABELS, everything, store_of};
+use coffer_repo::copy::Report;
+use coffer_repo::{Credential, ObjectLock, Repository, SnapshotStatus};
+use coffer_store::lock::LockMode::{self, Compliance, Governance};
+use coffer_store::{PutOptions, Store, from_bytes};
+use std::sync::Arc;
+
+struct Pair {
+    fixture: Fixture,
+    source: Repository,
+    target: Repository,
+    bucket: Arc<Bucket>,
+}
+
+impl Pair {
+    async fn new() -> Pair {
+        let (fixture, bucket) = (Fixture::new(false).await, Arc::new(Bucket::default()));
+        let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+        let target = Repository::create_with(bucket.clone(), "worm", 1, &Credential::None).await.unwrap().0;
+        Pair { fixture, source, target, bucket }
+    }
+
+    fn locking(&self, mode: LockMode) -> Repository {
+        self.target.clone().with_object_lock(Some(ObjectLock { mode, period_ms: 2 * HOUR_MS }))
+    }
+
+    async fn copy(&self, mode: LockMode, label: Option<&str>) -> Report {
+        copy(&self.source, &self.locking(mode), label.map(|label| vec![label.to_owned()]).as_deref()).await.unwrap()
+    }
+
+    /// The labels that the target lists as OK, after checking that exactly those have a locked info.
+    async fn listed_ok(&self) -> Vec<String> {
+        let mut listed = self.target.overview(None).await.unwrap().0;
+        listed.retain(|one| one.entry.status == SnapshotStatus::Complete && one.health.damage().is_none());
+        let labels: Vec<String> = listed.into_iter().map(|one| one.entry.label).collect();
+        for label in LABELS {
+            let is_locked = !self.bucket.locks(&format!("/__ss_{label}/__info_")).is_empty();
+            assert_eq!(labels.iter().any(|listed| listed == label), is_locked, "{label}");
+        }
+        labels
+    }
+}
+
+fn failed(report: &Report) -> Vec<&str> {
+    report.entries.iter().filter(|entry| entry.error.is_some()).map(|entry| entry.label.as_str()).collect()
+}
+
+#[tokio::test]
+async fn copies_go_on_after_a_change_to_compliance_mode() {
+    let pair = Pair::new().await;
+    pair.copy(Governance, Some("s0")).await;
+    assert_eq!(pair.target.newest_lock().await.unwrap().map(|lock| lock.mode), Some(Governance));
+    for _ in 0..2 {
+        assert_eq!(failed(&pair.copy(Compliance, None).await), [""; 0]);
+        assert_eq!(pair.bucket.writes("/packs/"), 4, "three packs, and the shared one again");
+    }
+    assert_eq!(pair.listed_ok().await, LABELS);
+    let mut weak = pair.bucket.locks("");
+    weak.retain(|_, lock| lock.mode == Governance);
+    assert!(weak.keys().all(|path| path.contains("/__ss_s0/")) && pair.bucket.locks("/packs/").len() == 3, "{weak:?}");
+    assert!(pair.fixture.unrestorable(&pair.target).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_lock_error_fails_only_its_snapshot_until_a_later_copy_locks_it() {
+    for refused in ["/__ss_s2/__meta_", "/__ss_s2/__info_"] {
+        let pair = Pair::new().await;
+        pair.bucket.settings.lock().unwrap().refused = Some(refused);
+        for _ in 0..2 {
+            assert_eq!(failed(&pair.copy(Governance, None).await), ["s2"]);
+            pair.locking(Governance).verify(&everything(), &()).await.unwrap();
+            assert_eq!(pair.listed_ok().await, ["s0", "s1"], "{refused}");
+        }
+        pair.bucket.settings.lock().unwrap().refused = None;
+        assert_eq!(failed(&pair.copy(Governance, None).await), [""; 0]);
+        assert_eq!(pair.listed_ok().await, LABELS);
+    }
+}
+
+#[tokio::test]
+async fn packs_are_not_stored_again_under_a_default_retention() {
+    let pair = Pair::new().await;
+    pair.copy(Governance, Some("s0")).await;
+    pair.bucket.settings.lock().unwrap().has_default_retention = true;
+    for _ in 0..2 {
+        let error = pair.copy(Compliance, Some("s1")).await.error().unwrap();
+        assert!(error.message().contains("default retention"), "{error}");
+    }
+    assert_eq!((pair.bucket.writes("/packs/"), pair.listed_ok().await), (2, vec!["s0".to_owned()]));
+}
+
+#[tokio::test]
+async fn a_present_snapshot_that_cannot_be_locked_is_no_longer_listed_as_ok() {
+    let pair = Pair::new().await;
+    copy(&pair.source, &pair.target, None).await.unwrap();
+    pair.bucket.settings.lock().unwrap().refused = Some("/__ss_s2/__meta_");
+    assert_eq!(failed(&pair.copy(Governance, None).await), ["s2"]);
+    assert_eq!(pair.listed_ok().await, ["s0", "s1"]);
+}
+
+#[tokio::test]
+async fn a_default_retention_on_the_info_is_not_taken_for_the_lock() {
+    let pair = Pair::new().await;
+    *pair.bucket.settings.lock().unwrap() = Settings { has_default_retention: true, refused: Some("/__info_") };
+    assert_eq!(failed(&pair.copy(Governance, Some("s0")).await), ["s0"]);
+    pair.bucket.settings.lock().unwrap().refused = None;
+    assert_eq!(failed(&pair.copy(Governance, Some("s0")).await), [""; 0]);
+    let lock = |part| pair.bucket.locks(part).pop_first().unwrap().1;
+    assert_eq!(lock("/__info_"), lock("/__meta_"));
+}
+
+#[tokio::test]
+async fn a_repaired_snapshot_is_locked_again_in_the_current_mode() {
+    for part in ["/__info_", "/__meta_"] {
+        let pair = Pair::new().await;
+        pair.copy(Governance, Some("s0")).await;
+        let (path, _) = pair.bucket.locks(part).pop_first().unwrap();
+        pair.bucket.put(&path, from_bytes("damage"), PutOptions::default()).await.unwrap();
+        let before = pair.bucket.locks("").len();
+        assert_eq!(failed(&pair.copy(Compliance, Some("s0")).await), [""; 0]);
+        let locks = pair.bucket.locks("");
+        assert!(locks.len() == before + 1 && locks.values().all(|lock| lock.mode == Compliance), "{locks:?}");
+    }
+}
