@@ -1,4 +1,5 @@
-//! Reports the frontend's health model, from SHOW PROC "/protection" and SHOW BACKUP SCHEDULES. No I/O.
+//! Reports the frontend's health model, from SHOW PROC "/protection" and SHOW BACKUP SCHEDULES, and notifications that
+//! do not arrive. No I/O.
 
 use super::finding::{Finding, Level};
 use crate::sql::Row;
@@ -21,7 +22,7 @@ const ADVICE: [(&str, Level, &str); 12] = [
     ("UNPROTECTED", Level::Warning, "run BACKUP SNAPSHOT or CREATE BACKUP SCHEDULE"),
     ("CANCELLED", Level::Warning, "run the backup again"),
     ("CLOCK", Level::Warning, "check the time on every frontend"),
-    ("INCOMPLETE", Level::Warning, "back up the whole database"),
+    ("INCOMPLETE", Level::Warning, "take the backup that is missing"),
     ("PAUSED", Level::Warning, "resume it when the reason for the pause is gone"),
 ];
 
@@ -55,6 +56,22 @@ fn schedule(row: &Row) -> Option<Finding> {
     Some(if row.get("State") == "PAUSED" { Finding { level: Level::Warning, ..finding } } else { finding })
 }
 
+/// Takes a row of SHOW NOTIFICATIONS. While deliveries fail, nobody learns of a failed backup.
+pub(super) fn notification(row: &Row) -> Option<Finding> {
+    let about = format!("notification {}", row.get("Name"));
+    match row.get("State") {
+        "OK" => None,
+        "FAILING" => {
+            let found = format!("{} event(s) cannot be delivered: {}", row.get("Pending"), row.get("LastError"));
+            Some(Finding::problem(CHECK, &about, found, "check the receiver, then run TEST NOTIFICATION"))
+        }
+        state => {
+            let found = format!("{state}: {} event(s) were dropped", row.get("Dropped"));
+            Some(Finding::warning(CHECK, &about, found, "check the receiver, and see SHOW NOTIFICATIONS"))
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,6 +92,12 @@ mod tests {
             assert_eq!(levels(status, cause), [Level::Warning], "{status} {cause}");
         }
         assert_eq!(levels("OVERDUE", ""), [Level::Problem], "an older frontend has no Cause");
+    }
+
+    #[test]
+    fn a_failing_notification_is_a_problem() {
+        let level = |state| notification(&Row::of(&[("Name", "ops"), ("State", state)])).map(|finding| finding.level);
+        assert_eq!(["OK", "FAILING", "OVERFLOWED"].map(level), [None, Some(Level::Problem), Some(Level::Warning)]);
     }
 
     #[test]

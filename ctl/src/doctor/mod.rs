@@ -87,6 +87,8 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
     findings.extend(check_backups(&mut session).await);
     // Ignore errors, so that the other checks still run if the account may not run these statements.
+    let notifications = session.query("SHOW NOTIFICATIONS").await.unwrap_or_default();
+    findings.extend(notifications.iter().filter_map(backups::notification));
     let grants = session.query("SHOW ALL GRANTS").await.unwrap_or_default();
     let config = session.query("ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"").await.unwrap_or_default();
     findings.extend(accounts::judge(&grants, &config));

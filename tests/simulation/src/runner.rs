@@ -112,7 +112,9 @@ fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Result<ser
     Ok(match output.status.code() {
         Some(0) => Ok(serde_json::from_str(&said).with_context(|| format!("read the report {said}"))?),
         Some(1) => Err(said),
-        Some(124) => Err("liveness: the simulation hangs, in a deadlock or a busy loop".to_owned()),
+        Some(124) => {
+            Err("liveness: the simulation ran out of real time; it hangs, or the machine is too busy".to_owned())
+        }
         _ => Err(format!("the simulation ended with {}: {said}", output.status)),
     })
 }

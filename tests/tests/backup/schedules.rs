@@ -164,6 +164,15 @@ async fn retention_spares_held_and_manual_snapshots_and_follows_the_database() -
     let all = snapshots(&mut sql).await?;
     assert!(all.is_superset(&kept), "{all:?}");
     assert_eq!(all.difference(&kept).map(|label| &label[..4]).collect::<Vec<_>>(), ["s__g", "s_e_", "s_f_"]);
+
+    let health = async || anyhow::Ok(cluster.sql().query("SHOW PROC '/protection'").await?.remove(0));
+    assert_eq!(health().await?.get("Status"), "OK");
+    let global = all.iter().find(|label| label.starts_with("s__g")).map_or("", String::as_str);
+    sql.run(&format!("DROP SNAPSHOT `{global}` ON r")).await?;
+    let row = health().await?;
+    assert!(row.get("Cause") == "INCOMPLETE" && row.get("Detail").contains(global), "{row:?}");
+    back_up(&cluster).await?;
+    assert_eq!(health().await?.get("Status"), "OK");
     Ok(())
 }
 

@@ -144,6 +144,7 @@ async fn after_a_key_rotation_the_old_passphrase_opens_nothing_new() -> Outcome 
     let warnings = async |sql: &mut Sql| anyhow::Ok(sql.table("SHOW WARNINGS").await?.concat().concat());
     let schedule = |target: &str| format!("CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO {target} EVERY 1 DAY");
     let runs = async || {
+        cluster.sql().run("RUN BACKUP SCHEDULE s").await?;
         eventually("the schedule is idle", Duration::from_secs(60), || async {
             let row = cluster.sql().query("SHOW BACKUP SCHEDULES").await?.remove(0);
             anyhow::ensure!(row.get("Activity") == "IDLE" && row.get("LastSnapshot") != "NULL", "{row:?}");

@@ -3,7 +3,7 @@
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
 use super::cause::Cause;
-use super::{archive, copies, drills, runs};
+use super::{archive, copies, drills, global, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::clock::{MAX_SKEW_MS, Step};
@@ -133,6 +133,8 @@ pub(crate) struct Observed<'a> {
     pub(crate) newest: Option<Newest>,
     /// Those of the [`supplements`] and [`copies`] that no longer exist.
     pub(crate) gone: Vec<Candidate>,
+    /// The schedules' newest global snapshots that are gone or damaged.
+    pub(crate) lost_globals: &'a BTreeSet<global::Place>,
     /// The errors of the repositories that failed their last check.
     pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
     pub(crate) now_ms: u64,
@@ -200,13 +202,19 @@ pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now
     let health = assess(
         state,
         database,
-        Observed { newest: newest.cloned(), gone: Vec::new(), faults: &BTreeMap::new(), now_ms },
+        Observed {
+            newest: newest.cloned(),
+            gone: Vec::new(),
+            lost_globals: &BTreeSet::new(),
+            faults: &BTreeMap::new(),
+            now_ms,
+        },
     );
     health.findings.into_iter().map(|finding| (finding.status, finding.text)).collect()
 }
 
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
-    let Observed { newest, gone, faults, now_ms } = observed;
+    let Observed { newest, gone, lost_globals, faults, now_ms } = observed;
     let mut findings: Vec<Finding> = halted_jobs(state, database).filter_map(|job| halt(&job)).collect();
     findings.extend(failures(state, database));
     findings.extend(schedules(state, database).filter_map(|schedule| {
@@ -236,6 +244,10 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
             findings.extend(integrity(newest));
             findings.extend(other_damage(state, database, newest));
             findings.extend(missing_tables(state, database, &gone));
+            // A failure of the whole run is reported once, for the database.
+            let working = schedules(state, database).filter(|one| runs::problem(state, one, &database.name).is_none());
+            let problems = working.flat_map(|schedule| global::problems(state, schedule, lost_globals));
+            findings.extend(problems.map(|text| Finding::new(Status::Warning, Cause::Incomplete, text)));
             let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
             let former_name = summary.map(|summary| &summary.database).filter(|name| **name != database.name);
             findings.extend(

@@ -1,14 +1,16 @@
 //! Gathers the inputs of the health model for every database, and caches what it reads from repositories.
 
 use super::coverage::{self, Candidate, Health, Newest, Observed};
-use super::newest::{find_newest_of, look_up_all};
+use super::global::Place;
+use super::newest::{find_newest_of, look_up_all, lost_globals};
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_stdx::time::now_ms;
-use std::collections::BTreeMap;
+use futures::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,6 +34,7 @@ struct Lookup {
     inputs: Inputs,
     newest: Option<Newest>,
     gone: Vec<Candidate>,
+    lost_globals: Arc<BTreeSet<Place>>,
 }
 
 /// The metadata whose change outdates a lookup: the recent backups, and the last verification and the amount of
@@ -98,7 +101,9 @@ impl Monitor {
 
     async fn look_up(&self, context: &Context, state: &State, databases: Vec<&Database>) {
         let at = Instant::now();
-        let mut found = find_newest_of(context, state, &databases).await;
+        let globals = async { if databases.is_empty() { BTreeSet::new() } else { lost_globals(context, state).await } };
+        let (mut found, lost_globals) = futures::join!(find_newest_of(context, state, &databases), globals.boxed());
+        let lost_globals = Arc::new(lost_globals);
         let mut supplements = Vec::new();
         for (db, newest) in &found {
             let backups = coverage::supplements(state, &state.databases[db], newest);
@@ -120,7 +125,8 @@ impl Monitor {
         for database in databases {
             if lookups.get(&database.id).is_none_or(|other| other.at <= at) {
                 let (newest, gone) = (found.remove(&database.id), gone.remove(&database.id).unwrap_or_default());
-                lookups.insert(database.id, Lookup { at, inputs: inputs(state, database), newest, gone });
+                let (inputs, lost_globals) = (inputs(state, database), Arc::clone(&lost_globals));
+                lookups.insert(database.id, Lookup { at, inputs, newest, gone, lost_globals });
             }
         }
     }
@@ -131,15 +137,15 @@ impl Monitor {
         let assess = |database: &Database| {
             // A lookup from before the first backup says nothing about that backup.
             let is_relevant = |lookup: &&Lookup| lookup.newest.is_some() || lookup.inputs == inputs(state, database);
-            let (newest, gone) = match self.lookups().get(&database.id).filter(is_relevant) {
-                Some(lookup) => (lookup.newest.clone(), lookup.gone.clone()),
+            let (newest, gone, lost) = match self.lookups().get(&database.id).filter(is_relevant) {
+                Some(lookup) => (lookup.newest.clone(), lookup.gone.clone(), Arc::clone(&lookup.lost_globals)),
                 None => {
                     let listed = Err("It has not answered yet".to_owned());
                     let backup = coverage::candidates(state, database).into_iter().next();
-                    (backup.map(|backup| Newest { backup, listed }), Vec::new())
+                    (backup.map(|backup| Newest { backup, listed }), Vec::new(), Arc::default())
                 }
             };
-            let observed = Observed { newest, gone, faults: &faults, now_ms: now_ms() };
+            let observed = Observed { newest, gone, lost_globals: &lost, faults: &faults, now_ms: now_ms() };
             (database.id, coverage::assess(state, database, observed))
         };
         state.databases.values().filter(|database| !database.is_hidden()).map(assess).collect()

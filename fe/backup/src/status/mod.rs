@@ -5,6 +5,7 @@ pub mod cause;
 pub mod copies;
 pub mod coverage;
 pub mod drills;
+mod global;
 pub mod health;
 pub(crate) mod last_jobs;
 mod newest;

@@ -1,6 +1,7 @@
 //! Finds each database's newest backup and confirms it in its repository.
 
 use super::coverage::{self, Candidate, Newest};
+use super::global::{self, Place};
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::error::{Error, Result};
@@ -65,6 +66,21 @@ pub(super) async fn look_up_all(
         (db, backup, listed)
     };
     backups.into_iter().map(find).collect()
+}
+
+/// The schedules' newest global snapshots that are gone or damaged. An unreadable repository is reported elsewhere.
+pub(super) async fn lost_globals(context: &Context, state: &State) -> BTreeSet<Place> {
+    let all = |state: &State| BTreeSet::from_iter(state.schedules.values().flat_map(|one| global::newest(state, one)));
+    let is_intact = |one: &Listed| {
+        one.entry.status == SnapshotStatus::Complete && one.damage.is_none() && one.health.damage().is_none()
+    };
+    let if_lost = async |(id, label): Place| {
+        let listed = look_up(context, state, id, [label.clone()].into()).await.ok()?;
+        (!listed.iter().any(is_intact)).then_some((id, label))
+    };
+    let lost: BTreeSet<Place> = join_all(all(state).into_iter().map(if_lost)).await.into_iter().flatten().collect();
+    // Retention may have expired one after a run that `state` does not show yet.
+    &lost & &context.meta.view(all)
 }
 
 async fn look_up(context: &Context, state: &State, id: RepositoryId, labels: BTreeSet<String>) -> Result<Vec<Listed>> {

@@ -3,7 +3,7 @@
 use super::restores::has_ended;
 use super::steps::Taken;
 use super::{LONGEST_PAUSE_MS, Operator, parse_time};
-use crate::model::snapshots::Snapshot;
+use crate::model::snapshots::{Hold, Snapshot};
 use crate::sql::Row;
 use crate::trace;
 use crate::world::REPOSITORIES;
@@ -74,7 +74,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Whatever the source had for all of the job must have been in the target at some time of it.
+    /// Whatever the source had for all of the job must have been in the target at some time of it, with its hold.
     fn check_copy(&self, job: &Row) -> Result<()> {
         let mut model = self.model();
         let tolerance_ms = model.tolerance_ms();
@@ -89,10 +89,19 @@ impl Operator<'_> {
             label => vec![label.to_owned()],
         };
         for label in labels {
+            let spans_the_job =
+                |hold: &Hold| hold.from_ms < began_ms && hold.until_ms.is_none_or(|until| until > ended_ms);
+            let was_held = model.latest(&job["Source"], &label).is_some_and(|one| one.holds.iter().any(spans_the_job));
             let mut stays =
                 model.snapshots.iter_mut().filter(|one| one.repository == job["Target"] && one.label == label);
             match stays.find(|one| one.written_ms <= ended_ms && one.removed_ms.is_none_or(|gone| gone >= began_ms)) {
-                Some(copy) => copy.finished = true,
+                Some(copy) => {
+                    copy.finished = true;
+                    if was_held && copy.is_whole() && !copy.drop_sent && copy.release_sent_ms.is_none() {
+                        ensure!(copy.has_hold_object, "copies: {label} has no hold in the target after {job:?}");
+                        trace::count("checked: a copy has brought its hold");
+                    }
+                }
                 None => bail!("copies: the target lacks {label} after {job:?}"),
             }
             trace::count("checked: a copy has arrived");

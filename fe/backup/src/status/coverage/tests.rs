@@ -112,8 +112,13 @@ fn every_way_to_fail_has_its_cause_and_is_not_ok() {
     use coffer_fe_meta::catalog::job::JobError;
     let (state, newest) = backed_up();
     let assessed = |state: &State, faults: &BTreeMap<RepositoryId, String>| {
-        let observed =
-            Observed { newest: Some(newest.clone()), gone: Vec::new(), faults, now_ms: newest.backup.finished_ms };
+        let observed = Observed {
+            newest: Some(newest.clone()),
+            gone: Vec::new(),
+            lost_globals: &BTreeSet::new(),
+            faults,
+            now_ms: newest.backup.finished_ms,
+        };
         let health = assess(state, database(state), observed);
         (health.status(), health.causes().into_iter().collect::<Vec<_>>())
     };
@@ -141,7 +146,13 @@ fn every_way_to_fail_has_its_cause_and_is_not_ok() {
 fn a_good_newest_backup_hides_no_other_trouble() {
     let (state, newest) = backed_up();
     let causes = |state: &State, newest: Option<&Newest>, gone: &[Candidate]| {
-        let observed = Observed { newest: newest.cloned(), gone: gone.to_vec(), faults: &BTreeMap::new(), now_ms: 0 };
+        let observed = Observed {
+            newest: newest.cloned(),
+            gone: gone.to_vec(),
+            lost_globals: &BTreeSet::new(),
+            faults: &BTreeMap::new(),
+            now_ms: 0,
+        };
         Vec::from_iter(assess(state, database(state), observed).causes())
     };
     assert_eq!(causes(&state, Some(&newest), &candidates(&state, database(&state))), [Cause::Incomplete]);
@@ -156,6 +167,16 @@ fn a_good_newest_backup_hides_no_other_trouble() {
     state.repository_health.entry(second.id).or_default().damaged_snapshots = 1;
     state.repositories.insert(second.id, second);
     assert_eq!(causes(&state, Some(&newest), &[]), [Cause::Damaged, Cause::Failing]);
+}
+
+#[test]
+fn a_failed_global_snapshot_is_a_warning() {
+    let (state, newest) = backed_up();
+    let mut state = with_schedule(&state, &newest, "DAY", false, Selection::default());
+    let target = state.schedules.values_mut().next().unwrap().targets.entry(String::new()).or_default();
+    target.error = Some(coffer_fe_meta::catalog::schedule::Failure { at_ms: 0, message: "no key".to_owned() });
+    let found = findings(&state, database(&state), Some(&newest), 0);
+    assert_eq!(found, [(Status::Warning, "Schedule s took no global snapshot: no key".to_owned())]);
 }
 
 #[test]
