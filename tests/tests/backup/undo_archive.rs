@@ -293,7 +293,9 @@ async fn a_base_that_another_cluster_drops_is_replaced() -> Outcome {
     db.wait_for_schedule(|row| row.get("LastSnapshot") != base && row.get("ArchiveLag") == "0").await?;
     db.check_moments(&other, &[db.moment().await?]).await?;
 
-    let plan = format!("{:?}", db.sql().query(&format!("EXPLAIN {}", db.restore_to(&before_archive.time))).await?);
-    assert!(plan.contains("no archive of that time"), "{plan}");
+    for mut sql in [db.sql(), other.cluster.sql()] {
+        let plan = format!("{:?}", sql.query(&format!("EXPLAIN {}", db.restore_to(&before_archive.time))).await?);
+        assert!(plan.contains("no archive of that time"), "{plan}");
+    }
     Ok(())
 }

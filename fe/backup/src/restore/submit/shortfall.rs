@@ -97,7 +97,9 @@ impl Shortfall<'_> {
     fn judge_snapshot(&self) -> Result<Option<String>> {
         let (id, until_ms) = (&self.point.snapshot, self.until_ms.unwrap_or(u64::MAX));
         let Some((end_ms, ending)) = self.database.archive_end(until_ms) else {
-            let is_archived = self.asked.history.archives().any(|(db, ..)| Some(db) == self.own());
+            // Of another cluster's database, only the repository shows that it has an archive.
+            let is_archived = self.asked.history.archives().any(|(db, ..)| Some(db) == self.own())
+                || self.database.points().iter().any(RecoveryPoint::is_range);
             return Ok((self.until_ms.is_some() && is_archived).then(|| {
                 format!(
                     "this repository has no archive of that time, so snapshot {id} is restored without later changes"
