@@ -77,6 +77,9 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     }
     let name = choose(names, args.repository.as_deref())?;
     let repository = Repository::open_with(store, &name, &credential).await?;
+    if let Some(warning) = repository.passphrase_warning() {
+        screen::stderr_line(&format!("cofferctl: warning: {warning}"));
+    }
     Ok(repository.listing_by_folder(args.location.starts_with("hdfs:")))
 }
 

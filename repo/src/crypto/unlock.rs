@@ -54,7 +54,8 @@ pub(crate) struct ReplacedKey {
     /// The end of its lock, after which its passphrase is no longer accepted.
     pub(crate) until_ms: u64,
     pub(crate) path: String,
-    checksum: Checksum,
+    pub(crate) checksum: Checksum,
+    pub(crate) bytes: u64,
 }
 
 /// Lists the replaced key objects, earliest end first.
@@ -63,7 +64,12 @@ pub(crate) async fn replaced_keys(store: &dyn Store, layout: &Layout) -> Result<
     let listing = store.list(&folder).await.context(|| format!("list '{folder}'"))?;
     let parsed = listing.try_filter_map(|object| {
         let name = layout.parse_replaced_key(&object.path);
-        future::ok(name.map(|(until_ms, checksum)| ReplacedKey { until_ms, path: object.path, checksum }))
+        future::ok(name.map(|(until_ms, checksum)| ReplacedKey {
+            until_ms,
+            path: object.path,
+            checksum,
+            bytes: object.bytes,
+        }))
     });
     let mut found: Vec<_> = parsed.take(MAX_KEY_OBJECTS).try_collect().await.context(|| format!("list '{folder}'"))?;
     found.sort();
@@ -171,7 +177,7 @@ async fn unwrap_replaced(
     let mut locked = replaced_keys(store, layout).await?;
     locked.retain(|key| key.until_ms > now_ms());
     locked.truncate(MAX_REPLACED_KEYS);
-    for ReplacedKey { until_ms, path, checksum } in locked {
+    for ReplacedKey { until_ms, path, checksum, .. } in locked {
         let key = match read_key(store, &path, checksum).await {
             Err(error) if error.kind().is_transient() => return Err(error),
             key => key,

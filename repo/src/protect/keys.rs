@@ -55,7 +55,13 @@ impl Repository {
         for (path, key) in &old {
             locked.extend(repository.lock_on(path, &mut clock).await?.map(|lock| (path, key.as_ref().ok(), lock)));
         }
-        if repository.remove_ended_keys(&mut clock).await? + locked.len() > MAX_REPLACED_KEYS {
+        let mut valid = Vec::new();
+        if !locked.is_empty() {
+            let now_ms = self.store_time(&mut clock).await?;
+            valid = replaced_keys(&*self.store, &self.layout).await?;
+            valid.retain(|key| key.until_ms > now_ms);
+        }
+        if valid.len() + locked.len() > MAX_REPLACED_KEYS {
             return Err(Error::conflict(format!(
                 "the passphrase was not changed, because Object Lock keeps up to {MAX_REPLACED_KEYS} earlier ones valid and \
                  there is no room for more. Wait until a lock ends, or copy to a new repository"
@@ -63,14 +69,16 @@ impl Repository {
         }
         let mut warnings = Vec::new();
         for (path, key, lock) in locked {
-            let effect = match repository.keep_until_unlocked(path, key, &mut clock).await? {
-                Some(until_ms) => format!("Its passphrase is accepted until {} UTC, and", timestamp_text(until_ms)),
-                None => "Coffer no longer accepts its passphrase, but".to_owned(),
-            };
-            warnings.push(format!(
-                "The old key object '{path}' is {lock}. {effect} anyone who can read old object versions can use it until \
-                 that version is deleted"
-            ));
+            warnings.push(match repository.keep_until_unlocked(path, key, &mut clock).await? {
+                true => format!(
+                    "The old passphrase is still accepted, because the old key object is {lock}. PRUNE REPOSITORY deletes \
+                     that afterwards"
+                ),
+                false => format!(
+                    "The old key object '{path}' is {lock}. Coffer no longer accepts its passphrase, but anyone who can read \
+                     old object versions can use it until that version is deleted"
+                ),
+            });
         }
         let path = put_key(&*self.store, &key, |checksum| self.layout.key(checksum)).await?;
         self.lock_like_newest(&path).await?;
@@ -80,33 +88,16 @@ impl Repository {
         Ok(warnings)
     }
 
-    /// Copies a key object that is about to be replaced, with its retention. Returns the end of that, unless the object is
-    /// damaged or its retention is over.
-    async fn keep_until_unlocked(
-        &self,
-        path: &str,
-        key: Option<&KeyObject>,
-        clock: &mut Option<u64>,
-    ) -> Result<Option<u64>> {
-        let Some((key, retention)) = key.zip(self.lock_state(path).await?.retention) else { return Ok(None) };
+    /// Copies a key object that is about to be replaced, with its retention. Returns false if the object is damaged or its
+    /// retention is over.
+    async fn keep_until_unlocked(&self, path: &str, key: Option<&KeyObject>, clock: &mut Option<u64>) -> Result<bool> {
+        let Some((key, retention)) = key.zip(self.lock_state(path).await?.retention) else { return Ok(false) };
         if retention.until_ms <= self.store_time(clock).await? {
-            return Ok(None);
+            return Ok(false);
         }
         let copy =
             put_key(&*self.store, key, |checksum| self.layout.replaced_key(retention.until_ms, checksum)).await?;
-        self.lock_unless_ending(&copy, retention).await.map(|()| Some(retention.until_ms))
-    }
-
-    /// Deletes the replaced key objects whose lock has ended, and returns the number of the others. Call it on a
-    /// [lock-aware](Repository::lock_aware) handle.
-    pub(crate) async fn remove_ended_keys(&self, clock: &mut Option<u64>) -> Result<usize> {
-        let mut keys = replaced_keys(&*self.store, &self.layout).await?;
-        if !keys.is_empty() {
-            let now_ms = self.store_time(clock).await?;
-            let ended = keys.extract_if(.., |key| key.until_ms < now_ms).map(|key| key.path).collect();
-            self.delete_all(ended).await?;
-        }
-        Ok(keys.len())
+        self.lock_unless_ending(&copy, retention).await.map(|()| true)
     }
 
     /// A warning if this handle was opened with a passphrase that has been replaced.

@@ -60,7 +60,7 @@ fn weaker_lock(current: &Repository, earlier: ObjectLock, tolerance_ms: u64) -> 
         "New backups get {}, but earlier ones were locked for {}{}. To lock them as before: ALTER REPOSITORY `{}` SET \
          PROPERTIES (\"{LOCK_RETENTION}\" = \"{period}\", \"{LOCK_MODE}\" = \"{}\")",
         now.map_or("no Object Lock".to_owned(), |now| format!("an Object Lock of {}", describe(now, 0))),
-        if tolerance_ms > 0 { "up to " } else { "" },
+        if tolerance_ms > 0 { "up to about " } else { "" },
         describe(earlier, tolerance_ms),
         current.name,
         mode(is_compliance(earlier) || now.is_some_and(is_compliance)),
@@ -108,7 +108,9 @@ mod tests {
     fn a_measured_period_is_rounded() {
         let measured = ObjectLock { mode: LockMode::Governance, period_ms: 30 * 86_400_000 + 7_000 };
         assert_eq!(weaker_lock(&locked("30d", ""), measured, LOCKING_MS), None);
-        assert!(weaker_lock(&locked("29d", ""), measured, LOCKING_MS).unwrap().contains("locked for up to 30d in"));
+        assert!(
+            weaker_lock(&locked("29d", ""), measured, LOCKING_MS).unwrap().contains("locked for up to about 30d in")
+        );
         assert_eq!([0, 10_400, 901_000].map(|ms| period_text(ms, LOCKING_MS)), ["1s", "10s", "15m"]);
     }
 }

@@ -5,6 +5,7 @@
 
 mod archive;
 mod candidates;
+mod keys;
 mod report;
 
 pub use report::{PruneItem, PruneReport};
@@ -43,6 +44,7 @@ impl PrunePlan<'_> {
     /// Reports what [`PrunePlan::execute`] would delete now.
     async fn explain(mut self) -> Result<PruneReport> {
         self.prune_segments(true).await?;
+        self.repository.prune_keys(true, &mut self.collector.clock, &mut self.kept).await?;
         self.collector.locked = self.repository.keep_locked(&mut self.garbage, &mut self.collector.clock).await?;
         Ok(self.report())
     }
@@ -61,9 +63,7 @@ impl PrunePlan<'_> {
         if self.has_marks {
             self.repository.prune_marks().await?;
         }
-        if self.repository.is_encrypted() && self.repository.purges {
-            self.repository.remove_ended_keys(&mut self.collector.clock).await?;
-        }
+        self.repository.prune_keys(false, &mut self.collector.clock, &mut self.kept).await?;
         Ok(self.report())
     }
 

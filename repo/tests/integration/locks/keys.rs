@@ -40,7 +40,7 @@ async fn the_owner_keeps_access_until_the_lock_ends_which_nothing_extends() {
     let (key, lock) = bucket.locks("/keys/").pop_first().unwrap();
     for passphrase in ["intruder", "again"] {
         let warnings = repository.change_passphrase(&Credential::passphrase(passphrase)).await.unwrap();
-        assert!(warnings.concat().contains("is accepted until"), "{warnings:?}");
+        assert!(warnings.concat().contains("is still accepted"), "{warnings:?}");
     }
     add_locked(&repository, "s1", 2).await;
     repository.prune(&Remover::default(), false).await.unwrap();
@@ -54,7 +54,9 @@ async fn the_owner_keeps_access_until_the_lock_ends_which_nothing_extends() {
     let ended = format!("{KEYS}/replaced.1700000000000.{checksum}");
     bucket.rename(&replaced, &ended).await.unwrap();
     assert!(open(&bucket, "owner").await.unwrap_err().message().contains("wrong encryption key"));
-    repository.prune(&Remover::default(), false).await.unwrap();
+    let items = repository.prune(&Remover::default(), false).await.unwrap().items;
+    let reported = items.iter().filter(|item| item.path == KEYS).map(|item| (item.deleted, item.objects));
+    assert_eq!(Vec::from_iter(reported), [(false, 1), (true, 1)], "the second replaced key is still locked");
     assert_eq!(bucket.stat(&ended).await.unwrap_err().kind(), ErrorKind::NotFound);
 }
 
