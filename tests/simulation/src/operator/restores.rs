@@ -9,6 +9,9 @@ use crate::sql::Row;
 use crate::trace;
 use anyhow::{Result, anyhow, bail, ensure};
 
+/// The ended backups and restores that a database's listings show together.
+const LISTED_JOBS: usize = 10;
+
 /// A restore into a new database, whose rows have not been checked yet.
 #[derive(Debug, Clone)]
 pub(super) struct Restore {
@@ -184,14 +187,21 @@ impl Operator<'_> {
         let restores = self.restores.borrow().clone();
         for restore in restores {
             let jobs = self.sql.rows(&format!("SHOW BRIEF RESTORE FROM {}", restore.target)).await?;
-            let Some(job) = jobs.last() else { bail!("liveness: the acknowledged {restore:?} has no job") };
-            match job["State"].as_str() {
+            let (state, status) = match jobs.last() {
+                Some(job) => (job["State"].as_str(), job["Status"].as_str()),
+                // Scheduled backups of the restored tables have pushed the job out of the listings.
+                None if self.sql.rows(&format!("SHOW BACKUP FROM {}", restore.target)).await?.len() >= LISTED_JOBS => {
+                    ("FINISHED", "")
+                }
+                None => bail!("liveness: the acknowledged {restore:?} has no job"),
+            };
+            match state {
                 "FINISHED" => {
                     let found = self.read(&restore.target).await?.unwrap_or_default();
                     let expected = self.expected_of(&restore, &found).await?;
                     self.check_restored(&Restore { expected, ..restore.clone() }, found)?;
                 }
-                "CANCELLED" => self.judge_failure(&restore, &job["Status"]).await?,
+                "CANCELLED" => self.judge_failure(&restore, status).await?,
                 _ => continue,
             }
             self.restores.borrow_mut().retain(|other| other.target != restore.target);
