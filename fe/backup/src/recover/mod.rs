@@ -79,8 +79,7 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     let (accounts, mut changes) = plan_accounts(context, who, &cluster, &options)?;
     // The lock may be newer than the global snapshot, or there may be none.
     let weaker = weakening::against_storage(&record, &listing.open).boxed().await;
-    let weaker = weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail));
-    changes.extend(weaker.filter(|warning| !changes.contains(warning)));
+    changes.extend(weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail)));
     let search = Search {
         context,
         repository: &record,
