@@ -1,9 +1,34 @@
 //! Compiles the .proto files in pure Rust; `bytes` fields become `bytes::Bytes`, so that payloads are not copied.
 
-const FILES: [&str; 11] =
-    ["types", "agent", "frontend", "frontends", "tablet", "files", "broker", "options", "recovery", "history", "copy"];
+const FILES: [&str; 12] = [
+    "types",
+    "agent",
+    "frontend",
+    "frontends",
+    "tablet",
+    "files",
+    "broker",
+    "options",
+    "recovery",
+    "history",
+    "copy",
+    "upkeep",
+];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 5] = ["CountRows", "ListOrigins", "RowsCounted", "TabletOrigin", "TabletOrigins"];
+const OPEN: [&str; 12] = [
+    "CountRows",
+    "DeletedRows",
+    "DeletedRowsFound",
+    "ListOrigins",
+    "RebuildTablet",
+    "RebuildTablets",
+    "RowsCounted",
+    "SetAsideReplaced",
+    "TabletOrigin",
+    "TabletOrigins",
+    "UpkeepDone",
+    "UpkeepTablets",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");

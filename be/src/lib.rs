@@ -22,3 +22,4 @@ mod sync;
 pub mod tablet;
 pub mod task;
 pub mod transfer;
+mod upkeep;

@@ -22,6 +22,7 @@ use crate::transfer::attached::Attached;
 use crate::transfer::cache::Cache;
 use crate::transfer::copy::CopiesService;
 use crate::transfer::origins::OriginsService;
+use crate::upkeep::UpkeepService;
 use arrow_flight::flight_service_server::FlightServiceServer;
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
@@ -33,6 +34,7 @@ use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
 use coffer_proto::v1::row_counts_server::RowCountsServer;
 use coffer_proto::v1::tablets_server::TabletsServer;
+use coffer_proto::v1::upkeep_server::UpkeepServer;
 use coffer_proto::v1::versions_server::VersionsServer;
 use coffer_proto::{options, tls};
 use coffer_stdx::error::Context;
@@ -124,10 +126,11 @@ impl Node {
         let routes = http::routes(streams.clone(), config.metrics_public);
         let scrubber = shutdown.spawn(scrub::run(store.clone(), config.clone(), shutdown.clone()));
         shutdown.spawn(expiry::run(compaction.clone(), cluster));
+        let upkeep = UpkeepService::new(compaction.clone());
         let compactor = shutdown.spawn(compaction.run());
         let sweeper = shutdown.spawn(sweep(store, cache, config.clone(), shutdown.clone()));
         let grpc_services =
-            GrpcServices { agent, tablets, replicas, versions, origins, copies, options, scans, streams };
+            GrpcServices { agent, tablets, replicas, versions, origins, copies, upkeep, options, scans, streams };
         // Shutdown also waits for the servers: their open connections keep the store alive, and with it the data
         // directory locks, which must be released before a backend can restart in this process.
         let services = [
@@ -185,13 +188,15 @@ struct GrpcServices {
     versions: VersionsService,
     origins: OriginsService,
     copies: CopiesService,
+    upkeep: UpkeepService,
     options: OptionsServer<options::Service<Config>>,
     scans: ScanService,
     streams: StreamDeps,
 }
 
 async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
-    let GrpcServices { agent, tablets, replicas, versions, origins, copies, options, scans, streams } = services;
+    let GrpcServices { agent, tablets, replicas, versions, origins, copies, upkeep, options, scans, streams } =
+        services;
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
         .layer(secret::guard())
@@ -202,6 +207,7 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
         .add_service(CopiesServer::new(copies).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(VersionsServer::new(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(OriginsServer::new(origins).max_decoding_message_size(limit))
+        .add_service(UpkeepServer::new(upkeep).max_decoding_message_size(limit))
         .add_service(options)
         .add_service(broker::service(streams))
         .add_service(RowCountsServer::new(scans.clone()).max_decoding_message_size(limit))

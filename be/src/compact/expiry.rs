@@ -123,7 +123,8 @@ fn forget(store: &TabletStore, Candidate { tablet, floor, .. }: &Candidate, keep
     let _nobody_replaces = sync::lock(store.publishing());
     // A clone that has replaced the tablet has the same directory and file names.
     let is_active = store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet));
-    if is_active && let Err(error) = tablet.forget_replaced(keep, *floor) {
+    let erase = |forgotten| if forgotten > 0 { tablet.erase_spent_deletes() } else { Ok(()) };
+    if is_active && let Err(error) = tablet.forget_replaced(keep, *floor).and_then(erase) {
         tracing::warn!(tablet = tablet.id(), %error, "cannot delete replaced rowsets");
     }
 }

@@ -229,10 +229,19 @@ fn install(
     check_active(compaction, tablet)?;
     let mut meta = (*tablet.meta()).clone();
     let place = meta.rowsets.iter().position(|rowset| rowset.from == merged.from).unwrap_or(meta.rowsets.len());
-    if meta.rowsets.get(place..place + inputs.len()) != Some(inputs.as_slice()) {
+    // Loads into other tablets extend a trailing vacant rowset. The versions that they added stay outside the merge.
+    let end = place + inputs.len();
+    if let Some(grown) =
+        meta.rowsets.get_mut(end - 1).filter(|last| last.is_vacant() && last.from <= merged.to && merged.to < last.to)
+    {
+        let added = Rowset { from: merged.to + 1, ..grown.clone() };
+        grown.to = merged.to;
+        meta.rowsets.insert(end, added);
+    }
+    if meta.rowsets.get(place..end) != Some(inputs.as_slice()) {
         return Err(Error::cancelled(format!("the rowsets of tablet {} changed meanwhile", tablet.id())));
     }
-    meta.rowsets.splice(place..place + inputs.len(), [merged]);
+    meta.rowsets.splice(place..end, [merged]);
     tablet.forget_deletes(&mut meta, &inputs);
     meta.check()?;
     tablet.begin_replacing(&inputs)?;

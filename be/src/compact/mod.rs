@@ -11,6 +11,7 @@
 //! A crash leaves either the old rowsets and an unreferenced file, or the merged rowset; see [`merge`].
 
 pub(crate) mod expiry;
+pub(crate) mod full;
 mod merge;
 pub(crate) mod policy;
 mod queues;

@@ -27,7 +27,7 @@ const SAME_CLASS: usize = 4;
 const MANY_ROWSETS: usize = 50;
 const MAX_ROWSETS: usize = 64;
 /// Maximum input files per merge, because each open file keeps one Parquet page per column in memory.
-const MAX_FILES: usize = 64;
+pub(super) const MAX_FILES: usize = 64;
 /// Maximum input bytes per merge, which also bounds the merged file.
 const MAX_BYTES: u64 = 1 << 30;
 /// The upper size bound of the smallest class.

@@ -5,6 +5,7 @@
 //! `tablet::replace`.
 
 pub mod clone;
+pub(crate) mod rebuild;
 mod restored;
 pub mod scrub;
 pub mod service;

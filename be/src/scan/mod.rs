@@ -1,6 +1,7 @@
 //! Scans: rows of tablets at given versions, over Arrow Flight.
 
 mod count;
+pub(crate) mod deleted;
 mod facts;
 pub mod read;
 pub mod service;

@@ -42,6 +42,12 @@ impl Replacement {
             Some(disk) if disk.room() > meta.bytes() => disk.clone(),
             _ => store.disk_for(id, meta.bytes())?,
         };
+        Replacement::on(store, disk, meta, run)
+    }
+
+    /// Like [`Replacement::begin`], on the given disk.
+    pub(crate) fn on(store: &Arc<TabletStore>, disk: Arc<Disk>, meta: TabletMeta, run: &str) -> Result<Replacement> {
+        let id = meta.tablet_id;
         let dir = disk.layout().clones().join(format!("{id}-{run}.{}", fsx::TMP_SUFFIX));
         fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
         let old = files_by_length(&disk.layout().tablet(id));

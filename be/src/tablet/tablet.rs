@@ -3,6 +3,7 @@
 use crate::sync;
 use crate::tablet::disk::Disk;
 use crate::tablet::history::{self, History, Replaced};
+use crate::tablet::layout::meta_file;
 use crate::tablet::meta::{DataFile, Rowset, TabletMeta};
 use crate::tablet::past;
 use coffer_stdx::error::Context;
@@ -218,6 +219,22 @@ impl Tablet {
         let full = meta.rowsets.iter().chain(replaced).chain(kept).filter(|rowset| !rowset.files.is_empty());
         let oldest = full.map(|rowset| rowset.to).min().unwrap_or(u64::MAX);
         meta.deletes.retain(|delete| delete.version > oldest);
+    }
+
+    /// Like [`Tablet::forget_deletes`] for the stored meta, because conditions may hold erased values. The caller must
+    /// prevent concurrent changes of the meta.
+    pub(crate) fn erase_spent_deletes(&self) -> Result<()> {
+        let current = self.meta();
+        if current.deletes.is_empty() {
+            return Ok(());
+        }
+        let mut meta = (*current).clone();
+        self.forget_deletes(&mut meta, &[]);
+        if meta.deletes.len() < current.deletes.len() {
+            fsx::write_durably(&meta_file(&self.dir()), &meta.encode()?)?;
+            self.replace(meta);
+        }
+        Ok(())
     }
 
     /// Record on disk that these rowsets are being replaced. Call this before writing the new meta.

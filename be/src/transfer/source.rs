@@ -48,7 +48,12 @@ impl Source {
     pub(super) fn load(snapshot: TabletSnapshot, bases: Option<&Bases>) -> Result<Source> {
         let meta = snapshot.meta()?;
         let may_age = bases.is_some() && !meta.schema.model.is_duplicate() && meta.bytes() >= reuse::MIN_WASTE_BYTES;
-        Ok(Source { snapshot, record: plan(&meta, bases)?, turn: may_age.then(|| reuse::turn_of(meta.tablet_id)) })
+        let mut record = plan(&meta, bases)?;
+        // The conditions of a DELETE may hold erased values, so leave out those that apply to no file.
+        let oldest =
+            record.rowsets.iter().find(|one| !one.files.is_empty()).map_or(meta.version, |one| one.end_version);
+        record.deletes.retain(|delete| delete.version > oldest);
+        Ok(Source { snapshot, record, turn: may_age.then(|| reuse::turn_of(meta.tablet_id)) })
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 18] = [
+const SERVED_BY: [(&str, &[&str]); 19] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
     ("Copies", &["be-1"]),
@@ -33,6 +33,7 @@ const SERVED_BY: [(&str, &[&str]); 18] = [
     ("Replicas", &["be-1"]),
     ("RowCounts", &["be-1"]),
     ("Tablets", &["be-1"]),
+    ("Upkeep", &["be-1"]),
     ("Uploads", &["broker-1"]),
     ("Versions", &["be-1"]),
 ];
