@@ -16,7 +16,7 @@
 //! Every byte read back is checked against a BLAKE3: for blobs it is in the manifest; for parts, meta and info in their
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
-//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `archive` |
+//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `log`, `summary`, `write` | `archive` |
 //! `points` | `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
 //! modules are exported here.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -27,6 +27,7 @@ pub mod copy;
 pub mod crypto;
 mod delete;
 mod format;
+pub mod log;
 pub mod points;
 mod protect;
 mod read;
@@ -54,7 +55,7 @@ pub use format::manifest_reader::ManifestReader;
 pub use format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
 pub use format::record::OriginClaim;
 pub use format::stray::Stray;
-pub use format::summary::SnapshotSummary;
+pub use format::summary::{LostPartitions, SnapshotSummary};
 pub use format::tally::{Loss, Run, Tally};
 pub use protect::lease::{Lease, NewSnapshot, Remover};
 pub use protect::object_lock::probe_object_lock;

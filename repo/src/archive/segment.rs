@@ -6,6 +6,7 @@ use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently, if_present};
 use crate::repository::summary_cache::SummaryCache;
+use bytes::Bytes;
 use coffer_stdx::error::Damaged;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::stream::{self, BoxStream};
@@ -100,6 +101,10 @@ impl Repository {
             let lost = || Segment { head: head.clone(), previous: None, known_last: 0, is_closed: false };
             found.entry(head.id).or_insert_with(lost).known_last = last.number;
         }
+        let has = |path: String| folders.iter().any(|entry| entry.path() == path);
+        if has(self.layout.cuts()) {
+            self.unlink_cut(&mut found).await?;
+        }
         for link in found.values().filter_map(|segment| segment.previous).collect::<Vec<_>>() {
             if let Some(earlier) = found.get_mut(&link.segment) {
                 (earlier.known_last, earlier.is_closed) = (earlier.known_last.max(link.number), true);
@@ -115,13 +120,26 @@ impl Repository {
         }
         let mut readable: Vec<Segment> = found.into_values().collect();
         readable.sort_by_key(|segment| (segment.head.job, segment.head.start_ms));
-        let has = |path: String| folders.iter().any(|entry| entry.path() == path);
         Ok(Segments {
             readable,
             unreadable,
             has_renames: has(self.layout.renames()),
             has_misdated: has(self.layout.misdated()),
         })
+    }
+
+    /// Starts a new timeline after each segment whose end has not been copied here. Otherwise it would count as damaged.
+    async fn unlink_cut(&self, segments: &mut BTreeMap<PackPrefix, Segment>) -> Result<()> {
+        let markers: BTreeSet<String> =
+            self.list_small(&self.layout.cuts()).await?.into_iter().map(|marker| marker.path).collect();
+        for segment in segments.values_mut() {
+            if let Some(link) = segment.previous.filter(|link| markers.contains(&self.layout.cut_marker(link.segment)))
+                && !self.exists(&self.layout.record(link.segment, link.number)).await?
+            {
+                segment.previous = None;
+            }
+        }
+        Ok(())
     }
 
     async fn read_head(&self, id: PackPrefix, cache: Option<&SummaryCache>) -> Result<Option<Segment>> {
@@ -154,14 +172,22 @@ impl Repository {
     }
 
     pub(crate) async fn read_record(&self, segment: PackPrefix, number: u64) -> Result<(Record, Link)> {
+        self.read_stored_record(segment, number).await.map(|(record, link, _)| (record, link))
+    }
+
+    /// Like [`Repository::read_record`], with the record's bytes.
+    pub(crate) async fn read_stored_record(&self, segment: PackPrefix, number: u64) -> Result<(Record, Link, Bytes)> {
         let path = self.layout.record(segment, number);
-        let read = self.read_small(&path, MAX_RECORD_BYTES).await.and_then(|bytes| Record::decode(&bytes, &path));
-        let (record, link) = read.map_err(|error| error.with_damaged(Damaged::ArchiveRecord))?;
+        let read = self
+            .read_small(&path, MAX_RECORD_BYTES)
+            .await
+            .and_then(|bytes| Ok((Record::decode(&bytes, &path)?, bytes)));
+        let ((record, link), bytes) = read.map_err(|error| error.with_damaged(Damaged::ArchiveRecord))?;
         if (link.segment, link.number) != (segment, number) {
             let text = format!("'{path}' holds record {} of segment {}", link.number, link.segment);
             return Err(Error::corrupt(text).with_damaged(Damaged::ArchiveRecord));
         }
-        Ok((record, link))
+        Ok((record, link, bytes))
     }
 
     /// Reads consecutive segments, each up to the given record, and checks that every record follows the one before.

@@ -20,9 +20,7 @@ impl Repository {
             let stat = |pack: PackId| async move { self.store.stat(&self.layout.pack(&pack)).await }.boxed();
             concurrently(packs(&record)?, stat).await?;
         }
-        if record.changes.iter().any(|change| change.database.is_some()) {
-            self.put_small(&self.layout.rename_marker(link.segment, link.number), b"renamed\n".to_vec()).await?;
-        }
+        self.mark_renames(&record).await?;
         let options = PutOptions { create_new: true, length_hint: Some(bytes.len() as u64) };
         let (stored, link) = match self.put(&path, from_bytes(bytes), options, || None).await {
             Ok(()) => (record, link),
@@ -32,6 +30,14 @@ impl Repository {
         };
         self.lock_record(&path, packs(&stored)?).await?;
         Ok((stored, link))
+    }
+
+    /// Call this before the record is written.
+    pub(crate) async fn mark_renames(&self, record: &Record) -> Result<()> {
+        if record.changes.iter().all(|change| change.database.is_none()) {
+            return Ok(());
+        }
+        self.put_small(&self.layout.rename_marker(record.segment.id, record.number), b"renamed\n".to_vec()).await
     }
 
     async fn earlier_attempt(&self, record: &Record, path: &str) -> Result<(Record, Link)> {

@@ -1,23 +1,27 @@
-//! Copies snapshots between repositories.
+//! Copies snapshots and the archive between repositories.
 //!
 //! Objects keep their names and plaintext, so the target's content is the only checkpoint: a repeated copy moves what
-//! is still missing. A copy deletes nothing but its leases.
+//! is still missing. A copy deletes nothing but its leases and markers.
 //!
-//! Modules, bottom to top: `report`, `leases`, `packs`, `snapshot` | `round`.
+//! Modules, bottom to top: `report`, `leases`, `packs`, `snapshot` | `round`, `segment` | `archive`.
 
+mod archive;
 mod leases;
 mod packs;
 mod report;
 mod round;
+mod segment;
 mod snapshot;
 
 pub use leases::Leases;
 pub use packs::{Damaged, LocalMover, Mover, PackCopy};
-pub use report::{Entry, Report};
+pub use report::{ArchiveEntry, Entry, Report};
 
 use crate::format::layout::SnapshotId;
+use crate::format::record::Link;
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
+use archive::Archives;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use round::Round;
@@ -38,7 +42,7 @@ pub struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    /// Copies the snapshots with these labels, or all.
+    /// Copies the snapshots with these labels, or all and the archive.
     pub fn new(source: &'a Repository, target: &'a Repository, labels: Option<&'a [String]>) -> Copier<'a> {
         Copier { source, target, labels, is_scheduled: false }
     }
@@ -56,6 +60,12 @@ impl<'a> Copier<'a> {
             let mut round = Round::read(self.source, self.target, &mut queue).await?;
             round.compare(&mut counted).boxed().await?;
             report.entries.extend(round.into_entries());
+        }
+        if self.labels.is_none() {
+            let copied = report.entries.iter().filter(|entry| entry.error.is_none());
+            let expected =
+                copied.map(|entry| SnapshotId::new(&entry.label, &entry.timestamp)).collect::<Result<_>>()?;
+            report.archive = self.archives().estimate(&expected).boxed().await?;
         }
         self.conclude(report).await
     }
@@ -76,7 +86,7 @@ impl<'a> Copier<'a> {
                     report.entries.extend(self.copy(queue, mover, leases).await?);
                 }
             }
-            self.conclude(report).await
+            self.finish(report, mover).await
         };
         let renew = async {
             loop {
@@ -93,6 +103,25 @@ impl<'a> Copier<'a> {
     pub async fn run_once(self, mover: &dyn Mover, leases: &Leases) -> Result<Report> {
         let (queue, mut report) = self.select().await?;
         report.entries.extend(self.copy(queue, mover, leases).await?);
+        self.finish(report, mover).await
+    }
+
+    /// Brings one database's archive in the target up to the record `wanted`. `copied` is where the last call ended.
+    /// Returns false if no snapshot of the target leads to that record yet.
+    pub async fn follow_archive(self, copied: Option<Link>, wanted: Link, mover: &dyn Mover) -> Result<bool> {
+        self.archives().follow(copied, wanted, mover).boxed().await
+    }
+
+    fn archives(self) -> Archives<'a> {
+        Archives { source: self.source, target: self.target }
+    }
+
+    /// Copies what follows the snapshots.
+    async fn finish(self, mut report: Report, mover: &dyn Mover) -> Result<Report> {
+        if self.labels.is_none() {
+            report.archive = self.archives().copy_all(mover).boxed().await?;
+        }
+        self.archives().bring_marks().boxed().await?;
         self.conclude(report).await
     }
 
@@ -181,15 +210,15 @@ impl<'a> Copier<'a> {
             !health.packs.is_empty() || health.snapshots.values().any(|known| known.damage().is_some()),
             "The target has recorded damage; run VERIFY REPOSITORY on it to see what remains",
         );
+        let lacks_lock = self.target.lacks_lock_settings().await?;
+        warn(
+            lacks_lock,
+            "The target has snapshots under Object Lock, but these copies get no lock. To lock them, set object_lock.retention on it in a cluster, and copy again there",
+        );
         if self.labels.is_none() {
             warn(
-                self.source.object_lock.is_some() && self.target.object_lock.is_none(),
+                self.source.object_lock.is_some() && self.target.object_lock.is_none() && !lacks_lock,
                 "The target has no Object Lock, unlike the source; set object_lock.retention on it and copy again to lock the copies",
-            );
-            let has_archive = !self.source.segments().await?.readable.is_empty();
-            warn(
-                has_archive,
-                "The archive of continuous backups is not copied: the target restores to its snapshots only",
             );
             report.entries.retain(|entry| !entry.failed_with(ErrorKind::NotFound));
         }

@@ -11,6 +11,45 @@ pub struct Report {
     pub entries: Vec<Entry>,
     /// What the operator should know, although no snapshot failed because of it.
     pub warnings: Vec<String>,
+    /// The archive of continuous backups, which only the copy of a whole repository brings.
+    pub archive: ArchiveEntry,
+}
+
+/// The result for the archive.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ArchiveEntry {
+    /// The segments that a snapshot of the target leads to.
+    pub segments: u64,
+    /// The records to move.
+    pub records: u64,
+    /// The packs to move.
+    pub packs: u64,
+    /// The size of those packs.
+    pub pack_bytes: u64,
+    /// Why the first segment that failed is incomplete in the target.
+    pub error: Option<Error>,
+}
+
+impl ArchiveEntry {
+    /// What happens to the archive: COPY, UNCHANGED or FAIL. `None` if there is none.
+    pub fn action(&self) -> Option<&'static str> {
+        match self.error {
+            Some(_) => Some("FAIL"),
+            None if self.records + self.packs > 0 => Some("COPY"),
+            None => (self.segments > 0).then_some("UNCHANGED"),
+        }
+    }
+
+    pub(super) fn fail(&mut self, error: Error) {
+        self.error.get_or_insert(error);
+    }
+
+    pub(super) fn add(&mut self, other: ArchiveEntry) {
+        (self.segments, self.records) = (self.segments + other.segments, self.records + other.records);
+        (self.packs, self.pack_bytes) = (self.packs + other.packs, self.pack_bytes + other.pack_bytes);
+        self.error = self.error.take().or(other.error);
+    }
 }
 
 /// The result for one snapshot.
@@ -56,8 +95,14 @@ impl Entry {
 }
 
 impl Report {
-    /// One error for all snapshots that were not copied. Damage comes first.
+    /// One error for all snapshots that were not copied. Damage comes first. Otherwise the archive's error.
     pub fn error(&self) -> Option<Error> {
+        let of_archive =
+            |error: &Error| Error::new(error.kind(), format!("part of the archive was not copied: {error}"));
+        self.snapshot_error().or_else(|| self.archive.error.as_ref().map(of_archive))
+    }
+
+    fn snapshot_error(&self) -> Option<Error> {
         let failed = || self.entries.iter().filter_map(|entry| Some((&entry.label, entry.error.as_ref()?)));
         let (label, error) = failed().min_by_key(|(_, error)| error.kind() != ErrorKind::Corrupt)?;
         let subject = match failed().count() {

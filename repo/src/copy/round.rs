@@ -299,6 +299,9 @@ impl<'a> Round<'a> {
                 _ => None,
             };
             let known = &mut health.snapshots.entry(snapshot.id.clone()).or_default().metadata_damage;
+            if mark.is_none() && known.as_deref() == Some(UNLOCKED) && self.target.lacks_lock_settings().await? {
+                continue;
+            }
             let is_own = |text: &str| [UNCONFIRMED, UNLOCKED, OBJECTS_DELETED].contains(&text);
             if known.as_deref().is_none_or(is_own) && *known != mark {
                 (*known, has_changed) = (mark, true);

@@ -17,6 +17,7 @@
 //!   holds/<label>/<timestamp>
 //!   verification/<b3>                              verification results
 //!   archive/<prefix>/                              the changes after one backup; see `archive`
+//!   __coffer_repository_.log/<day>/<ms>.<ms>.<b3>  a batch of the log
 //! ```
 //!
 //! `<prefix>` is a random number per backup job. All of a job's packs, including any that a failed backend never
@@ -328,6 +329,7 @@ impl Layout {
             self.holds(),
             self.health_records(),
             self.archive(),
+            self.log(),
         ];
         fixed.iter().any(|folder| folder == path)
     }
@@ -372,6 +374,19 @@ impl Layout {
 
     pub(crate) fn misdated(&self) -> String {
         format!("{}/misdated", self.archive())
+    }
+
+    pub(crate) fn cuts(&self) -> String {
+        format!("{}/cuts", self.archive())
+    }
+
+    pub(crate) fn cut_marker(&self, segment: PackPrefix) -> String {
+        format!("{}/{segment}", self.cuts())
+    }
+
+    /// Earlier releases search any other unknown folder for snapshots, and stop pruning if it is too large.
+    pub(crate) fn log(&self) -> String {
+        format!("{}/{ROOT_PREFIX}.log", self.root)
     }
 
     pub(crate) fn renames(&self) -> String {

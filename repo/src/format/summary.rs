@@ -2,7 +2,61 @@
 
 use crate::format::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
 use crate::format::layout::SnapshotId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The entry of a snapshot's database properties that holds its [`LostPartitions`] as JSON.
+const LOST_PARTITIONS: &str = "_lost_partitions";
+/// Maximum tables that a message names.
+const MAX_NAMED: usize = 5;
+
+/// The partitions that a backup left out because they had lost tablets, by table name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LostPartitions(BTreeMap<String, BTreeSet<String>>);
+
+impl LostPartitions {
+    /// Whether the snapshot lacks none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The tables of which the snapshot lacks a partition.
+    pub fn tables(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// Whether the snapshot lacks any partition of this table.
+    pub fn has_table(&self, table: &str) -> bool {
+        self.0.contains_key(table)
+    }
+
+    /// Whether the snapshot lacks this partition.
+    pub fn has(&self, table: &str, partition: &str) -> bool {
+        self.0.get(table).is_some_and(|partitions| partitions.contains(partition))
+    }
+
+    /// Keeps the partitions that `other` lacks too. Returns whether that removed any.
+    pub fn keep_common(&mut self, other: &LostPartitions) -> bool {
+        let before = self.clone();
+        self.0.iter_mut().for_each(|(table, partitions)| partitions.retain(|name| other.has(table, name)));
+        self.0.retain(|_, partitions| !partitions.is_empty());
+        *self != before
+    }
+
+    /// Such as "lacks the partitions with lost tablets of table orders"; `None` if the snapshot lacks none.
+    pub fn describe(&self) -> Option<String> {
+        let tables: Vec<&str> = self.0.keys().take(MAX_NAMED).map(String::as_str).collect();
+        let more = self.0.len().checked_sub(MAX_NAMED + 1).map(|more| format!(" and {} more", more + 1));
+        let noun = if tables.len() == 1 { "table" } else { "tables" };
+        (!self.is_empty()).then(|| {
+            format!(
+                "lacks the partitions with lost tablets of {noun} {}{}",
+                tables.join(", "),
+                more.unwrap_or_default()
+            )
+        })
+    }
+}
 
 /// The fields of a snapshot's `__info_` object, without the lists of tables and manifest parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +91,14 @@ impl SnapshotSummary {
     /// Whether the snapshot holds accounts and definitions instead of a database.
     pub fn is_global(&self) -> bool {
         self.database.is_empty()
+    }
+}
+
+impl SnapshotSummary {
+    /// The partitions that the backup left out because they had lost tablets.
+    pub fn lost_partitions(&self) -> LostPartitions {
+        let stored = self.database_properties.get(LOST_PARTITIONS).filter(|_| self.partial);
+        LostPartitions(stored.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default())
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) fn instant(listed: &Listed) -> Option<RecoveryPoint> {
         schedule: summary.schedule.clone(),
         held: listed.held,
         partial: summary.partial,
+        lost: summary.lost_partitions(),
         damage: listed.health.damage().map(str::to_owned),
         misdated: false,
         corrected_ms: None,

@@ -4,6 +4,7 @@ use crate::archive::Ending;
 use crate::archive::segment::Segment;
 use crate::format::info::ScheduleTag;
 use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::summary::LostPartitions;
 use std::collections::BTreeMap;
 
 /// An instant or a period to which one database can be restored under one name.
@@ -28,6 +29,8 @@ pub struct RecoveryPoint {
     pub held: bool,
     /// Whether ON or EXCLUDE left out part of the database; see [`crate::Repository::covered_tables`].
     pub partial: bool,
+    /// What a partial snapshot lacks because tablets were lost.
+    pub lost: LostPartitions,
     /// Known damage to a file that the point needs.
     pub damage: Option<String>,
     /// Whether a wrong clock is known to have given these times.
@@ -105,7 +108,7 @@ impl RecoveryPoint {
                 "A wrong clock gave these times; restore it with the property from_snapshot".to_owned()
             }
             (_, Some(Ending::Damage(why))) => format!("Later changes cannot be restored: {why}"),
-            _ => String::new(),
+            _ => self.lost.describe().map(|lacks| format!("It {lacks}")).unwrap_or_default(),
         }
     }
 

@@ -232,6 +232,15 @@ impl Repository {
         Ok(None)
     }
 
+    /// Whether this handle locks nothing, although a snapshot of the repository is still locked.
+    pub(crate) async fn lacks_lock_settings(&self) -> Result<bool> {
+        Ok(self.object_lock.is_none()
+            && self
+                .locked_until(&self.layout.repo_info())
+                .await?
+                .is_some_and(|until_ms| until_ms > coffer_stdx::time::now_ms()))
+    }
+
     /// When the retention of the object at `path` ends or has ended.
     pub(crate) async fn locked_until(&self, path: &str) -> Result<Option<u64>> {
         Ok(self.lock_state(path).await?.retention.map(|retention| retention.until_ms))

@@ -63,7 +63,8 @@ impl Repository {
         let is_segment = |path: &str| path.rsplit('/').next().is_some_and(|name| name.parse::<PackPrefix>().is_ok());
         let mut entries = self.entries_in(&self.layout.archive(), false).await?;
         entries.retain(|entry| !is_segment(entry.path()) && !stray::is_litter(self.layout.below_root(entry.path())));
-        entries.retain(|entry| entry.path() != self.layout.renames() && entry.path() != self.layout.misdated());
+        let markers = [self.layout.renames(), self.layout.misdated(), self.layout.cuts()];
+        entries.retain(|entry| markers.iter().all(|folder| folder != entry.path()));
         Ok(entries)
     }
 

@@ -13,18 +13,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const START: u64 = 1_649_433_149_123;
+pub(crate) const START: u64 = 1_649_433_149_123;
 const ROWS: &[u8] = b"rows of a later commit";
 
 fn golden() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("tests/data/archive")
 }
 
-fn store(dir: &Path) -> Arc<LocalStore> {
+pub(crate) fn store(dir: &Path) -> Arc<LocalStore> {
     Arc::new(LocalStore::open(dir, &LocalAccess { roots: vec![dir.to_owned()], ..LocalAccess::default() }).unwrap())
 }
 
-fn head(prefix: &str, snapshot: SnapshotId, start_ms: u64) -> SegmentHead {
+pub(crate) fn head(prefix: &str, snapshot: SnapshotId, start_ms: u64) -> SegmentHead {
     let mut head = SegmentHead::new(prefix.parse().unwrap(), snapshot);
     (head.database, head.database_id, head.cluster_id) = ("shop".to_owned(), 5, "9a1f".to_owned());
     (head.start_ms, head.retention_ms) = (start_ms, 1_000);
@@ -32,7 +32,7 @@ fn head(prefix: &str, snapshot: SnapshotId, start_ms: u64) -> SegmentHead {
 }
 
 /// A record in which partition 21 reaches each version, `version * 10` ms after the start.
-fn commits(previous: Option<Link>, versions: &[u64]) -> Record {
+pub(crate) fn commits(previous: Option<Link>, versions: &[u64]) -> Record {
     let mut record = Record::after(previous, head(sample::PREFIX, sample::id(), START));
     for version in versions {
         let mut change = Change::default();
@@ -44,7 +44,7 @@ fn commits(previous: Option<Link>, versions: &[u64]) -> Record {
 }
 
 /// Writes the snapshot and three records. Version 5 adds a file to tablet 103; partition 20 is dropped with version 6.
-async fn write(dir: &Path) -> (Repository, Link) {
+pub(crate) async fn write(dir: &Path) -> (Repository, Link) {
     let (repository, scratch) =
         (Repository::create(store(dir), "golden", START).await.unwrap().0, tempfile::tempdir().unwrap());
     let info = sample::write_all_but_info(&repository, scratch.path(), sample::pack_id()).await;
@@ -88,7 +88,7 @@ async fn write(dir: &Path) -> (Repository, Link) {
     (repository, last)
 }
 
-async fn locate(repository: &Repository, after_ms: u64) -> Located {
+pub(crate) async fn locate(repository: &Repository, after_ms: u64) -> Located {
     let all = repository.summaries(vec![sample::id().label().to_owned()]).await.unwrap();
     repository.locate(&all, all[0].summary.as_ref().unwrap(), START + after_ms).await.unwrap().unwrap()
 }
@@ -107,7 +107,7 @@ async fn tablets(repository: &Repository, after_ms: u64) -> Vec<(u64, u64, u64)>
     found
 }
 
-async fn check(repository: &Repository) {
+pub(crate) async fn check(repository: &Repository) {
     sample::check(repository).await.unwrap();
     assert_eq!(tablets(repository, 39).await, [(101, 3, 2), (102, 3, 1), (103, 3, 1)]);
     assert_eq!(tablets(repository, 49).await, [(101, 3, 2), (102, 3, 1), (103, 4, 1)]);
@@ -115,7 +115,7 @@ async fn check(repository: &Repository) {
     assert_eq!(tablets(repository, 60).await, [(103, 6, 3)]);
 }
 
-fn records(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn records(dir: &Path) -> Vec<PathBuf> {
     let root = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
     let found = fs::read_dir(root.join("archive").join(sample::PREFIX).join("records")).into_iter().flatten();
     let mut paths: Vec<_> = found.map(|entry| entry.unwrap().path()).collect();

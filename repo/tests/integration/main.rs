@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod archive;
+mod archive_copies;
 mod archive_origins;
 mod cached_listing;
 mod encryption;
@@ -10,6 +11,7 @@ mod fuzz;
 mod golden;
 mod late_deleters;
 mod locks;
+mod log;
 mod removal;
 mod sample;
 mod simulation;

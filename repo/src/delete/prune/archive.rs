@@ -73,6 +73,6 @@ impl Repository {
         for path in [self.layout.segment_packs(id), self.layout.records(id), self.layout.segment_renames(id), folder] {
             self.delete(path, true).await?;
         }
-        Ok(())
+        self.delete(self.layout.cut_marker(id), false).await
     }
 }

@@ -74,6 +74,7 @@ fn best(segments: &[Surveyed], until_ms: u64) -> String {
         schedule: None,
         held: false,
         partial: false,
+        lost: Default::default(),
         damage: None,
         misdated: false,
         corrected_ms: None,

@@ -126,3 +126,14 @@ async fn a_repaired_snapshot_is_locked_again_in_the_current_mode() {
         assert!(locks.len() == before + 1 && locks.values().all(|lock| lock.mode == Compliance), "{locks:?}");
     }
 }
+
+#[tokio::test]
+async fn a_copier_without_lock_settings_warns_and_clears_no_mark() {
+    let pair = Pair::new().await;
+    copy(&pair.source, &pair.target, None).await.unwrap();
+    pair.bucket.settings.lock().unwrap().refused = Some("/__ss_s0/__meta_");
+    assert_eq!(failed(&pair.copy(Governance, None).await), ["s0"]);
+    let warnings = copy(&pair.source, &pair.target, None).await.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("these copies get no lock")), "{warnings:?}");
+    assert_eq!(pair.listed_ok().await, ["s1", "s2"]);
+}

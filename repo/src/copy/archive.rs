@@ -1,0 +1,247 @@
+//! Copies the segments of the archive that a snapshot of the target leads to. PRUNE would delete any other.
+//!
+//! A segment is marked as *cut* while the target may have a later one without its end. The marker makes that a gap
+//! instead of damage, and stays if the source cannot supply the end.
+
+use super::packs::Mover;
+use super::report::ArchiveEntry;
+use super::segment::SegmentCopy;
+use crate::archive::segment::{Segment, unless_outage};
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::record::Link;
+use crate::repository::Repository;
+use crate::repository::objects::{concurrently, unless_transient};
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum databases whose segments are copied at once.
+const DATABASES: usize = 4;
+/// If more records than this are missing, a listing shows whether an interrupted attempt has copied some.
+const UNLISTED_RECORDS: u64 = 16;
+const CUT: &[u8] = b"cut\n";
+
+#[derive(Clone, Copy)]
+pub(super) struct Archives<'a> {
+    pub(super) source: &'a Repository,
+    pub(super) target: &'a Repository,
+}
+
+/// A segment to copy.
+struct Wanted {
+    id: PackPrefix,
+    previous: Option<Link>,
+    last: u64,
+    is_closed: bool,
+    /// Its last record that the target is known to have.
+    copied: Option<Link>,
+}
+
+impl Archives<'_> {
+    /// The source's segments that follow a snapshot which the target has, or which is `expected` there.
+    async fn reachable(self, expected: &BTreeSet<SnapshotId>, done: &mut ArchiveEntry) -> Result<Vec<Segment>> {
+        let mut segments = self.source.segments().await?;
+        for id in &segments.unreadable {
+            if !self.source.is_expired(*id).await? {
+                let folder = self.source.layout.segment(*id);
+                done.fail(Error::corrupt(format!(
+                    "no record in '{folder}' is readable. Run VERIFY REPOSITORY in the source"
+                )));
+            }
+        }
+        if segments.readable.is_empty() {
+            return Ok(Vec::new());
+        }
+        let present: BTreeSet<SnapshotId> = self.target.all_infos().await?.into_iter().map(|(id, _)| id).collect();
+        let ids =
+            segments.reachable(|one| present.contains(&one.head.snapshot) || expected.contains(&one.head.snapshot));
+        segments.readable.retain(|segment| ids.contains(&segment.head.id));
+        Ok(segments.readable)
+    }
+
+    /// What [`Archives::copy_all`] would move once the `expected` snapshots are in the target.
+    pub(super) async fn estimate(self, expected: &BTreeSet<SnapshotId>) -> Result<ArchiveEntry> {
+        let mut done = ArchiveEntry::default();
+        let segments = self.reachable(expected, &mut done).await?;
+        done.segments = segments.len() as u64;
+        for id in segments.into_iter().map(|segment| segment.head.id) {
+            let (here, there) = (self.source.layout.segment(id), self.target.layout.segment(id));
+            let (offered, stored) = futures::try_join!(self.source.list_small(&here), self.target.list_small(&there))?;
+            let stored: BTreeSet<&str> =
+                stored.iter().map(|object| self.target.layout.below_root(&object.path)).collect();
+            for object in offered.iter().filter(|object| !stored.contains(self.source.layout.below_root(&object.path)))
+            {
+                let is_pack = self.source.layout.parse_pack(&object.path).is_some();
+                let is_record = object.path.starts_with(&self.source.layout.records(id));
+                (done.packs, done.records) = (done.packs + u64::from(is_pack), done.records + u64::from(is_record));
+                done.pack_bytes += if is_pack { object.bytes } else { 0 };
+            }
+        }
+        Ok(done)
+    }
+
+    /// Copies the archive as far as it reaches now.
+    pub(super) async fn copy_all(self, mover: &dyn Mover) -> Result<ArchiveEntry> {
+        let (mut done, mut by_database) = (ArchiveEntry::default(), BTreeMap::<_, Vec<Segment>>::new());
+        self.bring(&self.source.layout.cuts(), CUT).await?;
+        for segment in self.reachable(&BTreeSet::new(), &mut done).await? {
+            by_database.entry((segment.head.cluster_id.clone(), segment.head.database_id)).or_default().push(segment);
+        }
+        let copy =
+            |segments: Vec<Segment>| async move { self.copy(self.to_ends(segments).await?, mover).await }.boxed();
+        let each = stream::iter(by_database.into_values().collect::<Vec<_>>()).map(copy).buffer_unordered(DATABASES);
+        let entries: Vec<ArchiveEntry> = each.try_collect().boxed().await?;
+        entries.into_iter().for_each(|entry| done.add(entry));
+        Ok(done)
+    }
+
+    async fn to_ends(self, segments: Vec<Segment>) -> Result<Vec<Wanted>> {
+        let end = |segment: Segment| {
+            async move {
+                let last =
+                    if segment.is_closed { segment.known_last } else { self.source.last_record(&segment).await? };
+                Ok(Wanted {
+                    id: segment.head.id,
+                    previous: segment.previous,
+                    last,
+                    is_closed: segment.is_closed,
+                    copied: None,
+                })
+            }
+            .boxed()
+        };
+        concurrently(segments, end).await
+    }
+
+    /// Copies consecutive segments. One that fails for good does not keep the later ones from being copied.
+    async fn copy(self, segments: Vec<Wanted>, mover: &dyn Mover) -> Result<ArchiveEntry> {
+        let mut done = ArchiveEntry::default();
+        for wanted in segments {
+            let Err(error) = unless_transient(self.copy_segment(&wanted, mover, &mut done).boxed().await)? else {
+                continue;
+            };
+            let is_gone = self.source.is_expired(wanted.id).await?
+                || self.source.entries_in(&self.source.layout.segment(wanted.id), false).await?.is_empty();
+            self.source.check_there().await?;
+            if !is_gone {
+                done.fail(Error::new(error.kind(), format!("'{}': {error}", self.source.layout.segment(wanted.id))));
+            }
+        }
+        Ok(done)
+    }
+
+    async fn copy_segment(self, wanted: &Wanted, mover: &dyn Mover, done: &mut ArchiveEntry) -> Result<()> {
+        let (Archives { source, target }, marker) = (self, self.target.layout.cut_marker(wanted.id));
+        done.segments += 1;
+        let mut copy = SegmentCopy::resume(source, target, wanted.id, wanted.copied).await?;
+        if copy.reached.is_some_and(|link| link.number >= wanted.last) {
+            return Ok(());
+        }
+        if let Some(link) = wanted.previous.filter(|_| copy.reached.is_none())
+            && target.exists(&target.layout.record(link.segment, 0)).await?
+            && !target.exists(&target.layout.record(link.segment, link.number)).await?
+        {
+            self.mark_cut(link.segment).await?;
+        }
+        let is_marked = wanted.is_closed && !target.exists(&target.layout.record(wanted.id, wanted.last)).await?;
+        if is_marked {
+            self.mark_cut(wanted.id).await?;
+        }
+        copy.run(wanted.last, mover, done).await?;
+        if is_marked { target.delete(marker, false).await } else { Ok(()) }
+    }
+
+    async fn mark_cut(self, id: PackPrefix) -> Result<()> {
+        self.target.put_small(&self.target.layout.cut_marker(id), CUT.to_vec()).await
+    }
+
+    /// See [`super::Copier::follow_archive`].
+    pub(super) async fn follow(self, copied: Option<Link>, wanted: Link, mover: &dyn Mover) -> Result<bool> {
+        let copied = match copied {
+            Some(link) if self.has_record(link).await? => Some(link),
+            _ => None,
+        };
+        let is_near = |link: &Link| link.segment == wanted.segment && wanted.number <= link.number + UNLISTED_RECORDS;
+        if let Some(link) = copied.filter(is_near) {
+            let mut copy = SegmentCopy::after(self.source, self.target, link);
+            return copy.run(wanted.number, mover, &mut ArchiveEntry::default()).await.map(|()| true);
+        }
+        let chain = self.chain(copied, wanted).await?;
+        if let Some(link) = copied.filter(|link| chain.first().is_none_or(|first| first.id != link.segment)) {
+            self.copy(self.rest_of_timeline(link, &chain).await?, mover).await?;
+        }
+        if chain.is_empty() {
+            return Ok(false);
+        }
+        // Damage in an earlier segment leaves a gap, which matters only until the target has a later snapshot.
+        let error = self.copy(chain, mover).await?.error;
+        let is_restorable =
+            self.has_record(wanted).await? && (error.is_none() || self.has_snapshot_of(wanted.segment).await?);
+        match error {
+            _ if is_restorable => Ok(true),
+            error => Err(error.unwrap_or_else(|| Error::not_found("the source no longer has these changes"))),
+        }
+    }
+
+    async fn has_record(self, link: Link) -> Result<bool> {
+        let read = unless_outage(self.target.read_record(link.segment, link.number).await)?;
+        Ok(read.is_ok_and(|(_, found)| found == link))
+    }
+
+    async fn has_snapshot_of(self, segment: PackPrefix) -> Result<bool> {
+        self.target.has_info(&self.source.read_record(segment, 0).await?.0.segment.snapshot).await
+    }
+
+    /// The segments that lead to `wanted`: from that of `copied`, or else from the nearest snapshot in the target. With
+    /// `copied`, from the earliest such snapshot, because the times since then are wanted too. Empty if nothing leads there.
+    async fn chain(self, copied: Option<Link>, wanted: Link) -> Result<Vec<Wanted>> {
+        let (mut chain, mut usable, mut next) = (Vec::<Wanted>::new(), 0, Some(wanted));
+        while let Some(link) = next.filter(|link| chain.iter().all(|later| later.id != link.segment)) {
+            let first = match unless_outage(self.source.read_record(link.segment, 0).await)? {
+                Ok((first, _)) => first,
+                Err(error) if chain.is_empty() && error.kind() != ErrorKind::NotFound => return Err(error),
+                Err(_) => break,
+            };
+            next = first.previous;
+            let here = copied.filter(|copied| copied.segment == link.segment);
+            let (is_continued, is_closed) = (here.is_some(), link != wanted);
+            chain.push(Wanted { id: link.segment, previous: next, last: link.number, is_closed, copied: here });
+            if is_continued || self.target.has_info(&first.segment.snapshot).await? {
+                usable = chain.len();
+                next = next.filter(|_| !is_continued && copied.is_some());
+            }
+        }
+        self.source.check_there().await?;
+        chain.truncate(usable);
+        chain.reverse();
+        Ok(chain)
+    }
+
+    /// What the source still has of a timeline that has ended after `copied`.
+    async fn rest_of_timeline(self, copied: Link, later: &[Wanted]) -> Result<Vec<Wanted>> {
+        let mut segments = self.source.cached_segments().await?;
+        let ids = segments.reachable(|segment| segment.head.id == copied.segment);
+        segments.readable.retain(|one| ids.contains(&one.head.id) && later.iter().all(|other| other.id != one.head.id));
+        self.to_ends(segments.readable).await
+    }
+
+    /// Brings the markers of what a wrong clock dated. Without them, the target would trust those times.
+    pub(super) async fn bring_marks(self) -> Result<()> {
+        self.bring(&self.source.layout.misdated(), b"misdated\n").await
+    }
+
+    /// Writes the markers of the source's `folder` that the target lacks.
+    async fn bring(self, folder: &str, content: &[u8]) -> Result<()> {
+        let (source, target) = (self.source, self.target);
+        let in_target = |path: &str| format!("{}/{}", target.layout.root(), source.layout.below_root(path));
+        let offered = source.list_small(folder).await?;
+        if offered.is_empty() {
+            return Ok(());
+        }
+        let stored: BTreeSet<String> =
+            target.list_small(&in_target(folder)).await?.into_iter().map(|marker| marker.path).collect();
+        let paths = offered.iter().map(|marker| in_target(&marker.path));
+        let write = |path: String| async move { target.put_small(&path, content.to_vec()).await }.boxed();
+        concurrently(paths.filter(|path| !stored.contains(path)).collect(), write).await.map(drop)
+    }
+}

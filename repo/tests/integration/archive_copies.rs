@@ -1,0 +1,110 @@
+//! Copies of the archive: complete, interrupted at every request, followed, and cut.
+
+use crate::archive::{START, check, commits, head, locate, records, write};
+use crate::sample;
+use crate::verify::copies::copy;
+use crate::verify::fixture::everything;
+use coffer_repo::archive::{Ending, Link, Record};
+use coffer_repo::copy::{Copier, LocalMover};
+use coffer_repo::{Credential, Repository, SnapshotId};
+use coffer_stdx::{Error, Result};
+use coffer_store::faulty::Faulty;
+use coffer_store::memory::MemoryStore;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+/// A repository whose storage fails once `writes` is used up.
+async fn limited(credential: &Credential) -> (Repository, Arc<AtomicI64>) {
+    let writes = Arc::new(AtomicI64::new(i64::MAX));
+    let left = Arc::clone(&writes);
+    let store = Faulty::new(Arc::new(MemoryStore::new()), move |call| {
+        let is_counted = call.operation == "put" && call.path.contains("/archive/");
+        (is_counted && left.fetch_sub(1, Ordering::Relaxed) <= 0).then(|| Error::unavailable("down"))
+    });
+    (Repository::create_with(Arc::new(store), "other", 1, credential).await.unwrap().0, writes)
+}
+
+async fn follow(source: &Repository, target: &Repository, copied: Option<Link>, wanted: Link) -> Result<bool> {
+    let scratch = tempfile::tempdir()?;
+    let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
+    Copier::new(source, target, None).follow_archive(copied, wanted, &mover).await
+}
+
+async fn copy_snapshot(source: &Repository, target: &Repository) {
+    assert_eq!(copy(source, target, Some(&[sample::id().label().to_owned()])).await.unwrap().error(), None);
+}
+
+#[tokio::test]
+async fn a_copy_brings_the_archive_once_and_under_another_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((source, _), (target, _)) = (write(dir.path()).await, limited(&Credential::passphrase("another")).await);
+    let planned = Copier::new(&source, &target, None).estimate().await.unwrap().archive;
+    assert_eq!((planned.records, planned.packs), (3, 1));
+    for moved in [(3, 1), (0, 0)] {
+        let report = copy(&source, &target, None).await.unwrap();
+        assert_eq!(((report.archive.records, report.archive.packs), report.error()), (moved, None));
+        check(&target).await;
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_copy_is_no_damage_and_continues() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, _) = write(dir.path()).await;
+    for allowed in 0..4 {
+        let (target, writes) = limited(&Credential::None).await;
+        writes.store(allowed, Ordering::Relaxed);
+        assert!(copy(&source, &target, None).await.map_or(true, |report| report.error().is_some()), "{allowed}");
+        assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{allowed}");
+        writes.store(100, Ordering::Relaxed);
+        assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
+        check(&target).await;
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_record_fails_the_copy_after_what_precedes_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((source, _), (target, _)) = (write(dir.path()).await, limited(&Credential::None).await);
+    std::fs::write(&records(dir.path())[2], "damage").unwrap();
+    let error = copy(&source, &target, None).await.unwrap().error().unwrap();
+    assert!(error.message().contains("damaged in the source"), "{error}");
+    assert_eq!(locate(&target, 90).await.at_ms, START + 50);
+}
+
+#[tokio::test]
+async fn a_follower_waits_for_the_snapshot_and_then_writes_each_record_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((source, mut last), (target, writes)) = (write(dir.path()).await, limited(&Credential::None).await);
+    assert!(!follow(&source, &target, None, last).await.unwrap());
+    copy_snapshot(&source, &target).await;
+    assert!(follow(&source, &target, None, last).await.unwrap());
+    for behind in [1, 20] {
+        let copied = last;
+        for _ in 0..behind {
+            last = source.append_record(commits(Some(last), &[last.number + 5])).await.unwrap().1;
+        }
+        writes.store(behind, Ordering::Relaxed);
+        assert!(follow(&source, &target, Some(copied), last).await.unwrap());
+        assert_eq!(locate(&target, 1_000).await.at_ms, START + (last.number + 4) * 10);
+    }
+}
+
+#[tokio::test]
+async fn a_segment_whose_end_never_arrives_is_a_gap_also_in_a_copy_of_the_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((source, copied), (target, _)) = (write(dir.path()).await, limited(&Credential::None).await);
+    assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
+    let end = source.append_record(commits(Some(copied), &[7])).await.unwrap().1;
+    let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
+    let wanted = source.append_record(Record::after(Some(end), next)).await.unwrap().1;
+    std::fs::remove_file(&records(dir.path())[3]).unwrap();
+    assert!(follow(&source, &target, Some(copied), wanted).await.is_err());
+    let located = locate(&target, 90).await;
+    assert_eq!((located.ending, located.at_ms), (Ending::Gap(START + 100), START + 60));
+
+    let (third, _) = limited(&Credential::None).await;
+    assert_eq!(copy(&target, &third, None).await.unwrap().error(), None);
+    assert_eq!(third.verify(&everything(), &()).await.unwrap().findings, []);
+    check(&third).await;
+}
