@@ -6,6 +6,7 @@ mod jobs;
 mod login;
 mod migrate;
 mod operate;
+mod report;
 mod repository;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -13,6 +14,7 @@ pub(crate) use import::{ImportArgs, TransferArgs};
 pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
 pub(crate) use migrate::MigrateArgs;
 pub(crate) use operate::{CompletionArgs, DoctorArgs};
+pub(crate) use report::ReportArgs;
 pub(crate) use repository::{CopyArgs, ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -33,6 +35,8 @@ pub(crate) enum Command {
     Restore(RestoreJobArgs),
     /// Have a cluster check a repository or one snapshot, and wait for the result.
     Verify(VerifyJobArgs),
+    /// Summarise the backups, copies, checks and deletions of a period per database, for an auditor.
+    Report(ReportArgs),
     /// Manage a local cluster: frontends, backends and brokers on this machine's loopback address.
     #[command(subcommand, after_help = examples::CLUSTER)]
     Cluster(ClusterCommand),

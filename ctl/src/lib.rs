@@ -17,6 +17,7 @@ mod import;
 pub mod interrupt;
 mod jobs;
 mod migrate;
+mod report;
 mod repository;
 pub mod screen;
 mod secret;
@@ -85,6 +86,7 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         cli::Command::Backup(args) => return jobs::with_json_error(&args.job, jobs::backup(&args).await),
         cli::Command::Restore(args) => return jobs::with_json_error(&args.job, jobs::restore(&args).await),
         cli::Command::Verify(args) => return jobs::with_json_error(&args.job, jobs::verify(&args).await),
+        cli::Command::Report(args) => return report::run(&args).await,
         cli::Command::Cluster(command) => cluster::run(command).await?,
         cli::Command::Bench { arguments } => exec(Command::new(find_program(BENCH_PROGRAM)?).args(arguments))?,
         cli::Command::Tour(args) => tour::run(&args).await?,

@@ -358,6 +358,8 @@ class Console(unittest.TestCase):
         self.look("damage-found")
         self.assertEqual(self.status("shop"), "DAMAGED")
         self.look("damaged")
+        # This stores the waiting entries, which would otherwise change the repository's size below.
+        self.sql("SHOW BACKUP LOG ON safe")
         self.open("/repository?name=safe")
         self.see("DAMAGED", "Timeline")
         self.assertNotIn("estimated", self.text())

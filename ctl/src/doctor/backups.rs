@@ -39,6 +39,7 @@ pub(super) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
 fn database(row: &Row) -> Option<Finding> {
     let names: Vec<&str> = row.get("Cause").split(',').chain([row.get("Status")]).collect();
     let (level, advice) = match ADVICE.iter().find(|(name, _, _)| names.contains(name)) {
+        Some(_) if row.get("Detail").contains("RESTORE LOST TABLETS") => (Level::Problem, "restore the lost tablets"),
         Some((_, level, advice)) => (*level, *advice),
         None if matches!(row.get("Status"), "OK" | "EMPTY") => return None,
         None => (Level::Warning, "see SHOW PROC \"/protection\""),

@@ -243,7 +243,7 @@ fn health(total: &Row) -> Vec<Finding> {
     }
     if unrecoverable > 0 {
         let found = format!("{unrecoverable} of {} have no intact replica", count("TabletNum"));
-        let advice = "start the backends that hold their replicas, or RESTORE the tables";
+        let advice = "start the backends that hold their replicas, or see EXPLAIN RESTORE LOST TABLETS";
         findings.push(Finding::problem("replicas", "tablets", found, advice));
     }
     findings

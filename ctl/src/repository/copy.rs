@@ -27,7 +27,11 @@ pub(super) async fn run(source: &Repository, args: &CopyArgs) -> Result<Outcome>
     let mut report = copier.estimate().await?;
     if !args.dry_run {
         bar.set_message("copying packs");
-        progress::set_bytes(&bar, 0, report.entries.iter().map(|entry| entry.bytes).sum());
+        progress::set_bytes(
+            &bar,
+            0,
+            report.entries.iter().map(|entry| entry.bytes).sum::<u64>() + report.archive.pack_bytes,
+        );
         let mover = LocalMover::new(source.clone(), target.clone(), std::env::temp_dir(), move |bytes| bar.inc(bytes));
         let leases =
             Leases::new(&PackPrefix::random().to_string(), "cofferctl repository copy".to_owned(), LEASE_MS, true);
@@ -53,6 +57,11 @@ fn outcome(report: &Report, target: &str, dry_run: bool) -> Outcome {
         json!({"label": label, "timestamp": timestamp, "action": action, "packs": packs, "bytes": bytes, "error": error})
     };
     let mut lines: Vec<String> = report.entries.iter().map(line).collect();
+    let (archive, archive_error) = (&report.archive, report.archive.error.as_ref().map(ToString::to_string));
+    let moved = || format!("{} records, {} packs, {}", archive.records, archive.packs, size(archive.pack_bytes));
+    lines.extend(
+        archive.action().map(|action| format!("{action} the archive: {}", archive_error.clone().unwrap_or_else(moved))),
+    );
     lines.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
     let (done, verb) =
         (report.entries.iter().filter(|entry| entry.error.is_none()), if dry_run { "would have" } else { "has" });
@@ -63,6 +72,9 @@ fn outcome(report: &Report, target: &str, dry_run: bool) -> Outcome {
         Some(_) => Verdict::Failed,
     };
     let snapshots: Vec<_> = report.entries.iter().map(object).collect();
-    let json = json!({"target": target, "dry_run": dry_run, "snapshots": snapshots, "warnings": report.warnings});
+    let archive = archive.action().map(|action| {
+        json!({"action": action, "records": archive.records, "packs": archive.packs, "bytes": archive.pack_bytes, "error": archive_error})
+    });
+    let json = json!({"target": target, "dry_run": dry_run, "snapshots": snapshots, "archive": archive, "warnings": report.warnings});
     Outcome { text: lines.join("\n"), json, verdict }
 }

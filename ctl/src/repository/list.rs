@@ -36,6 +36,7 @@ impl Row {
         let damage = listed.damage.as_ref().map(ToString::to_string).or(listed.health.damage().map(str::to_owned));
         let status = match listed.entry.status {
             _ if damage.is_some() => "damaged",
+            SnapshotStatus::Complete if summary.is_some_and(|one| !one.lost_partitions().is_empty()) => "lacks_tablets",
             SnapshotStatus::Complete => "ok",
             SnapshotStatus::Incomplete => "incomplete",
             SnapshotStatus::Contested => "contested",

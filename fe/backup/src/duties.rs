@@ -5,7 +5,7 @@ use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::scheduler::duty::{Drivers, Sweeps};
 use crate::status::health::Monitor;
-use crate::{archive, attachment, copy, drill, history, notification, schedule};
+use crate::{archive, attachment, copy, drill, history, log, lost, notification, schedule};
 use coffer_fe_raft::duty::{self, Duties};
 use coffer_stdx::shutdown::Shutdown;
 
@@ -18,6 +18,10 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(Drivers { context: context.clone(), drills: None })
         .with(Sweeps(context.clone()))
         .with(copy::scheduled::ScheduledCopies(context.clone()))
+        .with(copy::archive::ArchiveCopies(context.clone()))
+        .with(log::write::Batches(context.clone()))
+        .with(lost::detect::Watch(context.clone()))
+        .with(lost::automatic::Rebuilds(context.clone()))
         .with(archive::Rounds { context: context.clone(), flushes: context.flush_archives.subscribe() })
         .with(archive::SnapshotRequests(context.clone()))
         .with(audit::AfterEvents(context.clone()))

@@ -6,8 +6,8 @@
 //! actions. Each state is logged before its tasks run, and every task is idempotent. A proposal names the state it was
 //! made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job`, `prunes` | `context`, `backup` | `job_context`, `repository` | `submit` | `restore` |
-//! `global` | `schedule`, `recover` | `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
+//! Modules, bottom to top: `job`, `prunes` | `context`, `backup` | `job_context`, `log`, `erasure` | `repository` |
+//! `submit` | `restore` | `global`, `lost` | `schedule`, `recover` | `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
 //! `attachment` | `history` | `duties`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -19,11 +19,14 @@ mod context;
 pub mod copy;
 pub mod drill;
 mod duties;
+pub mod erasure;
 pub mod global;
 mod handover;
 pub mod history;
 pub mod job;
 mod job_context;
+pub mod log;
+pub mod lost;
 pub mod notification;
 mod prunes;
 pub mod recover;

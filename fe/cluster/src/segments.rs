@@ -1,7 +1,7 @@
 //! Describes the archive segments of the replicated state in the repository's terms.
 
 use coffer_fe_meta::catalog::archive::{Anchor, OpenSegment};
-use coffer_fe_meta::catalog::schedule::{CONTINUOUS_RETENTION, Schedule};
+use coffer_fe_meta::catalog::schedule::{CONTINUOUS_RETENTION, DEFAULT_CONTINUOUS_RETENTION, Schedule};
 use coffer_fe_meta::duration::duration_ms;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
@@ -9,14 +9,13 @@ use coffer_repo::SnapshotId;
 use coffer_repo::archive::{Link, SegmentHead};
 use coffer_stdx::Result;
 
-const DEFAULT_RETENTION: &str = "35 DAY";
-
 pub fn head(state: &State, schedule: &Schedule, db: DbId, anchor: &Anchor) -> Result<SegmentHead> {
     let mut head = SegmentHead::new(anchor.pack_prefix.parse()?, SnapshotId::new(&anchor.label, &anchor.timestamp)?);
     (head.job, head.start_ms) = (anchor.job.0, anchor.at_ms);
     (head.database, head.database_id, head.cluster_id) = (anchor.database.clone(), db.0, state.cluster_id.clone());
-    head.retention_ms =
-        duration_ms(schedule.spec.properties.get(CONTINUOUS_RETENTION).map_or(DEFAULT_RETENTION, String::as_str))?;
+    head.retention_ms = duration_ms(
+        schedule.spec.properties.get(CONTINUOUS_RETENTION).map_or(DEFAULT_CONTINUOUS_RETENTION, String::as_str),
+    )?;
     head.schedule_id.clone_from(&schedule.id);
     Ok(head)
 }
@@ -25,11 +24,21 @@ pub fn last_record(segment: &OpenSegment) -> Result<Link> {
     Ok(Link::new(segment.anchor.pack_prefix.parse()?, segment.number, segment.checksum.parse()?))
 }
 
-/// The segments that this cluster is writing in a repository.
+/// The segments that this cluster is writing or copying to a repository.
 pub(crate) fn open_in(state: &State, repository: RepositoryId) -> Result<Vec<(SegmentHead, Link)>> {
-    let open = state
+    let mut open: Vec<_> = state
         .archives_in(repository)
-        .filter_map(|(db, schedule, archive)| Some((db, schedule, archive.segment.as_ref()?)));
-    open.map(|(db, schedule, segment)| Ok((head(state, schedule, db, &segment.anchor)?, last_record(segment)?)))
+        .filter_map(|(db, schedule, archive)| Some((db, schedule, archive.segment.as_ref()?)))
+        .collect();
+    let name = state.repositories.get(&repository).map(|found| &found.name);
+    for (id, copies) in state.extensions().schedule_copies.iter().filter(|(_, copies)| Some(&copies.target) == name) {
+        let copied = copies
+            .archives
+            .iter()
+            .filter_map(|(db, copy)| Some((*db, state.schedules.get(id)?, copy.copied.as_ref()?)));
+        open.extend(copied);
+    }
+    open.into_iter()
+        .map(|(db, schedule, segment)| Ok((head(state, schedule, db, &segment.anchor)?, last_record(segment)?)))
         .collect()
 }

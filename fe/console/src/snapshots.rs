@@ -12,6 +12,8 @@ pub(crate) enum State {
     Incomplete,
     /// A verification found damage. REPAIR SNAPSHOT can start only in this state.
     Damaged,
+    /// The backup left out partitions with lost tablets. What it has is intact.
+    LacksTablets,
     /// There is no single readable info.
     #[default]
     Unreadable,
@@ -24,6 +26,7 @@ impl State {
             Some("OK") => State::Ok,
             Some("INCOMPLETE") => State::Incomplete,
             Some("DAMAGED") => State::Damaged,
+            Some("LACKS_TABLETS") => State::LacksTablets,
             Some(_) => State::Unreadable,
             None => legacy_state(row.get("Status")),
         }

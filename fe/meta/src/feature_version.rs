@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = LIFE_CYCLE;
+pub const KNOWN: u32 = LOSSES;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -58,6 +58,10 @@ pub const RECOVERY_POINTS: u32 = 14;
 /// Copies record their running time. Copies, verifications and drills can be paused and stalled. Every job keeps its
 /// brokers from being dropped, and a copy's notification names its first warning.
 pub const LIFE_CYCLE: u32 = 15;
+
+/// A schedule's copy follows the archive and is verified and drilled, and a schedule can be pointed at another repository.
+/// Lost tablets are recorded, left out of scheduled backups and restored. Repositories keep a log.
+pub const LOSSES: u32 = 16;
 
 /// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {

@@ -4,6 +4,11 @@
 pub use crate::compat::in_limits::*;
 use std::time::Duration;
 
+/// Maximum log entries that wait for one repository, and the same for deletions that have begun.
+pub(crate) const MAX_PENDING_LOG_ENTRIES: usize = 10_000;
+pub(crate) const MAX_LOG_DETAIL_CHARS: usize = 1_000;
+/// Maximum replaced tablets whose returning replicas are set aside. The oldest are forgotten first.
+pub(crate) const MAX_REPLACED_TABLETS: usize = 100_000;
 pub const MAX_DATABASES: usize = 10_000;
 pub const MAX_TABLES_PER_DATABASE: usize = 100_000;
 /// Maximum columns per table.

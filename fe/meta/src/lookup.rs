@@ -220,7 +220,9 @@ impl State {
         let unarchived = self.unarchived_partitions().into_iter().flat_map(|partition| &partition.tablets);
         let dropped = self.bin.values().flat_map(|entry| entry.what.tablets()).chain(unarchived);
         let claimed = catalog.chain(jobs).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id));
-        claimed.chain(dropped.map(|tablet| tablet.id)).collect()
+        let lost = &self.resilience.lost;
+        let rebuilt = lost.rebuilds.values().flatten().map(|rebuild| rebuild.new_id);
+        claimed.chain(dropped.map(|tablet| tablet.id)).chain(rebuilt).chain(lost.replaced.keys().copied()).collect()
     }
 }
 

@@ -31,6 +31,7 @@ pub mod grammar;
 mod insert;
 mod job;
 mod known;
+mod losses;
 pub mod mask;
 pub mod names;
 mod notification;
@@ -73,6 +74,8 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
     with_one_statement(sql, |cursor| {
         if cursor.eat_all(&["SHOW", "RECOVERY", "POINTS"]) {
             show::recovery_points(cursor)
+        } else if let Some(statement) = losses::parse(cursor)? {
+            Ok(statement)
         } else if job::starts(cursor) {
             job::parse(cursor).map(AnyStatement::PauseJobs)
         } else if cursor.is("SET") {

@@ -3,6 +3,7 @@
 use crate::ast::{SessionStatement, Statement, TableLock};
 use crate::cursor::Cursor;
 use crate::names::{SHOW_DIALECT, UNICODE_NAMES};
+use coffer_fe_meta::catalog::lost_tablets::REBUILD_LOST_TABLETS;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
@@ -184,7 +185,9 @@ fn assignment(cursor: &mut Cursor<'_>, user_value: fn(&mut Cursor<'_>) -> Result
     let mut name = written.trim_start_matches(GLOBAL).to_owned();
     // Non-ASCII names are always enabled, so the scope of `UNICODE_NAMES` is irrelevant.
     let global = (global || name != written) && name != UNICODE_NAMES;
-    if global && name == SHOW_DIALECT {
+    if !global && name == REBUILD_LOST_TABLETS {
+        return Err(Error::invalid(format!("Variable '{name}' applies to the whole cluster; use SET GLOBAL")));
+    } else if global && [SHOW_DIALECT, REBUILD_LOST_TABLETS].contains(&name.as_str()) {
         name.insert_str(0, GLOBAL);
     } else if global {
         return Err(Error::not_supported(format!(

@@ -51,6 +51,12 @@ pub(super) async fn explain(context: &Context, statement: &CopySnapshots) -> Res
             &detail,
         ]);
     }
+    if let Some(action) = report.archive.action() {
+        let archive = &report.archive;
+        let records = || format!("{} record(s) of the archive", archive.records);
+        let detail = archive.error.as_ref().map_or_else(records, ToString::to_string);
+        set.push([action, "", "", &archive.packs.to_string(), &archive.pack_bytes.to_string(), &detail]);
+    }
     report.warnings.iter().for_each(|warning| set.push(["WARNING", "", "", "0", "0", warning]));
     Ok(Answer::Rows(set))
 }

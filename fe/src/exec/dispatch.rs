@@ -5,9 +5,9 @@ use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
-    account, attachment, backup, broker_load, cluster, cluster_recovery, copy, ddl, delete, filter, global, help,
-    history, insert, job_control, names, node_config, notification, privilege, query, recovery_points, recycle_bin,
-    repository, restore, schedule, set, settings, show, variables, verify, view,
+    account, attachment, backup, backup_log, broker_load, cluster, cluster_recovery, copy, ddl, delete, erasure,
+    filter, global, help, history, insert, job_control, lost_tablets, names, node_config, notification, privilege,
+    query, recovery_points, recycle_bin, repository, restore, schedule, set, settings, show, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
@@ -38,6 +38,14 @@ pub(crate) async fn execute_any(context: &Context, session: &mut Session, statem
             filter::apply(rows, &filter).map(Answer::Rows)
         }
         AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
+        AnyStatement::ShowBackupLog { repository, filter, .. } => {
+            backup_log::show(context, &repository, &filter).await.map(Answer::Rows)
+        }
+        AnyStatement::RestoreLostTablets(statement) => {
+            lost_tablets::restore(context, &statement).await.map(Answer::Rows)
+        }
+        AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
+        AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
         _ => Err(Error::bug("a statement has no executor")),
     }
 }

@@ -7,8 +7,9 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 135] = files![
+pub(super) static FILES: [&str; 139] = files![
     "admin-clean-trash",
+    "admin-compact-table",
     "admin-set-backend-config",
     "admin-set-broker-config",
     "admin-set-frontend-config",
@@ -81,6 +82,7 @@ pub(super) static FILES: [&str; 135] = files![
     "restore",
     "restore-all-databases",
     "restore-global-snapshot",
+    "restore-lost-tablets",
     "resume-backup",
     "resume-backup-schedule",
     "resume-copy",
@@ -96,6 +98,7 @@ pub(super) static FILES: [&str; 135] = files![
     "show-archive",
     "show-backends",
     "show-backup",
+    "show-backup-log",
     "show-backup-schedules",
     "show-broker",
     "show-catalog-recycle-bin",
@@ -110,6 +113,7 @@ pub(super) static FILES: [&str; 135] = files![
     "show-create-view",
     "show-data",
     "show-databases",
+    "show-deleted-rows",
     "show-dynamic-partition-tables",
     "show-engines",
     "show-errors",

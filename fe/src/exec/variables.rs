@@ -6,6 +6,7 @@
 
 use crate::exec::session::Session;
 use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::catalog::lost_tablets::REBUILD_LOST_TABLETS;
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_fe_meta::limits;
 use coffer_fe_query::{UserValue, zone};
@@ -130,6 +131,7 @@ const KNOWN: &[(&str, Kind, &str)] = &[
     ("query_cache_type", Number, "0"),
     ("query_timeout", Number, "900"),
     ("read_only", Fixed, "0"),
+    (REBUILD_LOST_TABLETS, Switch, "1"),
     ("session_track_gtids", Text, "OFF"),
     ("session_track_schema", Switch, "1"),
     ("session_track_state_change", Switch, "0"),

@@ -305,7 +305,16 @@ impl Loads {
                 return Ok(Verdict::default());
             }
             let (_, table) = state.table_by_id(transaction.db, transaction.table).ok_or_else(|| table_dropped(id))?;
-            quorum::decide(table, &request.tablets)
+            let verdict = quorum::decide(table, &request.tablets)?;
+            let backends = &self.shared.backends;
+            let started_ms = |backend| backends.status(backend).map_or(0, |status| status.start_ms);
+            quorum::check_publishable(
+                table,
+                &verdict,
+                &|tablet, backend| backends.replica(tablet, backend),
+                &started_ms,
+            )?;
+            Ok(verdict)
         })
     }
 

@@ -77,6 +77,7 @@ struct Lane {
 struct TaskResult {
     lane: LaneKey,
     publication: Arc<Publication>,
+    switches: u64,
     result: Result<Option<Output>>,
 }
 
@@ -98,6 +99,8 @@ struct Publisher {
     ticks: u64,
     /// The value of `Replicas::moved` at the last check. When it changes, pending publish tasks are rebuilt.
     moved: u64,
+    /// Likewise `LostTablets::switches`. A rebuilt tablet lacks the pending loads, whatever its backend has answered before.
+    switches: u64,
 }
 
 impl Publisher {
@@ -116,6 +119,7 @@ impl Publisher {
             catch_up_due: HashMap::new(),
             ticks: 0,
             moved: 0,
+            switches: 0,
         }
     }
 
@@ -146,8 +150,10 @@ impl Publisher {
 
     /// Starts tracking newly committed loads and drops finished ones.
     fn sync_with_state(&mut self) {
+        let switches = self.loads.shared.meta.view(|state| state.extensions().lost.switches);
         let moved = self.loads.shared.replicas.moved();
-        if moved != std::mem::replace(&mut self.moved, moved) {
+        if (moved, switches) != (self.moved, self.switches) {
+            (self.moved, self.switches) = (moved, switches);
             // Replicas have moved, so rebuild the publish tasks of all pending loads. Publishing twice is harmless.
             self.tracker = Tracker::default();
         }
@@ -202,18 +208,21 @@ impl Publisher {
             let Some(task) = publication.tasks.get(&key.1).cloned() else { continue };
             (lane.running, lane.retry_at) = (true, None);
             let backends = self.loads.shared.backends.clone();
-            let id = format!("publish/{}/{}", publication.id, key.1);
+            let (id, switches) = (format!("publish/{}/{}/{}", publication.id, key.1, self.switches), self.switches);
             self.running.spawn(async move {
                 let run = tokio::time::timeout(PUBLISH_TIMEOUT, backends.run(key.1, id, Work::Publish(task))).await;
                 let late = |_| Err(Error::timeout(format!("no result within {} s", PUBLISH_TIMEOUT.as_secs())));
-                TaskResult { lane: key, publication, result: run.unwrap_or_else(late) }
+                TaskResult { lane: key, publication, switches, result: run.unwrap_or_else(late) }
             });
         }
     }
 
     fn ended(&mut self, ended: TaskResult) {
         let id = ended.publication.id;
-        let verdict = classify(ended.result);
+        let verdict = match ended.switches == self.switches {
+            true => classify(ended.result),
+            false => Verdict::Unreachable(Error::unavailable("tablets were rebuilt meanwhile")),
+        };
         if let Verdict::Done(failed) | Verdict::Faulty(Some(failed), _) = &verdict {
             self.tracker.acked(id, ended.lane.1, failed);
         }

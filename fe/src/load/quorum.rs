@@ -3,7 +3,8 @@
 //! Every tablet that received rows must have them durably on a majority of its replicas, floor(n/2) + 1. Other tablets
 //! need nothing. Replicas that missed rows are recorded, so that publishing never advances them past a gap.
 
-use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_cluster::backends::Replica;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
 use coffer_proto::ids::{BackendId, PartitionId, TabletId};
 use coffer_proto::v1::TabletWritten;
 use coffer_stdx::{Error, Result};
@@ -58,6 +59,32 @@ pub(super) fn decide(table: &Table, written: &[TabletWritten]) -> Result<Verdict
     }
     verdict.partitions = partitions.into_iter().collect();
     Ok(verdict)
+}
+
+/// Refuses rows for a tablet whose replicas have all lost their older rows. They could never become visible, and would
+/// keep the tablet from being rebuilt exactly. Only the report of a backend that `started_ms` later proves a replica missing.
+pub(super) fn check_publishable(
+    table: &Table,
+    verdict: &Verdict,
+    replica: &dyn Fn(TabletId, BackendId) -> Replica,
+    started_ms: &dyn Fn(BackendId) -> u64,
+) -> Result<()> {
+    let partitions = verdict.partitions.iter().filter_map(|id| table.partitions.get(id));
+    for partition in partitions.filter(|partition| partition.visible_version > FIRST_VERSION) {
+        for tablet in partition.tablets.iter().filter(|tablet| verdict.tablets.contains(&tablet.id)) {
+            let is_gone = |backend: &BackendId| match replica(tablet.id, *backend) {
+                Replica::Missing => started_ms(*backend) > partition.visible_ms,
+                found => found == Replica::Bad,
+            };
+            if tablet.replicas.iter().all(is_gone) {
+                return Err(Error::unavailable(format!(
+                    "tablet {} of table '{}' has no intact replica; see EXPLAIN RESTORE LOST TABLETS, and load again",
+                    tablet.id, table.name
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Backup statements: syntax, properties, errors, SHOW, history and DROP SNAPSHOT.
 
+use crate::incremental_support::files;
 use coffer_tests::{Cluster, Outcome, Sql};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Create databases `d` and `e`, each with tables `a` (partitions `p1` and `p2`) and `b`, and local repository `r`.
 async fn create_fixture(cluster: &Cluster) -> anyhow::Result<Sql> {
@@ -32,15 +33,6 @@ async fn objects(sql: &mut Sql, label: &str) -> anyhow::Result<String> {
 
 async fn warnings(sql: &mut Sql) -> anyhow::Result<Vec<String>> {
     Ok(sql.query("SHOW WARNINGS").await?.iter().map(|row| row.get("Message").to_owned()).collect())
-}
-
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-    }
-    found
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,9 +254,9 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     let alone = sql.error("DROP SNAPSHOT s2 FROM r").await?;
     assert!(alone.message.contains("is not complete"), "{}", alone.message);
     std::fs::remove_file(other)?;
-    let left: Vec<PathBuf> = files(&cluster.repos());
+    let left = files(&cluster.repos());
     assert_eq!(left.len(), 1, "{left:?}");
-    assert!(left[0].ends_with("__coffer_repository_r/__repo_info"));
+    assert!(left.first().expect("a file").ends_with("__coffer_repository_r/__repo_info"));
     Ok(())
 }
 

@@ -344,8 +344,10 @@ pub(crate) fn number(row: &Row, column: &str) -> Result<u64> {
     row.get(column).parse().with_context(|| format!("{column} of {row:?}"))
 }
 
+/// The files below `dir`, without a repository's log, which is written in the background.
 pub(crate) fn files(dir: &Path) -> BTreeSet<PathBuf> {
     let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = paths.filter(|path| !path.ends_with("__coffer_repository_.log"));
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { BTreeSet::from([path]) }).collect()
 }
 

@@ -1,11 +1,11 @@
 //! Jobs with concurrent activity: other statements on the same objects, the same label in other repositories, long
 //! names, and cancellation while the frontend writes to the repository.
 
+use crate::incremental_support::files;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
@@ -31,15 +31,6 @@ fn restore(what: &str, timestamp: &str) -> String {
 
 async fn last(sql: &mut Sql, show: &str) -> anyhow::Result<Row> {
     sql.query(show).await?.pop().ok_or_else(|| anyhow::anyhow!("{show}: no job"))
-}
-
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-    }
-    found
 }
 
 async fn keys(sql: &mut Sql, table: &str) -> anyhow::Result<String> {
@@ -74,7 +65,7 @@ async fn a_cancel_while_the_frontend_writes_leaves_nothing_and_frees_the_label()
     sql.run(&limit("0")).await?;
     eventually("nothing is left", LIMIT, || async {
         let left = files(&cluster.repos());
-        anyhow::ensure!(left.len() == 1 && left[0].ends_with("__repo_info"), "{left:?}");
+        anyhow::ensure!(left.len() == 1 && left.iter().all(|path| path.ends_with("__repo_info")), "{left:?}");
         Ok(())
     })
     .await?;

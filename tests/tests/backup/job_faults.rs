@@ -1,11 +1,12 @@
 //! Jobs under faults: changing tables, lost processes, cancellation and damaged repositories.
 
+use crate::incremental_support::files;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
@@ -42,16 +43,6 @@ async fn until(cluster: &Cluster, show: &str, what: &str, good: impl Fn(&Row) ->
         Ok(())
     })
     .await
-}
-
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-    }
-    found.sort();
-    found
 }
 
 /// Wait until no backend has files of any job and the repository has exactly `objects` objects.

@@ -1,6 +1,7 @@
 //! Pauses jobs in each state, then cancels them, fills the repository or revokes permissions. The job must leave
 //! nothing behind and free its label. Also checks what queries and loads see meanwhile.
 
+use crate::incremental_support::files;
 use anyhow::{Context, ensure};
 use coffer_stdx::testing;
 use coffer_test_servers::Hdfs;
@@ -10,7 +11,7 @@ use coffer_tests::http::StreamLoad;
 use coffer_tests::mysql::Row;
 use coffer_tests::s3::S3;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -108,15 +109,6 @@ fn restore(timestamp: &str, objects: &str) -> String {
 
 async fn last(sql: &mut Sql, show: &str) -> anyhow::Result<Row> {
     sql.query(show).await?.pop().with_context(|| format!("{show}: no job"))
-}
-
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-    }
-    found
 }
 
 fn was_cancelled(row: &Row) {

@@ -18,6 +18,7 @@ mod job_concurrency;
 mod job_faults;
 mod job_life_cycle;
 mod job_states;
+mod losses;
 mod main_path;
 mod prune;
 mod recovery;

@@ -36,18 +36,8 @@ async fn loaded(cluster: &Cluster, rows: u64) -> anyhow::Result<(Sql, Vec<String
 
 /// Every file below a directory, with its size and modification time, to detect writes.
 fn files(dir: &Path) -> anyhow::Result<Vec<(PathBuf, u64, std::time::SystemTime)>> {
-    let (mut found, mut dirs) = (Vec::new(), vec![dir.to_owned()]);
-    while let Some(dir) = dirs.pop() {
-        for entry in std::fs::read_dir(&dir)? {
-            let (entry, meta) = entry.and_then(|entry| entry.metadata().map(|meta| (entry, meta)))?;
-            match meta.is_dir() {
-                true => dirs.push(entry.path()),
-                false => found.push((entry.path(), meta.len(), meta.modified()?)),
-            }
-        }
-    }
-    found.sort();
-    Ok(found)
+    let describe = |path: PathBuf| Ok((path.clone(), path.metadata()?.len(), path.metadata()?.modified()?));
+    crate::incremental_support::files(dir).into_iter().map(describe).collect()
 }
 
 fn info_file(repos: &Path) -> anyhow::Result<PathBuf> {

@@ -170,15 +170,15 @@ async fn events_are_delivered_at_least_once_across_a_fail_over() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     sql.run("DROP SNAPSHOT first ON r").await?;
     sql.run("VERIFY REPOSITORY r").await?;
-    ops.until_accepted(&["test", "finished", "damaged", "damaged", "finished", "finished", "recovered"]).await?;
+    let all = ["test", "finished", "damaged", "damaged", "finished", "weakened", "finished", "recovered", "failed"];
+    ops.until_accepted(&all[..8]).await?;
 
     // A scheduled run that cannot start is a failure too.
     sql.run("CREATE DATABASE gone").await?;
     sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE gone TO r EVERY 1 DAY").await?;
     sql.run("DROP DATABASE gone").await?;
     sql.run("RUN BACKUP SCHEDULE s").await?;
-    let all = ["test", "finished", "damaged", "damaged", "finished", "finished", "recovered", "failed"];
-    ensure!(ops.until_accepted(&all).await?[7]["data"]["schedule"] == "s");
+    ensure!(ops.until_accepted(&all).await?[8]["data"]["schedule"] == "s");
     ops.requests().iter().try_for_each(check_signature)?;
     ensure!(moved.requests().iter().all(|request| request.line == format!("POST {PATH} HTTP/1.1")));
     ensure!(unlisted.requests().is_empty());

@@ -131,14 +131,14 @@ async fn small_table(sql: &mut Sql, name: &str) -> Outcome {
     sql.run(&format!("INSERT INTO {name} VALUES (1), (2)")).await
 }
 
-/// Every file below a directory, by relative path.
+/// Every file below a directory, by relative path. A running cluster writes the log, so that is left out.
 fn files(root: &Path) -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
     let (mut found, mut dirs) = (BTreeMap::new(), vec![root.to_owned()]);
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();
             if path.is_dir() {
-                dirs.push(path);
+                dirs.extend(Some(path).filter(|path| !path.ends_with("__coffer_repository_.log")));
             } else {
                 found.insert(path.strip_prefix(root)?.to_string_lossy().into_owned(), std::fs::read(&path)?);
             }

@@ -142,7 +142,6 @@ async fn nothing_makes_an_encrypted_repository_plain() -> Outcome {
 async fn after_a_key_rotation_the_old_passphrase_opens_nothing_new() -> Outcome {
     let (cluster, mut sql) = backed_up().await?;
     let warnings = async |sql: &mut Sql| anyhow::Ok(sql.table("SHOW WARNINGS").await?.concat().concat());
-    let schedule = |target: &str| format!("CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO {target} EVERY 1 DAY");
     let runs = async || {
         cluster.sql().run("RUN BACKUP SCHEDULE s").await?;
         eventually("the schedule is idle", Duration::from_secs(60), || async {
@@ -152,7 +151,7 @@ async fn after_a_key_rotation_the_old_passphrase_opens_nothing_new() -> Outcome 
         })
         .await
     };
-    sql.run(&schedule("r")).await?;
+    sql.run("CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO r EVERY 1 DAY").await?;
     assert_eq!(warnings(&mut sql).await?, "");
     runs().await?;
     let create = format!("CREATE REPOSITORY fresh WITH LOCAL ON LOCATION '{}' PROPERTIES", cluster.location("fresh"));
@@ -163,13 +162,13 @@ async fn after_a_key_rotation_the_old_passphrase_opens_nothing_new() -> Outcome 
     sql.run(&warning[warning.find("ALTER").unwrap_or_default()..]).await?;
     sql.run("BACKUP GLOBAL SNAPSHOT meanwhile TO r").await?;
     assert_eq!(warnings(&mut sql).await?, "");
-    sql.run("DROP BACKUP SCHEDULE s").await?;
     sql.run("COPY REPOSITORY r TO fresh").await?;
     assert!(sql.job_finished("SHOW COPY").await?.get("Warnings").contains("Global snapshots"));
-    sql.run("DROP REPOSITORY r").await?;
-    sql.run(&schedule("fresh")).await?;
-    assert_eq!(sql.query("ALTER BACKUP SCHEDULE s ADOPT SNAPSHOTS").await?.len(), 2);
+    sql.run("ALTER BACKUP SCHEDULE s SET ('repository' = 'fresh')").await?;
     runs().await?;
+    sql.run("COPY REPOSITORY r TO fresh").await?;
+    sql.job_finished("SHOW COPY").await?;
+    sql.run("DROP REPOSITORY r").await?;
     sql.run("DROP BACKUP SCHEDULE s").await?;
 
     // Someone with the old passphrase gets the new repository's definition, but not its key.

@@ -58,7 +58,7 @@ impl Item {
 }
 
 pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Outcome> {
-    let (_, info) = snapshot::find(repository, &args.of).await?;
+    let (listed, info) = snapshot::find(repository, &args.of).await?;
     if info.is_global() {
         return Err(Error::invalid(format!(
             "'{}' is a global snapshot and has no tables to export; use RESTORE GLOBAL SNAPSHOT in a cluster",
@@ -82,7 +82,11 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
         Content::MetadataOnly => None,
     };
     let exporter = Exporter { repository, tablets: tablets.as_ref(), to: &to, scratch: scratch.path(), bar: &bar };
-    let items = export_all(&exporter, &meta).await;
+    let mut items = export_all(&exporter, &meta).await;
+    let lost = listed.summary.map(|summary| summary.lost_partitions()).unwrap_or_default();
+    for name in lost.tables().filter(|name| args.tables.is_empty() || args.tables.iter().any(|wanted| wanted == name)) {
+        mark_incomplete(&mut items, name);
+    }
 
     let any = |status| items.iter().any(|item| item.status == status);
     let verdict = if any(FAILED) { Verdict::Failed } else { Verdict::damaged_if(any(DAMAGED)) };
@@ -91,6 +95,17 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
         "directory": to.to_string_lossy(), "objects": items,
     });
     Ok(Outcome { text: text(&items, &to, info.content), json, verdict })
+}
+
+/// Reports a table as damaged because its backup left out partitions with lost tablets.
+fn mark_incomplete(items: &mut Vec<Item>, table: &str) {
+    let lacks =
+        Error::corrupt("the snapshot lacks its partitions with lost tablets; export an earlier snapshot for those");
+    match items.iter_mut().find(|item| item.name == table) {
+        Some(item) if item.status == EXPORTED => (item.status, item.error) = (DAMAGED, Some(lacks.to_string())),
+        Some(_) => {}
+        None => items.push(Item::new(table, "table", Some(Err(lacks)))),
+    }
 }
 
 /// Keep only the tables and views in `wanted` (`--table`), or all of them if `wanted` is empty.

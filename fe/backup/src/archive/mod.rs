@@ -161,7 +161,12 @@ impl Duty for SnapshotRequests {
             let covered = state.databases.values();
             for db in covered.filter(|db| schedule.spec.database.as_ref().is_none_or(|name| *name == db.name)) {
                 let archive = state.history.archive(db.id, &schedule.id);
-                if archive.is_none_or(|archive| needs_snapshot(archive, &db.name)) && state.has_own_objects(db) {
+                // A snapshot that lacks tablets starts no archive, so one is enough.
+                let has_snapshot = schedule.targets.get(&db.name).is_some_and(|target| target.success.is_some());
+                if archive.is_none_or(|archive| needs_snapshot(archive, &db.name))
+                    && state.has_own_objects(db)
+                    && !(has_snapshot && state.extensions().lost.tablets.contains_key(&db.id))
+                {
                     plan.start_every((db.id, schedule.id.clone()), SNAPSHOT_RETRY);
                 }
             }

@@ -134,11 +134,14 @@ async fn read(
     if info.is_global() {
         return Err(Error::invalid(format!("snapshot {label} is a global snapshot; use RESTORE GLOBAL SNAPSHOT")));
     }
+    let summary = listed.iter().flat_map(|one| &one.summary).find(|one| one.id == id);
+    let lacks = summary.and_then(|one| one.lost_partitions().describe());
     let damage = listed.iter().find(|one| one.entry.timestamp == info.timestamp).and_then(|one| one.health.damage());
     let mut warnings = Vec::from_iter(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
     warnings.extend(
         (info.content != Content::All).then(|| format!("snapshot {label} is metadata_only, so its tables are empty")),
     );
+    warnings.extend(lacks.map(|lacks| format!("snapshot {label} {lacks}")));
     open.read_meta(&info).await.map(|meta| (info, meta, warnings))
 }
 

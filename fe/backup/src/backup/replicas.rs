@@ -68,7 +68,8 @@ impl<'p> ReplicaSelector<'p> {
         times.min().ok_or_else(|| {
             let cause = rotated_replicas(tablet).last().map(|backend| self.cause(tablet.id, backend));
             Error::unavailable(format!(
-                "failed to choose replica to make snapshot for tablet {}. visible version: {version}: {}",
+                "failed to choose replica to make snapshot for tablet {}. visible version: {version}: {}. If it is lost, \
+                 use RESTORE LOST TABLETS, or EXCLUDE its table",
                 tablet.id,
                 cause.as_deref().unwrap_or("it has no replica")
             ))

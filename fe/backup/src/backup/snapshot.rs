@@ -2,7 +2,7 @@
 //! the same bytes, so writes are idempotent.
 
 use crate::job::carried::is_uploaded;
-use coffer_fe_meta::catalog::database::portable;
+use coffer_fe_meta::catalog::database::{LOST_PARTITIONS, portable};
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::catalog::view::View;
@@ -124,11 +124,16 @@ pub fn info(job: &BackupJob, manifests: &[ManifestPart], meta: MetaRef, cluster_
 }
 
 pub(crate) fn origin(job: &BackupJob) -> Origin {
+    let lost = job
+        .db_properties
+        .get(LOST_PARTITIONS)
+        .filter(|_| job.partial)
+        .map(|json| (LOST_PARTITIONS.to_owned(), json.clone()));
     Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,
         partial: job.partial,
-        database_properties: portable(&job.db_properties),
+        database_properties: portable(&job.db_properties).into_iter().chain(lost).collect(),
         schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }

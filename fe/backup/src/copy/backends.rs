@@ -23,6 +23,7 @@ const CALLS_PER_BACKEND: usize = 2;
 #[derive(Clone, Copy)]
 pub(crate) struct Route<'a> {
     pub(crate) context: &'a Context,
+    /// 0 for the copy of an archive.
     pub(crate) job: JobId,
     pub(crate) source: RepositoryId,
     pub(crate) target: RepositoryId,
@@ -74,6 +75,8 @@ fn bad_json(error: serde_json::Error) -> Error {
 pub(super) struct BackendMover<'a> {
     pub(super) route: Route<'a>,
     pub(super) progress: &'a watch::Sender<CopyProgress>,
+    /// Decides which backend gets the first batch.
+    pub(super) turn: u64,
 }
 
 impl Mover for BackendMover<'_> {
@@ -90,7 +93,7 @@ impl BackendMover<'_> {
         self.progress.send_modify(|progress| progress.total_bytes = progress.total_bytes.max(progress.bytes + bytes));
         failpoint::wait(&context.config.job_hold_dir, failpoint::BEFORE, || Some("COPYING")).await;
         let mut workers = context.live_backends().await.repeat(CALLS_PER_BACKEND);
-        let first = self.route.job.0 as usize % workers.len().max(1);
+        let first = self.turn as usize % workers.len().max(1);
         workers.rotate_left(first);
         let queue =
             Mutex::new(batches::split(packs, workers.len(), |pack| (pack.contents.bytes, pack.contents.blobs.len())));

@@ -1,6 +1,7 @@
 //! COPY jobs. The leader runs `coffer_repo::copy`, and backends move the packs. A new leader starts a job again, and
 //! finds in the target what is done.
 
+pub(crate) mod archive;
 pub(crate) mod backends;
 pub(crate) mod runner;
 pub(crate) mod scheduled;

@@ -5,11 +5,13 @@ use crate::context::Context;
 use crate::job::common::WHOLE_JOB;
 use crate::job::lease::{self, LEASE_TIMEOUT};
 use crate::job_context::JobContext;
+use crate::restore::submit::search;
 use coffer_fe_cluster::repositories::{JobTask, Purpose, within};
 use coffer_fe_meta::catalog::copy::{CopyJob, CopyProgress, CopyResult, GLOBAL_DB};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_fe_meta::command::{CopyEnd, Extension};
+use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
 use coffer_proto::v1;
@@ -86,9 +88,12 @@ impl Copying {
         let (spec, (source, target)) = (&self.job.spec, self.open(context).await?);
         let copier = Copier::new(&source, &target, spec.labels.as_deref());
         let copier = if spec.schedule.is_some() { copier.for_schedule() } else { copier };
+        let flushed = if spec.labels.is_none() { Some(search::flush(context, spec.source, None).await) } else { None };
+        let warning = flushed.and_then(|asked| context.meta.view(|state| unarchived(&asked, state, spec.source)));
         // With labels, the mover learns the total soon enough without reading the manifests twice.
         if spec.labels.is_none() || self.progress.borrow().total_bytes > 0 {
-            let left: u64 = copier.estimate().boxed().await?.entries.iter().map(|entry| entry.bytes).sum();
+            let estimate = copier.estimate().boxed().await?;
+            let left = estimate.entries.iter().map(|entry| entry.bytes).sum::<u64>() + estimate.archive.pack_bytes;
             self.progress.send_modify(|progress| {
                 progress.total_bytes = progress.total_bytes.max(left);
                 progress.bytes = progress.total_bytes - left;
@@ -96,7 +101,10 @@ impl Copying {
         }
         let route = Route { context, job: self.job.id, source: spec.source, target: spec.target };
         self.may_hold_leases.store(true, Ordering::Relaxed);
-        copier.run(&BackendMover { route, progress: &self.progress }, &self.leases).boxed().await
+        let mover = BackendMover { route, progress: &self.progress, turn: self.job.id.0 };
+        let mut report = copier.run(&mover, &self.leases).boxed().await?;
+        report.warnings.extend(warning);
+        Ok(report)
     }
 
     async fn save_progress(&self, context: &Context) -> Result<()> {
@@ -144,6 +152,19 @@ impl Copying {
             tracing::warn!(job = self.job.id.0, "other clusters see the leases of a copy until they expire");
         }
     }
+}
+
+/// A warning if an archive in `source` still lacks changes that `asked` already had. Pure.
+fn unarchived(asked: &State, state: &State, source: RepositoryId) -> Option<String> {
+    let (db, since_ms) = state.archives_in(source).find_map(|(db, _, archive)| {
+        let (last, _) = asked.history.journal(db)?.entries_from(0).next_back()?;
+        Some((db, state.history.unarchived_since(db, archive).filter(|_| archive.next_position() <= Some(last))?))
+    })?;
+    Some(format!(
+        "The source's archive of database '{}' lacks the changes since {}, and so does the copy; see SHOW ARCHIVE",
+        state.databases.get(&db)?.name,
+        exact_time(since_ms)
+    ))
 }
 
 /// The result of a job that has tried every snapshot. Pure.

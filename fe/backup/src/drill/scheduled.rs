@@ -2,9 +2,12 @@
 
 use crate::context::Context;
 use crate::schedule::properties::Options;
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::drill::{DRILL_EVERY, Drill};
+use coffer_fe_meta::catalog::schedule::{Schedule, Success};
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
 use coffer_fe_meta::command::Extension;
+use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::RepositoryId;
@@ -43,19 +46,14 @@ fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Exte
     let halted = state.extensions().drills.keys().filter_map(|job| state.job(*job)).filter(|job| job.is_active());
     let halted: BTreeSet<RepositoryId> = halted.map(|job| job.repository()).collect();
     let mut first: Option<((u64, Option<u64>), Extension)> = None;
-    for schedule in state.schedules.values().filter(|one| {
-        !one.paused && one.spec.properties.contains_key(DRILL_EVERY) && !halted.contains(&one.spec.repository)
-    }) {
+    for schedule in state.schedules.values().filter(|one| !one.paused && one.spec.properties.contains_key(DRILL_EVERY))
+    {
         let Ok(Options { drill_every_ms: Some(every_ms), drill_space_limit, timeout_s, .. }) =
             Options::parse(&schedule.spec.properties)
         else {
             continue;
         };
-        let repository = schedule.spec.repository;
-        for database in state.databases.values() {
-            let Some(backup) = schedule.targets.get(&database.name).and_then(|target| target.success.as_ref()) else {
-                continue;
-            };
+        for (repository, database, backup) in newest_backups(state, schedule).filter(|(id, ..)| !halted.contains(id)) {
             let record = state.extensions().drilled.get(&database.id).and_then(|records| records.get(&repository));
             let wait_ms =
                 if record.is_some_and(|record| record.error.is_some()) { every_ms.min(RETRY_MS) } else { every_ms };
@@ -78,4 +76,22 @@ fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Exte
         }
     }
     first.map(|((due_ms, _), create)| (due_ms, create))
+}
+
+/// Each database's newest backup in the schedule's repository, and then its newest copy.
+fn newest_backups<'a>(
+    state: &'a State,
+    schedule: &'a Schedule,
+) -> impl Iterator<Item = (RepositoryId, &'a Database, &'a Success)> {
+    let moved = state.extensions().moved.get(&schedule.id).map_or(0, |moved| moved.sequence);
+    let originals = state.databases.values().filter_map(move |database| {
+        let backup = schedule.targets.get(&database.name)?.success.as_ref().filter(|backup| backup.sequence > moved)?;
+        Some((schedule.spec.repository, database, backup))
+    });
+    let copies =
+        state.extensions().schedule_copies.get(&schedule.id).filter(|_| state.rules >= feature_version::LOSSES);
+    let copies = copies.and_then(|copies| Some((state.find_repository(&copies.target)?.id, copies))).into_iter();
+    originals.chain(copies.flat_map(move |(target, copies)| {
+        copies.newest.iter().filter_map(move |(db, (backup, _))| Some((target, state.databases.get(db)?, backup)))
+    }))
 }

@@ -2,12 +2,14 @@
 
 use super::{Change, Content, Options, Plan};
 use crate::context::Context;
+use crate::log;
 use crate::repository::{check_writable, exposure};
 use crate::restore::submit::choose;
 use crate::submit::backup::properties::{lower_keys, none_left};
 use crate::submit::simulate;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, Who};
+use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, Result};
@@ -43,13 +45,16 @@ pub(crate) async fn write(
     check_writable(record)?;
     context.meta.barrier().await?;
     let (state, backup_time_ms) = (context.meta.view(State::clone), now_ms());
+    let mut entry = log::by_user(kind::BACKUP, &record.name);
+    (entry.label, entry.detail) = (label.to_owned(), "A global snapshot".to_owned());
+    entry.schedule = schedule.as_ref().map(|tag| tag.name.clone()).unwrap_or_default();
     let new = NewGlobalSnapshot {
         id: SnapshotId::new(label, &timestamp_text(backup_time_ms))?,
         backup_time_ms,
         cluster_id: state.cluster_id.clone(),
         origin: Origin { repository_name: Some(record.name.clone()), schedule, ..Origin::default() },
     };
-    within(REPOSITORY, async {
+    let is_encrypted = within(REPOSITORY, async {
         let open = context.open(record).await?;
         if open.label_exists(label).await? {
             return Err(Error::already_exists(format!(
@@ -60,7 +65,9 @@ pub(crate) async fn write(
         let content = capture(context, &state, open.is_encrypted())?;
         open.write_global(new, &content).await.map(|()| open.is_encrypted())
     })
-    .await
+    .await?;
+    log::note(context, record.id, entry).await;
+    Ok(is_encrypted)
 }
 
 fn capture(context: &Context, state: &State, with_credentials: bool) -> Result<Content> {

@@ -6,9 +6,10 @@ use crate::repository::{exposure, weakening};
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE};
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::{Database, portable};
 use coffer_fe_meta::catalog::job::RestoreState;
-use coffer_fe_meta::catalog::schedule::ScheduleSpec;
+use coffer_fe_meta::catalog::schedule::{REPOSITORY, ScheduleSpec};
 use coffer_fe_meta::command::{AccountChange, GlobalRestore, NewRepository, RestoredSchedule};
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::feature_version;
@@ -284,24 +285,45 @@ impl Plan {
         }
     }
 
-    fn add_schedule(&mut self, state: &State, saved: &SavedSchedule) {
-        let SavedSchedule { repository, spec, .. } = saved.clone();
+    /// Why a restored schedule cannot write to this repository.
+    fn why_unusable(&self, state: &State, repository: &str) -> Option<String> {
         let created = self.restore.repositories.iter().find(|new| new.name == repository).map(|new| new.read_only);
-        let read_only = created.or_else(|| state.find_repository(&repository).map(|old| old.read_only));
+        let read_only = created.or_else(|| state.find_repository(repository).map(|old| old.read_only));
         let is_namesake =
             |change: &Change| (change.kind, change.action) == ("REPOSITORY", "KEEP") && change.name == repository;
-        let (action, detail) = match state.find_schedule(&spec.name) {
-            Some(old) if old.spec == ScheduleSpec { repository: old.spec.repository, ..spec.clone() } => {
+        if self.changes.iter().any(is_namesake) {
+            return Some(format!("its backups would go to a different repository named {repository}"));
+        }
+        (read_only != Some(false))
+            .then(|| format!("repository {repository} is missing or READ ONLY; fix that and run the restore again"))
+    }
+
+    fn add_schedule(&mut self, state: &State, saved: &SavedSchedule) {
+        let SavedSchedule { mut repository, spec, .. } = saved.clone();
+        // The owner of a READ ONLY repository does not want this cluster to write to the old locations.
+        let is_read_only = state.find_repository(&repository).is_some_and(|found| found.read_only);
+        let second = spec.properties.get(COPY_TO).filter(|name| {
+            state.rules >= feature_version::LOSSES && !is_read_only && self.why_unusable(state, name).is_none()
+        });
+        let resume = "paused; use RESUME BACKUP SCHEDULE once the databases are restored";
+        let (action, detail) = match (state.find_schedule(&spec.name), self.why_unusable(state, &repository), second) {
+            (Some(old), ..) if old.spec == ScheduleSpec { repository: old.spec.repository, ..spec.clone() } => {
                 ("UNCHANGED", String::new())
             }
-            Some(_) => ("KEEP", "a different schedule of this name exists".to_owned()),
-            None if self.changes.iter().any(is_namesake) => {
-                ("SKIP", format!("its backups would go to a different repository named {repository}"))
+            (Some(_), ..) => ("KEEP", "a different schedule of this name exists".to_owned()),
+            (None, Some(why), None) => ("SKIP", why),
+            (None, Some(_), Some(second)) => {
+                let detail = format!(
+                    "{resume}. It backs up to its second repository, {second}, because {repository} cannot be used"
+                );
+                repository.clone_from(second);
+                ("CREATE", detail)
             }
-            None if read_only != Some(false) => {
-                ("SKIP", format!("repository {repository} is missing or READ ONLY; fix that and run the restore again"))
+            (None, None, Some(second)) => {
+                let alter = format!("ALTER BACKUP SCHEDULE `{}` SET (\"{REPOSITORY}\" = \"{second}\")", spec.name);
+                ("CREATE", format!("{resume}. If repository {repository} is lost, first run {alter}"))
             }
-            None => ("CREATE", "paused; use RESUME BACKUP SCHEDULE once the databases are restored".to_owned()),
+            (None, None, None) => ("CREATE", resume.to_owned()),
         };
         self.note("SCHEDULE", &spec.name, action, &detail);
         if action == "CREATE" {

@@ -7,6 +7,7 @@
 //! tasks are numbered first, and a task waits only for lower numbers, which rules out deadlock.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
+use coffer_fe_meta::catalog::lost_tablets::RESTORES_LOST_TABLETS;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table, Tablet};
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -120,11 +121,15 @@ impl Placement {
             by_backend.entry(part.backend).or_default().extend(&part.tablets);
         }
         let tablets = job.targets.iter().flat_map(|target| target.table.tablets());
-        let homes = if job.moves.is_empty() {
+        let homes: BTreeSet<BackendId> = if job.moves.is_empty() {
             tablets.flat_map(|(_, tablet)| tablet.replicas.iter().copied()).collect()
         } else {
             tablets.flat_map(|(_, tablet)| job.replicas(tablet)).collect()
         };
+        // A lost tablet is rebuilt on its backends even if it gets no files.
+        for backend in homes.iter().filter(|_| job.properties.contains_key(RESTORES_LOST_TABLETS)) {
+            by_backend.entry(*backend).or_default();
+        }
         let mut holders: HashMap<TabletId, Vec<u32>> = HashMap::new();
         for (number, part) in (1..).zip(&parts).filter(|(_, part)| !part.void && job.options.transfer.is_some()) {
             part.tablets.iter().for_each(|(tablet, _)| holders.entry(*tablet).or_default().push(number));

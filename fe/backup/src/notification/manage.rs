@@ -7,7 +7,7 @@ use crate::context::Context;
 use coffer_fe_meta::catalog::notification::EventKind;
 use coffer_fe_meta::command::{Command, NotificationChange};
 use coffer_fe_meta::error::{Error, Result, unknown_notification};
-use coffer_fe_meta::feature_version::RECOVERY_POINTS;
+use coffer_fe_meta::feature_version::{LOSSES, RECOVERY_POINTS};
 use coffer_fe_sql::ast::Properties;
 use coffer_stdx::secret::Secret;
 use coffer_stdx::time::now_ms;
@@ -25,7 +25,9 @@ pub async fn create(context: &Context, name: &str, url: &Secret, properties: &Pr
     }
     let mut events = events(properties.get(EVENTS).map(String::as_str))?;
     if !properties.contains_key(EVENTS) && context.meta.view(|state| state.rules >= RECOVERY_POINTS) {
-        events.extend(EventKind::all());
+        // A notification for all other events gets `weakened` too, and earlier frontends cannot store it.
+        let has_weakened = context.meta.view(|state| state.rules >= LOSSES);
+        events.extend(EventKind::all().filter(|kind| has_weakened || *kind != EventKind::Weakened));
     }
     let endpoint = Endpoint::new(url.reveal(), properties.get(SECRET).map(String::as_str), &context.config)?;
     let (origin, secrets) = (endpoint.origin(), endpoint.seal(context.backends.keyring())?);

@@ -112,7 +112,10 @@ impl<'a> Source<'a> {
         // What a schedule excludes is not meant to come back, unless another one still archives it.
         let is_whole = |point: &RecoveryPoint| {
             let schedule = cluster.global.as_ref().zip(point.schedule.as_ref());
-            !point.partial || !is_archived && schedule.is_some_and(|((_, content), tag)| content.excludes(&tag.name))
+            !point.partial
+                || !is_archived
+                    && point.lost.is_empty()
+                    && schedule.is_some_and(|((_, content), tag)| content.excludes(&tag.name))
         };
         self.search
             .find(points, Rules { allows: &|_| true, is_whole: &is_whole, prefers_newest: false })

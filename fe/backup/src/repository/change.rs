@@ -10,12 +10,14 @@ use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, take_delete_if_ex
 use super::protection::{check_exposure, check_lock, check_names, key_file_warning, take_credential};
 use super::{exposure, folder, overlap, store, weakening};
 use crate::context::Context;
+use crate::log;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
 use coffer_fe_cluster::rate_hours;
 use coffer_fe_cluster::repositories::{Purpose, target, within};
+use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::rate::{HOURS, RateLimits, is_hours_property};
-use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository};
+use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository, Outcome};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -96,7 +98,11 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         now_ms: wanted.created_ms,
         limits: wanted.limits,
     };
-    context.meta.propose(Command::CreateRepository(new)).await?;
+    if let (Outcome::Created(id), true) = (context.meta.propose(Command::CreateRepository(new)).await?, removes) {
+        let mut entry = log::by_user(kind::DROP, &wanted.name);
+        (entry.detail, entry.weakens) = (format!("{DELETE_IF_EXISTS} deleted whatever was at the location"), true);
+        log::note(context, RepositoryId(id), entry).await;
+    }
     warnings.extend(context.meta.view(|state| exposure::of_repository(state, &wanted.name)));
     // Repeat `info` as a warning, because the user may have meant to create a new repository instead of attaching.
     warnings.extend((!info.is_empty()).then(|| info.clone()));
@@ -385,7 +391,10 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
         }
     };
     let _ = tokio::time::timeout(CLEANUP_TIMEOUT, cleaned).await;
-    let warnings = context.meta.view(|state| leftovers(state, repository));
+    let mut warnings = context.meta.view(|state| leftovers(state, repository));
+    if !log::write::flush(context, repository).await {
+        warnings.push("the newest entries of its log could not be stored, and are lost".to_owned());
+    }
     context.meta.propose(Command::DropRepository { repository, leave: true }).await?;
     Ok(warnings)
 }

@@ -2,7 +2,9 @@
 
 use super::check_writable;
 use crate::context::Context;
+use crate::log;
 use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_sql::ast::{AlterSnapshot, Properties};
 use coffer_repo::{SnapshotId, SnapshotStatus, layout};
@@ -29,7 +31,15 @@ pub async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Res
     }
     for one in &found {
         let id = SnapshotId::new(label, &one.entry.timestamp)?;
-        let changed = within("the repository", open.set_hold(&id, hold)).await;
+        let mut entry = log::by_user(if hold { kind::HOLD } else { kind::RELEASE }, name);
+        (entry.label, entry.weakens) = (label.to_owned(), !hold);
+        entry.database = one.summary.as_ref().map(|summary| summary.database.clone()).unwrap_or_default();
+        let changing = Box::pin(within("the repository", open.set_hold(&id, hold)));
+        let changed = if one.held == hold {
+            changing.await
+        } else {
+            log::deletion(context, repository.id, &open, &id, entry, changing).await
+        };
         changed.context(|| format!("change the hold of snapshot {id} in repository {name}"))?;
         tracing::info!(repository = %name, snapshot = %id, hold, "snapshot hold changed");
     }

@@ -7,7 +7,9 @@
 use super::check_writable;
 use super::overlap::is_same;
 use crate::context::Context;
+use crate::log;
 use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::job_summary::{JobSummary, Kind};
@@ -31,11 +33,18 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     for id in &chosen.targets {
         context.meta.view(|state| check_unused(state, &repository, id))?;
     }
+    let listed = within("the repository", open.summaries(vec![label.to_owned()])).await.unwrap_or_default();
     // `unexplained` collects the snapshots dropped without a warning; any that is still listed gets one below.
     let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
     let removing = async {
         for id in &chosen.targets {
-            let given = remove(context, &repository, &open, id).await?;
+            let summary = listed.iter().flat_map(|one| &one.summary).find(|one| one.id == *id);
+            let mut entry = log::by_user(kind::DROP, &repository.name);
+            (entry.label, entry.database) =
+                (label.to_owned(), summary.map(|one| one.database.clone()).unwrap_or_default());
+            entry.weakens = !chosen.are_unfinished;
+            let work = Box::pin(remove(context, &repository, &open, id));
+            let given = log::deletion(context, repository.id, &open, id, entry, work).await?;
             unexplained.extend(given.is_empty().then_some(id));
             warnings.extend(given);
         }
@@ -92,6 +101,13 @@ pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) ->
     let report = report.context(|| format!("prune repository {}", repository.name))?;
     let bytes: u64 = report.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
     tracing::info!(repository = %repository.name, dry_run, bytes, problems = report.problems.len(), "repository pruned");
+    if !dry_run && bytes > 0 {
+        let archive = format!("{}/archive/", open.layout().root());
+        let segments = report.items.iter().filter(|item| item.deleted && item.path.starts_with(&archive)).count();
+        let mut entry = log::by_user(kind::PRUNE, &repository.name);
+        entry.detail = format!("Deleted {bytes} bytes, including {segments} segment(s) of the archive");
+        log::note(context, repository.id, entry).await;
+    }
     Ok(report)
 }
 
@@ -109,6 +125,8 @@ struct Chosen {
     targets: Vec<SnapshotId>,
     /// Unfinished backups with the same label.
     unfinished: Vec<SnapshotId>,
+    /// Whether the targets are unfinished backups too.
+    are_unfinished: bool,
 }
 
 impl Chosen {
@@ -120,8 +138,8 @@ impl Chosen {
             let list = if unfinished { &mut chosen.unfinished } else { &mut chosen.targets };
             list.push(SnapshotId::new(&entry.label, &entry.timestamp)?);
         }
-        if chosen.targets.is_empty() {
-            chosen.targets = std::mem::take(&mut chosen.unfinished);
+        if chosen.targets.is_empty() && !chosen.unfinished.is_empty() {
+            (chosen.targets, chosen.are_unfinished) = (std::mem::take(&mut chosen.unfinished), true);
         }
         Ok(chosen)
     }
@@ -212,7 +230,11 @@ mod tests {
             |timestamp: &str, status| SnapshotEntry { label: "l".to_owned(), timestamp: timestamp.to_owned(), status };
         let all = [entry(old, SnapshotStatus::Incomplete), entry(new, SnapshotStatus::Complete)];
         let ids = |timestamps: &[&str]| timestamps.iter().map(|at| SnapshotId::new("l", at).unwrap()).collect();
-        let chosen = |meant: &[&str], unfinished: &[&str]| Chosen { targets: ids(meant), unfinished: ids(unfinished) };
+        let chosen = |meant: &[&str], unfinished: &[&str]| Chosen {
+            targets: ids(meant),
+            unfinished: ids(unfinished),
+            are_unfinished: meant == [old],
+        };
         assert_eq!(Chosen::of(&all, None).unwrap(), chosen(&[new], &[old]));
         assert_eq!(Chosen::of(&all[..1], None).unwrap(), chosen(&[old], &[]));
         assert_eq!(Chosen::of(&all, Some(old)).unwrap(), chosen(&[old], &[]));

@@ -17,6 +17,7 @@
 
 mod lost_backend;
 pub(crate) mod manifest_index;
+mod rebuild;
 pub mod submit;
 pub(crate) mod tasks;
 

@@ -5,6 +5,7 @@ use crate::job::action::{Fact, Task};
 use crate::job::placement::PlacementCache;
 use crate::job_context::{JobContext, failures, gone, unexpected};
 use crate::restore::manifest_index::ManifestIndexes;
+use crate::restore::rebuild;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::state::State;
@@ -120,9 +121,9 @@ pub(crate) async fn activate(runner: &JobContext, job: JobId, backend: BackendId
             Some((tablet, error)) => {
                 Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")))
             }
-            None => Ok(Fact::Done),
+            None => rebuild::run(&runner.context, job, backend).await.map(|()| Fact::Done),
         },
-        None => Ok(Fact::Done),
+        None => rebuild::run(&runner.context, job, backend).await.map(|()| Fact::Done),
         other => Err(unexpected(backend, "ActivateTablets", other.as_ref())),
     }
 }

@@ -8,7 +8,7 @@ use crate::submit::backup::objects;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
-use coffer_fe_meta::catalog::schedule::{CONTINUOUS, ScheduleSpec};
+use coffer_fe_meta::catalog::schedule::{REPOSITORY, ScheduleSpec};
 use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
@@ -31,11 +31,29 @@ pub async fn alter(
     let properties = properties::for_alter(properties)?;
     let mut warnings = timing::warnings(timing.as_ref(), &properties);
     let state = context.meta.view(State::clone);
-    warnings.extend(check_copies(&state, &state.find_schedule(name).ok_or_else(|| unknown(name))?.spec, &properties)?);
-    let has_new_target = properties.get(COPY_TO).is_some_and(|target| !target.is_empty());
+    let schedule = state.find_schedule(name).ok_or_else(|| unknown(name))?;
+    let mut spec = schedule.spec.clone();
+    if let Some(destination) = properties.get(REPOSITORY) {
+        let record = state.repository(destination)?;
+        within("the repository", context.open(record)).await?;
+        spec.repository = record.id;
+    }
+    let has_former_copies = state.extensions().has_former_copies(&schedule.id);
+    if properties.contains_key(COPY_TO) || !has_former_copies && spec.repository == schedule.spec.repository {
+        warnings.extend(check_copies(&state, &spec, &properties)?);
+    }
+    let has_new_target =
+        [COPY_TO, REPOSITORY].iter().any(|key| properties.get(*key).is_some_and(|name| !name.is_empty()));
     propose(context, name, ScheduleChange::Alter { timing, properties }).await?;
     if has_new_target {
         warnings.extend(context.meta.view(|state| exposure::by_schedule(state, name)));
+    }
+    let has_copy = |state: &State| state.extensions().schedule_copies.contains_key(&schedule.id);
+    if spec.repository != schedule.spec.repository && has_copy(&state) && !context.meta.view(has_copy) {
+        warnings.push(format!(
+            "the schedule has no second copy now; set {COPY_TO} to another repository. The earlier copies stay under the \
+             {COPY_PREFIX}keep_ rules until ADOPT SNAPSHOTS"
+        ));
     }
     Ok(warnings)
 }
@@ -53,9 +71,6 @@ fn check_copies(state: &State, spec: &ScheduleSpec, given: &Properties) -> Resul
             warnings.push(format!("repository {} is not encrypted, so the copies are stored decrypted", target.name));
         }
     }
-    let keys = [COPY_TO, CONTINUOUS];
-    let has_both = keys.iter().all(|key| set(key).is_some()) && keys.iter().any(|key| given.contains_key(*key));
-    warnings.extend(has_both.then(|| format!("{COPY_TO} copies the snapshots, but not the archive between them")));
     Ok(warnings)
 }
 

@@ -6,7 +6,7 @@ use crate::submit::backup::properties::timeout;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
 use coffer_fe_meta::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
 use coffer_fe_meta::catalog::schedule::{
-    CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, TIME_ZONE, Target, VERIFY_EVERY,
+    CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, REPOSITORY, TIME_ZONE, Target, VERIFY_EVERY,
 };
 use coffer_fe_meta::duration::{duration_ms, duration_or_zero_ms};
 use coffer_fe_meta::error::{Context as _, Error, Result};
@@ -121,10 +121,13 @@ pub fn for_create(given: &Properties) -> Result<Properties> {
 
 /// Validate the properties of ALTER, where an empty value removes a key.
 pub fn for_alter(given: &Properties) -> Result<Properties> {
-    let properties = normalize(given)?;
+    let (destination, others): (Properties, Properties) =
+        given.clone().into_iter().partition(|(key, _)| key.eq_ignore_ascii_case(REPOSITORY));
+    let mut properties = normalize(&others)?;
     let mut set = properties.clone();
     set.retain(|_, value| !value.is_empty());
     Options::parse(&set)?;
+    properties.extend(destination.into_values().map(|name| (REPOSITORY.to_owned(), name.trim().to_owned())));
     Ok(properties)
 }
 

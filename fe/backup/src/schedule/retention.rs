@@ -10,7 +10,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 use coffer_repo::points::RecoveryPoints;
-use coffer_repo::{Listed, SnapshotId, SnapshotSummary, Tally};
+use coffer_repo::{Listed, LostPartitions, SnapshotId, SnapshotSummary, Tally};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,34 +51,54 @@ pub struct Candidate {
     pub(super) damaged: bool,
     /// `None` if unknown. A listing cannot tell whether DELETEs left any rows, so a pass checks before it deletes.
     pub(super) has_rows: Option<bool>,
+    lost: LostPartitions,
 }
 
 /// The complete, readable snapshots that the schedule owns, grouped by their database's current name, newest first.
 pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeMap<String, Vec<Candidate>> {
-    owned_series(state, schedule, listed, state.ledger(schedule), |summary| owns(state, schedule, summary))
+    // A schedule that has moved may be in the lost cluster's second repository, whose snapshots had other rules.
+    let has_moved = state.extensions().moved.contains_key(&schedule.id);
+    let inherited = if has_moved { BTreeSet::new() } else { taken_over(state, schedule, &listed) };
+    let is_owned = |one: &SnapshotSummary| owns(state, schedule, one) || inherited.contains(one.id.label());
+    owned_series(state, schedule, &listed, state.ledger(schedule), is_owned)
+}
+
+/// If the schedule has moved to its second repository: like [`series`], together with the copies from before that.
+pub(super) fn series_with_former_copies(
+    state: &State,
+    schedule: &Schedule,
+    listed: &[Listed],
+) -> BTreeMap<String, Vec<Candidate>> {
+    let former = state.extensions().moved.get(&schedule.id).and_then(|moved| moved.copies.as_ref());
+    let Some(former) = former else { return BTreeMap::new() };
+    let inherited = taken_over(state, schedule, listed);
+    let is_member =
+        |one: &SnapshotSummary| owns(state, schedule, one) || is_in(former, one) || inherited.contains(one.id.label());
+    owned_series(state, schedule, listed, Some(former), is_member)
+}
+
+fn is_in(ledger: &Ledger, snapshot: &SnapshotSummary) -> bool {
+    snapshot.schedule.as_ref().is_some_and(|tag| ledger.has(snapshot.id.label(), tag.sequence))
 }
 
 /// Like [`series`], for the copies in `ledger`.
 pub(super) fn copied_series(
     state: &State,
     schedule: &Schedule,
-    listed: Vec<Listed>,
+    listed: &[Listed],
     ledger: &Ledger,
 ) -> BTreeMap<String, Vec<Candidate>> {
-    let is_copy =
-        |one: &SnapshotSummary| one.schedule.as_ref().is_some_and(|tag| ledger.has(one.id.label(), tag.sequence));
-    owned_series(state, schedule, listed, Some(ledger), is_copy)
+    let inherited = taken_over(state, schedule, listed);
+    owned_series(state, schedule, listed, Some(ledger), |one| is_in(ledger, one) || inherited.contains(one.id.label()))
 }
 
 fn owned_series(
     state: &State,
     schedule: &Schedule,
-    listed: Vec<Listed>,
+    listed: &[Listed],
     ledger: Option<&Ledger>,
-    is_own: impl Fn(&SnapshotSummary) -> bool,
+    is_owned: impl Fn(&SnapshotSummary) -> bool,
 ) -> BTreeMap<String, Vec<Candidate>> {
-    let inherited = taken_over(state, schedule, &listed);
-    let is_owned = |summary: &SnapshotSummary| is_own(summary) || inherited.contains(summary.id.label());
     let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
     let readable = listed.iter().filter(|one| one.damage.is_none()).filter_map(|one| one.summary.as_ref());
     let owned: BTreeMap<_, _> =
@@ -87,7 +107,7 @@ fn owned_series(
     let jump = clock.jumps.iter().find(|jump| jump.is_long());
     let logged_ms = if *clock == Clock::default() { u64::MAX } else { clock.next_tick_ms() };
     let trusted_ms = jump.map_or(logged_ms, |jump| jump.from_ms);
-    for point in RecoveryPoints::of_snapshots(&listed).iter() {
+    for point in RecoveryPoints::of_snapshots(listed).iter() {
         let Some((summary, tag)) = owned.get(&point.snapshot).zip(point.schedule.as_ref()) else { continue };
         let current =
             state.databases.get(&DbId(summary.database_id)).filter(|_| summary.cluster_id == state.cluster_id);
@@ -106,6 +126,7 @@ fn owned_series(
             in_future: point.start_ms.saturating_sub(trusted_ms) > MAX_SKEW_MS,
             held: point.held,
             damaged: point.damage.is_some(),
+            lost: point.lost.clone(),
         };
         all.entry(database).or_default().push(candidate);
     }
@@ -173,6 +194,13 @@ pub fn expired(
             break;
         }
     }
+    // For each partition that the newest one lacks because of lost tablets, keep the last snapshot that has it.
+    let mut lacking = series[0].lost.clone();
+    for (one, kept) in series.iter().zip(&mut keep).filter(|(one, _)| !one.damaged) {
+        *kept |= lacking.keep_common(&one.lost);
+    }
+    // Also keep the last whole one, because a rename hides which partition is meant.
+    series.iter().position(|one| !one.damaged && one.lost.is_empty()).into_iter().for_each(|at| keep[at] = true);
     // Times alone cannot prove which side of a clock step was wrong, so keep what any reading keeps.
     // The last reading leaves out the runs that a right clock would not have started.
     let readings: [fn(&Candidate) -> bool; 4] =

@@ -1,13 +1,17 @@
 //! One retention pass of a schedule: list, expire, prune and record the result. Safe to interrupt and repeat.
 
 use super::properties::Options;
-use super::retention::{Candidate, Policy, copied_series, expired, hold_before_losses, series};
+use super::retention::{
+    Candidate, Policy, copied_series, expired, hold_before_losses, series, series_with_former_copies,
+};
 use super::{ownership, row_counts, statement, tally, timing};
 use crate::context::Context;
+use crate::log;
 use crate::repository::removal;
 use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_meta::catalog::backup_log::{Entry, kind};
 use coffer_fe_meta::catalog::cluster;
-use coffer_fe_meta::catalog::copy::GLOBAL_DB;
+use coffer_fe_meta::catalog::copy::{COPY_TO, GLOBAL_DB};
 use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule, Success};
 use coffer_fe_meta::command::{Command, Extension, ScheduleChange};
@@ -17,7 +21,7 @@ use coffer_fe_meta::state::State;
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
 use coffer_repo::{Listed, Repository, SnapshotId};
 use coffer_stdx::time::now_ms;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Added to the repository timeout for each label that is read.
@@ -51,7 +55,7 @@ pub(super) async fn run(context: &Context, id: String) -> Result<bool> {
     let mut sequences: Vec<u64> = schedule.pending_retention().map(|(_, success)| success.sequence).collect();
     sequences.sort_unstable();
     let mut report = Report::default();
-    if schedule.spec.has_retention() {
+    if schedule.spec.has_retention() || state.extensions().has_former_copies(&id) {
         let result = pass(context, &state, schedule, &mut report).await;
         if let Err(error) = result {
             report.add(&error);
@@ -81,13 +85,23 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     let open = within(REPOSITORY, context.open(record)).await?;
     let listed = list(&open, schedule).await?;
     let news = ownership::after_listing(state, schedule, &listed);
+    let databases = databases(&listed);
     let ids = choose(state, schedule, &open, listed, report).await?;
     // Update the list of owned snapshots only if `choose` found no problem, since the listing may be incomplete.
     if let Some(news) = news.filter(|_| report.error.is_none()) {
         let (id, change) = (schedule.id.clone(), ScheduleChange::Ledger(news));
         context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
     }
-    expire_all(context, schedule, record, &open, ids, report).await
+    expire_all(context, schedule, record, &open, with_databases(ids, &databases), report).await
+}
+
+/// The name of each snapshot's database, for the log.
+fn databases(listed: &[Listed]) -> BTreeMap<SnapshotId, String> {
+    listed.iter().flat_map(|one| &one.summary).map(|one| (one.id.clone(), one.database.clone())).collect()
+}
+
+fn with_databases(ids: Vec<SnapshotId>, databases: &BTreeMap<SnapshotId, String>) -> Vec<(SnapshotId, String)> {
+    ids.into_iter().map(|id| (id.clone(), databases.get(&id).cloned().unwrap_or_default())).collect()
 }
 
 /// Applies the `copy_keep_` rules to a schedule's second repository. Returns whether the pass is complete.
@@ -106,7 +120,7 @@ pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool>
         gone.extend(
             copies.ledger.labels().filter(|label| !present.contains(label)).take(MAX_LEDGER_CHANGE).map(str::to_owned),
         );
-        let (mut by_database, mut ids) = (copied_series(&state, schedule, listed, &copies.ledger), Vec::new());
+        let (mut by_database, mut ids) = (copied_series(&state, schedule, &listed, &copies.ledger), Vec::new());
         for (db, (newest, _)) in &copies.newest {
             let name =
                 if *db == GLOBAL_DB { Some(GLOBAL) } else { state.databases.get(db).map(|found| found.name.as_str()) };
@@ -122,7 +136,7 @@ pub(crate) async fn run_on_copies(context: &Context, id: String) -> Result<bool>
         let ids = without_held_originals(context, repository_of(&state, schedule)?, ids).await;
         let ids = ids.context(|| "all were kept, because the holds of their originals cannot be read");
         let ids = ids.inspect_err(|error| report.add(error)).unwrap_or_default();
-        expire_all(context, schedule, record, &open, ids, &mut report).await
+        expire_all(context, schedule, record, &open, with_databases(ids, &databases(&listed)), &mut report).await
     };
     if let Err(error) = pass.await {
         report.add(&error);
@@ -156,10 +170,10 @@ async fn expire_all(
     schedule: &Schedule,
     record: &cluster::Repository,
     open: &Repository,
-    ids: Vec<SnapshotId>,
+    snapshots: Vec<(SnapshotId, String)>,
     report: &mut Report,
 ) -> Result<()> {
-    for id in ids {
+    for (id, database) in snapshots {
         check_unchanged(context, schedule).await?;
         // An attachment or an S3 Object Lock can last for days, so leave the snapshot to the next run instead of retrying.
         if context.meta.view(|state| removal::attached_as(state, record, &id).is_some()) {
@@ -169,8 +183,10 @@ async fn expire_all(
             tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
             continue;
         }
-        let expiring = removal::expire(context, record, open, &id);
-        let result = within_more(REPOSITORY, EXPIRE_TIMEOUT, expiring).await;
+        let mut entry = Entry::new(kind::EXPIRE, &record.name);
+        (entry.label, entry.database, entry.schedule) = (id.label().to_owned(), database, schedule.spec.name.clone());
+        let expiring = within_more(REPOSITORY, EXPIRE_TIMEOUT, removal::expire(context, record, open, &id));
+        let result = log::deletion(context, record.id, open, &id, entry, Box::pin(expiring)).await;
         match result.context(|| format!("expire snapshot {id}")) {
             Ok(()) => tracing::info!(schedule = %schedule.spec.name, snapshot = %id, "snapshot expired"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -207,13 +223,19 @@ async fn choose(
     listed: Vec<Listed>,
     report: &mut Report,
 ) -> Result<Vec<SnapshotId>> {
-    let policy = Options::parse(&schedule.spec.properties)?.policy;
+    let Options { policy, copy_policy, .. } = Options::parse(&schedule.spec.properties)?;
+    let mut with_copies = series_with_former_copies(state, schedule, &listed);
     let mut by_database = series(state, schedule, listed);
     let is_late = state.ledger(schedule).is_some_and(Ledger::is_retention_late);
     let mut ids = Vec::new();
     for (database, success) in schedule.pending_retention() {
         let candidates = by_database.remove(database).unwrap_or_default();
+        let own: BTreeSet<SnapshotId> = candidates.iter().map(|one| one.id.clone()).collect();
         let mut found = select(open, schedule, candidates, success, &policy).await;
+        if let Some(all) = with_copies.remove(database) {
+            let copies = select(open, schedule, all, success, &copy_policy).await;
+            found = found.and_then(|ids| Ok(copies?.into_iter().filter(|id| !own.contains(id)).chain(ids).collect()));
+        }
         found = check_drills(state, schedule, database).and(found);
         if is_late && found.as_ref().is_ok_and(|ids| !ids.is_empty()) {
             found = check_intact(open, &success.label).await.and(found);
@@ -280,7 +302,11 @@ fn is_current(state: &State, schedule: &Schedule) -> bool {
 /// Fails while a drill has found wrong rows: an older snapshot may be the last with the right ones.
 fn check_drills(state: &State, schedule: &Schedule, database: &str) -> Result<()> {
     let records = state.find_database(database).and_then(|found| state.extensions().drilled.get(&found.id));
-    if records.and_then(|records| records.get(&schedule.spec.repository)).is_none_or(|record| !record.had_wrong_rows) {
+    let second =
+        schedule.spec.properties.get(COPY_TO).and_then(|name| state.find_repository(name)).map(|found| found.id);
+    let mut used =
+        records.into_iter().flatten().filter(|(id, _)| **id == schedule.spec.repository || Some(**id) == second);
+    if used.all(|(_, record)| !record.had_wrong_rows) {
         return Ok(());
     }
     Err(Error::corrupt(format!(

@@ -2,9 +2,10 @@
 
 use super::properties::Options;
 use coffer_fe_meta::catalog::schedule::Schedule;
-use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
+use coffer_fe_meta::catalog::verify::{Rotation, Share, VerifyMode, VerifySpec, VerifyTarget};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
+use coffer_proto::ids::RepositoryId;
 
 /// Whether the next continuous verification job should start. It waits until none of the schedule's backups is queued
 /// or running, unless the backups finished since the last such job number at least the schedule's `targets`.
@@ -21,15 +22,25 @@ pub(super) fn is_due(state: &State, schedule: &Schedule) -> bool {
 
 /// The spec of the next continuous verification job, or `None` if the schedule does not verify.
 pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Option<VerifySpec> {
+    next_turn_in(schedule, schedule.spec.repository, &schedule.rotation, now_ms, default_timeout_s)
+}
+
+/// Like [`next_turn`], for either of the schedule's repositories with its own `rotation`.
+pub(crate) fn next_turn_in(
+    schedule: &Schedule,
+    repository: RepositoryId,
+    rotation: &Rotation,
+    now_ms: u64,
+    default_timeout_s: u64,
+) -> Option<VerifySpec> {
     let options = Options::parse(&schedule.spec.properties).ok()?;
-    let rotation = &schedule.rotation;
     let elapsed_ms = now_ms.abs_diff(rotation.turn_ms.unwrap_or(schedule.created_ms));
     let period_ms = options.verify_every_ms?;
     // After a whole period without a verification job, the packs before `rotation.position` are due again too.
     let first = if elapsed_ms >= period_ms { 0 } else { rotation.position };
     let last = last_position(first, elapsed_ms, period_ms);
     Some(VerifySpec {
-        repository: schedule.spec.repository,
+        repository,
         target: VerifyTarget::Schedule { id: schedule.id.clone(), name: schedule.spec.name.clone() },
         mode: VerifyMode::Full,
         share: Share::Turn { first, last, cycle: rotation.cycle },

@@ -5,8 +5,8 @@ pub use crate::compat::in_runner::*;
 use super::planner::{self, Step, Task};
 use super::{retention_pass, rotation, statement};
 use crate::context::Context;
-use crate::global;
 use crate::submit::backup;
+use crate::{global, lost};
 use coffer_fe_meta::catalog::schedule::GLOBAL;
 use coffer_fe_meta::command::{Command, ScheduleChange, VerifyChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -83,6 +83,7 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
     let Some(request) = statement::request(&state, schedule, database, planned_ms, nonce, timeout_s)? else {
         return Ok(false);
     };
+    lost::detect::refresh(context, state.database(database)?.id).await?;
     let new = backup::prepare(context, &request).await?;
     propose(context, task, ScheduleChange::Start { ticket, backup: Box::new(new) }, now_ms()).await?;
     tracing::info!(database, label = %request.label, "scheduled backup started");

@@ -5,6 +5,7 @@ use super::row_counts::{self, Rows};
 use super::statement::label_part;
 use crate::backup::snapshot;
 use crate::context::Context;
+use coffer_fe_meta::catalog::database::LOST_PARTITIONS;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::{Schedule, Success};
@@ -12,6 +13,7 @@ use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
+use coffer_proto::ids::TableId;
 use coffer_repo::points::RecoveryPoints;
 use coffer_repo::{Loss, PartitionSummary, Repository, Run, SnapshotId, SnapshotInfo, TableSummary, Tally};
 use coffer_stdx::time::now_ms;
@@ -192,7 +194,14 @@ async fn compare(
         old.partitions.iter().filter(|one| !except.contains(&one.id)).filter_map(|one| before.get(&one.id)).sum()
     };
     let (mut all, mut meta) = (Vec::new(), None);
-    for old in &earlier.info.tables {
+    // Health reports the tables with lost tablets, and retention keeps their last snapshot.
+    let lacking = job.db_properties.get(LOST_PARTITIONS).and_then(|json| serde_json::from_str(json).ok());
+    let lacking: BTreeMap<String, Vec<String>> = lacking.unwrap_or_default();
+    let is_lacking = |old: &TableSummary| {
+        let renamed = state.table_by_id(job.db, TableId(old.id)).map(|(_, table)| &table.name);
+        renamed.into_iter().chain([&old.name]).any(|name| lacking.contains_key(name))
+    };
+    for old in earlier.info.tables.iter().filter(|old| !is_lacking(old)) {
         let table =
             by_name.get(&old.name).or(by_id.get(&old.id).filter(|_| earlier.info.cluster_id == state.cluster_id));
         let now =

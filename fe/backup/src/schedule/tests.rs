@@ -481,3 +481,17 @@ fn retention_keeps_its_counts_whatever_the_clock_does() {
         }
     }
 }
+
+#[test]
+fn the_last_whole_snapshot_outlasts_those_that_lack_tablets() {
+    // From run 4 on a partition is left out, and before run 6 its table is renamed.
+    let run = |sequence: u64| {
+        let (mut one, table) = (snapshot(sequence, sequence * HOUR), if sequence < 6 { "t" } else { "renamed" });
+        let summary = one.summary.as_mut().unwrap();
+        summary.partial = sequence >= 4;
+        summary.database_properties.insert("_lost_partitions".to_owned(), format!(r#"{{"{table}":["p1"]}}"#));
+        one
+    };
+    let listed: Vec<Listed> = (1..=8).map(run).collect();
+    assert_eq!(expired(&listed, 8, &[(Period::Run, 2)], "UTC").unwrap(), [1, 2, 4, 6]);
+}

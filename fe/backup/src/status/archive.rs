@@ -17,7 +17,12 @@ pub fn lag_ms(state: &State, schedule: &Schedule, db: DbId, now_ms: u64) -> Opti
 
 /// Why a continuous schedule does not keep the database within its interval.
 pub fn problem(state: &State, schedule: &Schedule, db: DbId, now_ms: u64) -> Option<(Cause, String)> {
-    let (interval_ms, archive) = (schedule.spec.continuous_ms()?, state.history.archive(db, &schedule.id)?);
+    let (interval_ms, archive) = (schedule.spec.continuous_ms()?, state.history.archive(db, &schedule.id));
+    if state.extensions().lost.tablets.contains_key(&db) && archive.is_none_or(|archive| !archive.has_base) {
+        let text = "takes no changes of any table while tablets are lost. It continues after RESTORE LOST TABLETS";
+        return Some((Cause::Incomplete, text.to_owned()));
+    }
+    let archive = archive?;
     if let Some(gap) = &archive.gap {
         let text = format!(
             "has a gap since {} or earlier: {}. It continues with the next snapshot",

@@ -2,7 +2,9 @@
 
 use super::cause::Cause;
 use crate::schedule::timing;
+use coffer_fe_meta::catalog::copy::{ArchiveCopy, ScheduleCopies};
 use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 
@@ -10,8 +12,48 @@ use coffer_proto::ids::DbId;
 const MIN_COPY_GRACE_MS: u64 = 60_000;
 const MAX_COPY_GRACE_MS: u64 = 86_400_000;
 
-/// How long the oldest uncopied backup of `db`, or of any database, has waited. `None` if there has been none to copy.
+/// How long the oldest backup or change of `db`, or of any database, has waited to be copied. `None` if there has been none.
 pub fn copy_lag_ms(state: &State, schedule: &Schedule, db: Option<DbId>, now_ms: u64) -> Option<u64> {
+    let copies = state.extensions().schedule_copies.get(&schedule.id)?;
+    let since = archives(copies, db).filter_map(|(db, copy)| {
+        copy.behind_ms.or_else(|| state.history.unarchived_since(db, state.history.archive(db, &schedule.id)?))
+    });
+    backup_lag_ms(state, schedule, db, now_ms).max(since.min().map(|since_ms| now_ms.saturating_sub(since_ms).max(1)))
+}
+
+fn archives(copies: &ScheduleCopies, db: Option<DbId>) -> impl Iterator<Item = (DbId, &ArchiveCopy)> {
+    let range = db.map_or(DbId(0)..=DbId(u64::MAX), |db| db..=db);
+    copies.archives.range(range).map(|(db, copy)| (*db, copy))
+}
+
+/// What is wrong with the copy of an archive. While it waits for a snapshot, that snapshot's lag is reported instead.
+fn archive_problem(
+    schedule: &Schedule,
+    copies: &ScheduleCopies,
+    db: Option<DbId>,
+    now_ms: u64,
+) -> Option<(Cause, String)> {
+    let grace_ms = 2 * schedule.spec.continuous_ms().unwrap_or(0) + MIN_COPY_GRACE_MS;
+    archives(copies, db).find_map(|(db, copy)| {
+        let target = &copies.target;
+        if let Some(error) = &copy.error {
+            return Some((
+                Cause::Failing,
+                format!("in repository {target} cannot follow the archive: {}", error.message),
+            ));
+        }
+        let is_waiting =
+            copy.copied.is_none() && (copies.pending.contains_key(&db) || !copies.newest.contains_key(&db));
+        let since_ms = copy.behind_ms.filter(|since_ms| !is_waiting && now_ms > since_ms + grace_ms)?;
+        Some((
+            Cause::Overdue,
+            format!("in repository {target} lacks the archived changes since {}", exact_time(since_ms)),
+        ))
+    })
+}
+
+/// Like [`copy_lag_ms`], without the archive.
+pub(super) fn backup_lag_ms(state: &State, schedule: &Schedule, db: Option<DbId>, now_ms: u64) -> Option<u64> {
     let copies = state.extensions().schedule_copies.get(&schedule.id)?;
     let (since_ms, has_copy) = match db {
         Some(db) => (copies.behind_since(db), copies.newest.contains_key(&db)),
@@ -27,7 +69,7 @@ pub fn copy_problem(state: &State, schedule: &Schedule, db: Option<DbId>, now_ms
     if state.find_repository(target).is_none_or(|found| found.read_only) {
         return Some((Cause::Unwritable, format!("needs repository {target}, which is missing or READ ONLY")));
     }
-    if let Some(lag_ms) = copy_lag_ms(state, schedule, db, now_ms).filter(|lag_ms| *lag_ms > 0) {
+    if let Some(lag_ms) = backup_lag_ms(state, schedule, db, now_ms).filter(|lag_ms| *lag_ms > 0) {
         let (behind, since_ms) =
             (format!("in repository {target} is {} s behind", lag_ms.div_ceil(1_000)), now_ms.saturating_sub(lag_ms));
         let slot = timing::slot_after(schedule, since_ms);
@@ -44,5 +86,10 @@ pub fn copy_problem(state: &State, schedule: &Schedule, db: Option<DbId>, now_ms
             return Some((Cause::Overdue, format!("{behind}; see SHOW COPY")));
         }
     }
-    copies.retention_error.as_ref().map(|error| (Cause::Failing, format!("cannot be expired {}", error.message)))
+    let unverified = copies
+        .verify_error
+        .as_ref()
+        .map(|error| format!("in repository {target} failed its verification: {}", error.message));
+    let unexpired = copies.retention_error.as_ref().map(|error| format!("cannot be expired {}", error.message));
+    archive_problem(schedule, copies, db, now_ms).or(unverified.or(unexpired).map(|text| (Cause::Failing, text)))
 }

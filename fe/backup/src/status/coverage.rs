@@ -3,7 +3,7 @@
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
 use super::cause::Cause;
-use super::{archive, copies, drills, global, runs};
+use super::{archive, copies, drills, global, lost, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::clock::{MAX_SKEW_MS, Step};
@@ -221,6 +221,8 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         let (cause, text) = archive::problem(state, schedule, database.id, now_ms)?;
         Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
     }));
+    findings.extend(lost::problem(state, database).map(|text| Finding::new(Status::Warning, Cause::Damaged, text)));
+    findings.extend(lost::returned(state, database, now_ms).map(|text| Finding::note(Status::Ok, text)));
     findings.extend(unreachable_repositories(state, database, faults));
     findings.extend(copies_and_drills(state, database, &gone, now_ms));
     if !database.tables.is_empty() && !state.is_transient(database) {
@@ -314,7 +316,7 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
         let subject = format!("The copy of schedule {}", schedule.spec.name);
         if let Some((cause, text)) = copies::copy_problem(state, schedule, Some(database.id), now_ms) {
             found.push(Finding::new(Status::Warning, cause, format!("{subject} {text}")));
-        } else if copies::copy_lag_ms(state, schedule, Some(database.id), now_ms) > Some(0) {
+        } else if copies::backup_lag_ms(state, schedule, Some(database.id), now_ms) > Some(0) {
             found.push(Finding::note(Status::Ok, format!("{subject} does not have the newest backup yet")));
         }
     }
@@ -459,6 +461,9 @@ fn integrity(newest: &Newest) -> Option<Finding> {
     let damage = listed.damage.as_ref().map(ToString::to_string);
     if let Some(damage) = damage.as_deref().or(listed.health.damage()) {
         return Some(Finding::new(Status::Damaged, Cause::Damaged, format!("The newest backup is damaged: {damage}")));
+    }
+    if let Some(lacks) = listed.summary.as_ref().and_then(|summary| summary.lost_partitions().describe()) {
+        return Some(Finding::new(Status::Warning, Cause::Incomplete, format!("The newest backup {lacks}")));
     }
     // Warn only about a partial manual backup; `missing_tables` checks the tables that a schedule leaves out.
     listed.summary.as_ref().filter(|summary| summary.partial && summary.schedule.is_none())?;

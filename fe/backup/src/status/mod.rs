@@ -8,6 +8,7 @@ pub mod drills;
 mod global;
 pub mod health;
 pub(crate) mod last_jobs;
+mod lost;
 mod newest;
 pub mod runs;
 

@@ -54,7 +54,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     let taken = format::parse_timestamp(row.get("Timestamp")).map(format::time);
     let (state, status) = (State::of(row, 0), row.get("Status"));
     let lost = match state {
-        State::Ok => Some(BTreeSet::new()),
+        State::Ok | State::LacksTablets => Some(BTreeSet::new()),
         _ => damage::lost_partitions(row, &visit.read(&sql::verifications(repository)).await?),
     };
     Ok(html! {

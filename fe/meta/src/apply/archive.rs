@@ -1,5 +1,6 @@
 //! Starts, advances and ends the archives of continuous backup schedules.
 
+use super::archive_copy;
 use crate::catalog::archive::{Anchor, Archive, OpenSegment};
 use crate::catalog::history::Journal;
 use crate::catalog::job::BackupState;
@@ -111,18 +112,26 @@ pub(super) fn step(state: &mut State, db: DbId, schedule: &String, step: &Archiv
             let (position, until_ms, checksum) = (anchor.position, anchor.at_ms, checksum.clone());
             archive.segment = Some(OpenSegment { anchor, position, until_ms, number: 0, checksum, items: 0 });
             archive.error = None;
+            archive_copy::want(state, schedule, db, None);
         }
         (ArchiveStep::Stored { segment, number, checksum, changes, items }, Some((archive, entries))) => {
             let is_next = |open: &&mut OpenSegment| open.anchor.pack_prefix == *segment && open.number + 1 == *number;
             let open = archive.segment.as_mut().filter(is_next).ok_or_else(stale)?;
+            let first_ms = entries.get(&open.position).map(|entry| entry.at_ms);
             open.until_ms = entries.get(&(open.position + changes).wrapping_sub(1)).ok_or_else(stale)?.at_ms;
             (open.number, open.checksum) = (*number, checksum.clone());
             open.position += changes;
             open.items += items;
             archive.error = None;
+            archive_copy::want(state, schedule, db, first_ms);
         }
         (ArchiveStep::Failed(message), Some((archive, _))) => archive.error = Some(Failure::new(message, now_ms)),
         (ArchiveStep::Broken { first_job, reason }, Some((archive, _))) if archive.first_job == *first_job => {
+            if let Some(last) = archive.segment.take().filter(|_| state.rules >= feature_version::LOSSES) {
+                let known = &mut state.resilience.lost.broken_archives;
+                known.insert(db, last);
+                known.retain(|db, _| state.databases.contains_key(db));
+            }
             archive.end_timeline(reason, now_ms);
         }
         (ArchiveStep::BaseLost { newest_job, reason }, Some((archive, _)))

@@ -143,6 +143,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     }
     state.repositories.remove(&repository);
     state.repository_health.remove(&repository);
+    state.resilience.backup_log.outboxes.set(repository, None);
     state.resilience.drilled.values_mut().for_each(|records| _ = records.remove(&repository));
     state.unrecorded_damage.remove(&repository);
     Ok(Outcome::Done)

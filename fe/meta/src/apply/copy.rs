@@ -1,12 +1,14 @@
 //! COPY jobs, and what schedules with `copy_to` know about their second repository.
 
 use super::job::unknown;
-use super::{job_condition, notification};
+use super::{archive_copy, backup_log, job_condition, notification};
+use crate::catalog::backup_log::{Entry, kind, outcome};
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO, CopyJob, CopySpec, GLOBAL_DB, ScheduleCopies};
 use crate::catalog::job::JobError;
 use crate::catalog::schedule::{Failure, GLOBAL};
 use crate::command::CopyEnd;
 use crate::error::{self, Error, ErrorKind, Result};
+use crate::feature_version::LOSSES;
 use crate::limits::{MAX_ENDED_COPIES, MAX_PENDING_COPIES, MAX_RUNNING_COPIES};
 use crate::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -72,7 +74,10 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
     if !is_repeated_failure {
         notification::after_job_step(state, id);
     }
+    backup_log::after_job_step(state, id);
     if let Some(schedule) = &job.spec.schedule {
+        log_copies(state, schedule, &job, end);
+        archive_copy::forget_ended(state, schedule);
         record_outcome(state, schedule, &job, end, &tried.into_iter().flatten().collect());
     }
     let alike = |other: &&CopyJob| other.is_over() && other.spec.schedule.is_some() == job.spec.schedule.is_some();
@@ -82,8 +87,36 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
     Ok(())
 }
 
+/// Logs each backup that a schedule's job has copied, with its database, and the first failure of each other one.
+fn log_copies(state: &mut State, schedule: &String, job: &CopyJob, end: &CopyEnd) {
+    let Some(copies) = state.resilience.schedule_copies.get(schedule) else { return };
+    let (pending, failed_ms) = (copies.pending.clone(), copies.error.as_ref().map(|error| error.at_ms));
+    for (db, backups) in pending.iter() {
+        let Some(database) = state.databases.get(db).map(|database| database.name.clone()) else { continue };
+        for backup in backups {
+            let (outcome, detail) = match &end.error {
+                _ if end.copied.contains_key(&backup.label) => (outcome::OK, format!("From {}", job.source_name)),
+                Some(error) if failed_ms < Some(backup.finished_ms) => (outcome::FAILED, error.message.clone()),
+                _ => continue,
+            };
+            let entry = Entry {
+                at_ms: job.finished_ms.unwrap_or(0),
+                job: Some(job.id),
+                database: database.clone(),
+                label: backup.label.clone(),
+                schedule: job.schedule_name.clone().unwrap_or_default(),
+                outcome: outcome.to_owned(),
+                detail,
+                ..Entry::new(kind::COPY, &job.target_name)
+            };
+            backup_log::append(state, [job.spec.target], entry);
+        }
+    }
+}
+
 fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &CopyEnd, tried: &BTreeSet<String>) {
     let has_retention = has_retention(state, schedule);
+    let verifies = state.rules >= LOSSES && state.schedules.get(schedule).is_some_and(|found| found.spec.verifies());
     let Some(copies) = state.resilience.schedule_copies.get_mut(schedule) else { return };
     for (db, mut backups) in std::mem::take(&mut copies.pending) {
         for backup in backups.extract_if(.., |backup| end.copied.contains_key(&backup.label)) {
@@ -108,11 +141,15 @@ fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &Cop
         |error: &JobError| Failure::new(&format!("job {}: {}", job.id, error.message), job.finished_ms.unwrap_or(0));
     copies.error = end.error.as_ref().filter(|_| !copies.pending.is_empty()).map(failure);
     copies.is_retention_due |= has_retention && !end.copied.is_empty();
+    copies.rotation.backups += if verifies { end.copied.len() as u64 } else { 0 };
 }
 
+/// Whether copies expire, or at least their archive.
 fn has_retention(state: &State, schedule: &String) -> bool {
-    let mut keys = state.schedules.get(schedule).into_iter().flat_map(|found| found.spec.properties.keys());
-    keys.any(|key| key.starts_with(COPY_PREFIX) && key != COPY_TO)
+    state.schedules.get(schedule).is_some_and(|found| {
+        found.spec.properties.keys().any(|key| key.starts_with(COPY_PREFIX) && key != COPY_TO)
+            || state.rules >= LOSSES && found.spec.is_continuous()
+    })
 }
 
 pub(super) fn record_retention(
@@ -157,6 +194,7 @@ pub(super) fn follow_schedule(state: &mut State, id: &String, now_ms: u64) {
     {
         copies.is_retention_due = has_retention && !copies.newest.is_empty();
         copies.retention_error.take_if(|_| !has_retention);
+        copies.verify_error.take_if(|_| schedule.as_ref().is_some_and(|schedule| !schedule.spec.verifies()));
         return;
     }
     cancel(state, "its schedule no longer copies there", now_ms, |job| job.spec.schedule.as_ref() == Some(id));
@@ -167,11 +205,16 @@ pub(super) fn follow_schedule(state: &mut State, id: &String, now_ms: u64) {
     for database in schedule.iter().flat_map(|schedule| schedule.targets.keys()) {
         backup_finished(state, id, database);
     }
+    archive_copy::want_existing(state, id);
 }
 
 pub(super) fn stop_for_recovery(state: &mut State, now_ms: u64) {
     cancel(state, "the metadata was recovered while the job was running; copy again", now_ms, |_| true);
-    state.resilience.schedule_copies.values_mut().for_each(|copies| copies.is_retention_due = false);
+    state
+        .resilience
+        .schedule_copies
+        .values_mut()
+        .for_each(|copies| (copies.is_retention_due, copies.rotation.backups) = (false, 0));
 }
 
 fn cancel(state: &mut State, why: &str, now_ms: u64, is_affected: impl Fn(&CopyJob) -> bool) {

@@ -1,10 +1,14 @@
 //! Passes each [`Extension`] and [`UndoChange`] to its subject.
 
-use super::{archive, attachment, cluster_recovery, copy, drill, global, journal, recycled_rows};
+use super::{
+    archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, global, journal, lost_tablets,
+    recycled_rows, restore,
+};
 use crate::catalog::schedule::Failure;
-use crate::command::{Extension, Outcome, UndoChange};
+use crate::command::{Extension, LostChange, Outcome, UndoChange};
 use crate::error::Result;
 use crate::state::State;
+use coffer_proto::ids::JobId;
 
 pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Result<Outcome> {
     match change {
@@ -26,6 +30,28 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
             global::restore(state, restore, now_ms)?;
             cluster_recovery::take_over(state, takeovers, predecessors);
         }
+        Extension::ArchiveCopy { schedule, target, db, step } => {
+            archive_copy::step(state, schedule, target, *db, step, now_ms)
+        }
+        Extension::Log(change) => backup_log::change(state, change, now_ms),
+        Extension::Lost(change) => return lost(state, change, now_ms),
+    }
+    Ok(Outcome::Done)
+}
+
+fn lost(state: &mut State, change: &LostChange, now_ms: u64) -> Result<Outcome> {
+    match change {
+        LostChange::Found { db, tablets } => lost_tablets::found(state, *db, tablets),
+        LostChange::Restore { restore: new, rebuilds } => {
+            let rebuilds = lost_tablets::bring_up_to_date(state, new.db, rebuilds);
+            lost_tablets::check(state, new.db, &rebuilds)?;
+            let outcome = restore::create(state, new)?;
+            if let Outcome::Created(job) = outcome {
+                lost_tablets::begin(state, JobId(job), rebuilds);
+            }
+            return Ok(outcome);
+        }
+        LostChange::SetAside { backend, tablets } => lost_tablets::set_aside(state, *backend, tablets, now_ms),
     }
     Ok(Outcome::Done)
 }

@@ -1,10 +1,12 @@
 //! RESTORE GLOBAL SNAPSHOT: adds accounts and definitions atomically, in one log entry.
 
-use super::{account, cluster, schedule};
+use super::{account, cluster, copy, schedule, schedule_move};
 use crate::account::User;
+use crate::catalog::copy::COPY_TO;
 use crate::catalog::schedule::ScheduleSpec;
 use crate::command::{GlobalRestore, Outcome};
 use crate::error::{Error, Result};
+use crate::feature_version::LOSSES;
 use crate::limits;
 use crate::state::State;
 use std::collections::BTreeMap;
@@ -36,6 +38,11 @@ pub(super) fn restore(state: &mut State, restore: &GlobalRestore, now_ms: u64) -
     for restored in &restore.schedules {
         let spec = ScheduleSpec { repository: next.repository(&restored.repository)?.id, ..restored.spec.clone() };
         schedule::insert(&mut next, &restored.id, &spec, now_ms)?.paused = true;
+        // Its first repository cannot be restored.
+        if next.rules >= LOSSES && spec.properties.get(COPY_TO) == Some(&restored.repository) {
+            schedule_move::arrive(&mut next, &restored.id, spec.repository);
+            copy::follow_schedule(&mut next, &restored.id, now_ms);
+        }
     }
     *state = next;
     Ok(Outcome::Done)

@@ -264,6 +264,7 @@ pub(super) fn cleaned(state: &mut State, id: JobId) -> Result<Outcome> {
         }
         JobMut::Verify(_) => {}
     }
+    state.resilience.lost.rebuilds.set(id, None);
     let Some(db) = db else { return Ok(Outcome::Done) };
     if !state.databases.contains_key(&db) {
         state.remove_jobs(|job| job.id() == id && job.is_done());

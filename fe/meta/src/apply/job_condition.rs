@@ -116,6 +116,7 @@ pub(super) fn give_way(state: &mut State, id: JobId, successor: JobId, now_ms: u
     job.error = Some(JobError { kind: ErrorKind::Cancelled.name().to_owned(), message });
     (job.state, job.times.finished) = (BackupState::Cancelled, now_ms);
     state.job_conditions.insert(id, JobCondition { stall, pause: None, yielded: true });
+    super::backup_log::after_job_step(state, id);
 }
 
 #[cfg(test)]

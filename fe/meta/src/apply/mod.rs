@@ -6,8 +6,10 @@
 
 mod account;
 mod archive;
+mod archive_copy;
 mod attachment;
 mod backup_history;
+mod backup_log;
 mod catalog;
 mod cluster;
 mod cluster_recovery;
@@ -25,8 +27,10 @@ mod job;
 mod job_condition;
 mod journal;
 mod legacy;
+mod lost_tablets;
 mod notification;
 mod partition;
+mod policy;
 mod recover;
 mod recovery;
 mod recycle_bin;
@@ -34,6 +38,7 @@ mod recycled_rows;
 mod repository;
 mod restore;
 mod schedule;
+mod schedule_move;
 mod standby;
 mod transaction;
 mod verify;
@@ -41,6 +46,7 @@ mod view;
 mod write;
 mod write_guard;
 
+use crate::catalog::history::Author;
 use crate::catalog::job::BackupState;
 use crate::command::{Command, Counts, Outcome, RestoreStep};
 use crate::definition::Definition;
@@ -146,18 +152,27 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Define(definition) => define(state, definition),
         Command::Undo(change) => extension::undo(state, change),
         Command::Resilience { change, now_ms } => extension::change(state, change, *now_ms),
-        Command::Stamped { now_ms, author, command } => {
-            journal::observe(state, command, Some((*now_ms, author)), change)
-        }
+        Command::Stamped { now_ms, author, command } => stamped(state, command, author, *now_ms),
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }
+}
+
+fn stamped(state: &mut State, command: &Command, author: &Author, now_ms: u64) -> Result<Outcome> {
+    let before = policy::Before::of(state, command);
+    let outcome = journal::observe(state, command, Some((now_ms, author)), change)?;
+    before.into_iter().for_each(|before| before.log(state, command, &author.user, now_ms));
+    Ok(outcome)
 }
 
 fn use_rules(state: &mut State, rules: u32) -> Outcome {
     if (state.rules + 1..=rules).contains(&feature_version::RECOVERY) {
         schedule::open_ledgers(state);
     }
+    let copies_archives = (state.rules + 1..=rules).contains(&feature_version::LOSSES);
     state.rules = state.rules.max(rules);
+    if copies_archives {
+        state.schedules.clone().keys().for_each(|schedule| archive_copy::want_existing(state, schedule));
+    }
     Outcome::Done
 }
 
@@ -165,6 +180,7 @@ fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobErr
     let outcome = job::cancel(state, job, error, now_ms)?;
     job_condition::after_step(state, job);
     notification::after_job_step(state, job);
+    backup_log::after_job_step(state, job);
     schedule::record_outcome(state, job);
     verify::record_outcome(state, job);
     Ok(outcome)
@@ -191,6 +207,7 @@ fn advance_backup(state: &mut State, job: JobId, step: &BackupStep<'_>, now_ms: 
     step.counts.iter().for_each(|counts| schedule::record_rows(state, job, counts));
     schedule::record_outcome(state, job);
     notification::after_job_step(state, job);
+    backup_log::after_job_step(state, job);
     Ok(outcome)
 }
 
@@ -199,7 +216,7 @@ fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, n
     let outcome = restore::advance(state, job, from, to, now_ms)?;
     job_condition::after_step(state, job);
     notification::after_job_step(state, job);
-    if to == RestoreStep::Committing {
+    if to == RestoreStep::Committing && !state.resilience.lost.rebuilds.contains_key(&job) {
         standby::after_switch(state, job, now_ms);
     }
     Ok(outcome)

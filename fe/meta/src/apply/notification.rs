@@ -2,6 +2,7 @@
 //!
 //! An event is queued by the same log entry that causes it, so a fail-over cannot lose it.
 
+use crate::catalog::backup_log::{Entry, kind};
 use crate::catalog::notification::{Event, EventKind, Notification, Notifications, Problems, Subject};
 use crate::catalog::schedule::{Failure, GLOBAL};
 use crate::command::{NotificationChange, Outcome};
@@ -181,6 +182,28 @@ pub(super) fn shrunk(state: &mut State, id: JobId, news: &str) {
     let text = format!("Database {} has shrunk: {news}", job.db_name);
     let event = Event::new(EventKind::Shrunk, job.times.created, &text, subject);
     publish(state, &event);
+}
+
+/// Announces a log entry that reduces what can be restored.
+pub(super) fn weakened(state: &mut State, entry: &Entry) {
+    let Entry { user, label, repository, schedule, detail, .. } = entry;
+    let text = match entry.kind.as_str() {
+        kind::DROP if label.is_empty() => format!("User {user} deleted all snapshots in repository {repository}"),
+        kind::DROP => format!("User {user} dropped snapshot {label} in repository {repository}"),
+        kind::RELEASE => format!("User {user} released the hold on snapshot {label} in repository {repository}"),
+        _ if schedule.is_empty() => format!("User {user} weakened repository {repository}: {detail}"),
+        _ => format!("User {user} weakened schedule {schedule}: {detail}"),
+    };
+    let [database, repository, schedule, label] =
+        [&entry.database, repository, schedule, label].map(|name| Some(name.clone()).filter(|name| !name.is_empty()));
+    let subject = Subject { database, repository, schedule, label, ..Subject::default() };
+    publish(state, &Event::new(EventKind::Weakened, entry.at_ms, &text, subject));
+}
+
+/// Announces that replicas of replaced tablets have been set aside.
+pub(super) fn replicas_returned(state: &mut State, db: DbId, news: &str, now_ms: u64) {
+    let subject = state.databases.get(&db).map(|database| of_database(&database.name)).unwrap_or_default();
+    publish(state, &Event::new(EventKind::Damaged, now_ms, &format!("Lost replicas have returned: {news}"), subject));
 }
 
 /// Announces a failed retention pass, unless the previous one failed too.

@@ -3,7 +3,7 @@
 use super::catalog::known_database;
 use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
 use super::job_condition::give_way;
-use super::{cluster_recovery, recycle_bin};
+use super::{cluster_recovery, lost_tablets, recycle_bin};
 use crate::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
@@ -162,7 +162,13 @@ pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep,
         return Err(invalid_transition(id, job.state.name(), next.name()));
     }
     if next == RestoreState::Committing {
-        switch(state, id, now_ms)?;
+        match state.resilience.lost.rebuilds.get(&id).cloned() {
+            Some(rebuilds) => {
+                let job = job.clone();
+                lost_tablets::switch(state, &job, &rebuilds, now_ms)?;
+            }
+            None => switch(state, id, now_ms)?,
+        }
     }
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
     match to {

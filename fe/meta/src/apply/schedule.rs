@@ -1,10 +1,12 @@
 //! Changes to backup schedules, and how jobs, renames and repositories affect them.
 
 use super::job::create_backup;
-use super::{archive, cluster_recovery, copy, notification};
+use super::{archive, backup_log, cluster_recovery, copy, lost_tablets, notification, schedule_move};
 use crate::catalog::job::{BackupState, ScheduledRun};
 use crate::catalog::ledger::Ledger;
-use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
+use crate::catalog::schedule::{
+    Failure, GLOBAL, REPOSITORY, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing,
+};
 use crate::catalog::verify::Rotation;
 use crate::command::{Counts, LedgerChange, NewBackup, Outcome, ScheduleChange};
 use crate::error::{self, Error, Result};
@@ -21,18 +23,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             insert(state, id, spec, now_ms)?;
         }
         ScheduleChange::Alter { timing, properties } => {
-            archive::check_selection(&known(state, id)?.spec.selection, properties)?;
-            let schedule = revise(state, id)?;
-            let old = &schedule.spec.properties;
-            let changes_policy = properties
-                .iter()
-                .any(|(key, value)| key.starts_with("keep_") && old.get(key).map_or("", String::as_str) != value);
-            alter(schedule, timing.as_ref(), properties, now_ms);
-            copy::follow_schedule(state, &id.to_owned(), now_ms);
-            if changes_policy && state.rules >= feature_version::UNATTENDED {
-                with_ledger(state, id, |ledger| ledger.late_retention = true);
-                request_retention(state, id)?;
-            }
+            change_definition(state, id, timing.as_ref(), properties.clone(), now_ms)?
         }
         ScheduleChange::Pause => pause(revise(state, id)?),
         ScheduleChange::Resume => resume(state, id, now_ms)?,
@@ -41,6 +32,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             state.schedules.retain(|key, _| key != id);
             state.ledgers.retain(|key, _| key != id);
             state.resilience.takeovers.retain(|key, _| key != id);
+            state.resilience.moved.retain(|key, _| key != id);
             copy::follow_schedule(state, &id.to_owned(), now_ms);
         }
         ScheduleChange::Ledger(change) => {
@@ -62,15 +54,19 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             queued(schedule, GLOBAL, *ticket)?.ticket = None;
             schedule.sequence = schedule.sequence.max(*sequence);
             let success = Success { had_tables: false, label: label.clone(), sequence: *sequence, finished_ms: now_ms };
-            record_success(schedule, GLOBAL, success);
+            record_success(state, id, GLOBAL, success);
             copy::backup_finished(state, &id.to_owned(), GLOBAL);
             with_ledger(state, id, |ledger| ledger.record(label, *sequence));
         }
         ScheduleChange::NotStarted { database, ticket, error, retry } => {
             let target = queued(known(state, id)?, database, *ticket)?;
-            target.error = error.as_deref().map(|message| Failure::new(message, now_ms));
+            let earlier =
+                std::mem::replace(&mut target.error, error.as_deref().map(|message| Failure::new(message, now_ms)));
             target.ticket = retry.then_some(*ticket);
             if let Some(error) = error {
+                if !retry || earlier.is_none() {
+                    backup_log::run_not_started(state, id, database, error, now_ms);
+                }
                 notification::run_not_started(state, id, database, *ticket, error, now_ms);
             }
         }
@@ -80,6 +76,33 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
         }
     }
     Ok(Outcome::Done)
+}
+
+fn change_definition(
+    state: &mut State,
+    id: &str,
+    timing: Option<&Timing>,
+    mut properties: BTreeMap<String, String>,
+    now_ms: u64,
+) -> Result<()> {
+    archive::check_selection(&known(state, id)?.spec.selection, &properties)?;
+    let (key, name) = (id.to_owned(), properties.remove(REPOSITORY));
+    let destination = name.map(|name| schedule_move::destination(state, &key, &name)).transpose()?.flatten();
+    destination.into_iter().for_each(|repository| schedule_move::arrive(state, &key, repository));
+    let schedule = revise(state, id)?;
+    let (old, is_paused) = (&schedule.spec.properties, schedule.paused);
+    let changes_policy = properties
+        .iter()
+        .any(|(key, value)| key.starts_with("keep_") && old.get(key).map_or("", String::as_str) != value);
+    alter(schedule, timing, &properties, now_ms);
+    copy::follow_schedule(state, &key, now_ms);
+    if destination.is_some() && !is_paused {
+        queue(state, id)?;
+    } else if destination.is_none() && changes_policy && state.rules >= feature_version::UNATTENDED {
+        with_ledger(state, id, |ledger| ledger.late_retention = true);
+        request_retention(state, id)?;
+    }
+    Ok(())
 }
 
 fn resume(state: &mut State, id: &str, now_ms: u64) -> Result<()> {
@@ -288,6 +311,7 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     let Outcome::Created(job) = create_backup(state, backup)? else {
         return Err(Error::bug("a new backup job has no id"));
     };
+    lost_tablets::leave_out(state, JobId(job));
     let may_skip = state.rules >= feature_version::RECOVERY_POINTS;
     let schedule = known(state, id)?;
     // A global snapshot in progress may have the next number, and retention passes tell runs apart by their numbers.
@@ -338,17 +362,19 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
     }
     let (database, had_tables) = (database.clone(), !job.tables.is_empty());
     let success = Success { had_tables, label: job.label.clone(), sequence: run.sequence, finished_ms };
-    record_success(schedule, &database, success);
     let id = run.id.clone();
+    record_success(state, &id, &database, success);
     copy::backup_finished(state, &id, &database);
 }
 
 /// Records a successful backup of `database`, and makes the schedule's retention and verification due.
-fn record_success(schedule: &mut Schedule, database: &str, success: Success) {
+fn record_success(state: &mut State, id: &str, database: &str, success: Success) {
+    let has_former_copies = state.resilience.has_former_copies(id);
+    let Ok(schedule) = known(state, id) else { return };
     let Some(target) = schedule.targets.get_mut(database) else { return };
     (target.success, target.error) = (Some(success), None);
     // Run retention even without a policy if an earlier run failed, just to clear that error.
-    target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();
+    target.retention_pending = schedule.spec.has_retention() || has_former_copies || schedule.retention_error.is_some();
     schedule.rotation.backups += u64::from(schedule.spec.verifies());
 }
 

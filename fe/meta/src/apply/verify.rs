@@ -1,10 +1,10 @@
 //! VERIFY and REPAIR jobs, and how their results reach their schedule and repository.
 
 use super::job::{keep_newest, unknown};
-use super::{drill_outcome, job_condition, notification};
+use super::{backup_log, drill_outcome, job_condition, notification};
 use crate::catalog::job::JobTimes;
 use crate::catalog::schedule::Failure;
-use crate::catalog::verify::{Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
+use crate::catalog::verify::{Rotation, Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
 use crate::command::{Outcome, VerifyChange};
 use crate::error::{self, Error, Result};
 use crate::jobs::JobRef;
@@ -27,6 +27,7 @@ pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> R
             (job.state, job.times.finished, job.result) = (VerifyState::Finished, now_ms, Some(result.clone()));
             job_condition::after_step(state, *id);
             notification::after_job_step(state, *id);
+            backup_log::after_job_step(state, *id);
             record_outcome(state, *id);
         }
     }
@@ -68,21 +69,33 @@ pub(super) fn create(state: &mut State, spec: &VerifySpec, now_ms: u64) -> Resul
         error: None,
         used_ms: 0,
     };
-    let rotation = job.schedule().map(|id| state.schedules.get(id).map(|schedule| &schedule.rotation));
-    if let Some(rotation) = rotation {
+    if job.schedule().is_some() {
+        let is_running =
+            running.iter().any(|other| other.schedule() == job.schedule() && other.spec.repository == spec.repository);
+        let rotation = progress_of(state, &job).map(|(rotation, _)| rotation);
         let is_next = |position| matches!(spec.share, Share::Turn { first, .. } if first == position || first == 0);
         let is_due = rotation.is_some_and(|rotation| rotation.backups > 0 && is_next(rotation.position));
-        if !is_due || running.iter().any(|other| other.schedule() == job.schedule()) {
+        if !is_due || is_running {
             return Err(Error::conflict("the backup schedule changed after its verification was planned"));
         }
     }
     job.id = JobId(state.take_id());
-    if let Some(schedule) = job.schedule().and_then(|id| state.schedules.get_mut(id)) {
-        (schedule.rotation.backups, schedule.rotation.job) = (0, Some(job.id));
+    if let Some((rotation, _)) = progress_of(state, &job) {
+        (rotation.backups, rotation.job) = (0, Some(job.id));
     }
     let id = job.id;
     state.verifications.insert(id, job);
     Ok(id)
+}
+
+/// The rotation and the last error of the schedule that started `job`, in that job's repository.
+fn progress_of<'a>(state: &'a mut State, job: &VerifyJob) -> Option<(&'a mut Rotation, &'a mut Option<Failure>)> {
+    let id = job.schedule()?;
+    if state.schedules.get(id)?.spec.repository == job.spec.repository {
+        return state.schedules.get_mut(id).map(|schedule| (&mut schedule.rotation, &mut schedule.verify_error));
+    }
+    let copies = state.resilience.schedule_copies.get_mut(id).filter(|copies| copies.target == job.repository_name)?;
+    Some((&mut copies.rotation, &mut copies.verify_error))
 }
 
 fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
@@ -104,16 +117,15 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
         (health.checked_ms, health.damaged_snapshots) = (at_ms, result.damaged_snapshots);
         health.verified_ms = job.completed_cycle().map(|_| at_ms).or(health.verified_ms);
     }
-    if let Some(schedule) = job.schedule().and_then(|id| state.schedules.get_mut(id)) {
+    if let Some((rotation, verify_error)) = progress_of(state, &job) {
         let problem = match (&job.result, &job.error) {
             (Some(result), _) if result.damaged_objects == 0 => None,
             (Some(result), _) => Some(format!("found {} damaged object(s); see SHOW VERIFY", result.damaged_objects)),
             (None, error) => Some(format!("was cancelled: {}", error.as_ref().map_or("", |error| &error.message))),
         };
-        schedule.verify_error = problem.map(|problem| Failure::new(&format!("job {id} {problem}"), at_ms));
+        *verify_error = problem.map(|problem| Failure::new(&format!("job {id} {problem}"), at_ms));
         // Only a finished job advances the schedule's pack position, so a cancelled job's packs are checked again.
         if let (Some(_), Share::Turn { last, .. }) = (&job.result, job.spec.share) {
-            let rotation = &mut schedule.rotation;
             rotation.position = last.wrapping_add(1);
             rotation.cycle = job.cycle().filter(|_| rotation.position != 0);
             rotation.turn_ms = Some(job.times.created);

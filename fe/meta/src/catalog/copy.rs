@@ -1,9 +1,11 @@
 //! COPY jobs, and the copies that schedules keep. Times are Unix milliseconds.
 
+use crate::catalog::archive::OpenSegment;
 use crate::catalog::job::JobError;
 use crate::catalog::ledger::Ledger;
 use crate::catalog::map::Map;
-use crate::catalog::schedule::{Failure, Success};
+use crate::catalog::schedule::{Failure, Success, is_idle};
+use crate::catalog::verify::Rotation;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +114,33 @@ pub struct ScheduleCopies {
     pub error: Option<Failure>,
     pub is_retention_due: bool,
     pub retention_error: Option<Failure>,
+    /// This and the following fields are empty before feature version 16.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub archives: Map<DbId, ArchiveCopy>,
+    /// The progress of `verify_every` in the second repository, and what its last job found.
+    #[serde(default, skip_serializing_if = "is_idle")]
+    pub rotation: Rotation,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_error: Option<Failure>,
+}
+
+/// How far the second repository has one database's archive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ArchiveCopy {
+    /// The last record in the first repository.
+    pub wanted: OpenSegment,
+    pub copied: Option<OpenSegment>,
+    /// The time of the oldest change that only the first repository has.
+    pub behind_ms: Option<u64>,
+    /// Why the last attempt failed.
+    pub error: Option<Failure>,
+}
+
+impl ArchiveCopy {
+    pub fn is_current(&self) -> bool {
+        self.copied.as_ref() == Some(&self.wanted)
+    }
 }
 
 impl ScheduleCopies {

@@ -19,6 +19,8 @@ pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
 pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
 /// Property key: if its value is `true`, dynamic partitioning and partition retention drop nothing.
 pub const PAUSE_PARTITION_DROPS: &str = "pause_partition_drops";
+/// The entry of a backup's database properties that lists the partitions which it left out, as JSON by table name.
+pub const LOST_PARTITIONS: &str = "_lost_partitions";
 /// Property key set once a migration has verified its copy of this read-only database. Removed when writes resume.
 pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
 /// Prefix of the property in which a migration records its latest copy of this database.
@@ -30,6 +32,7 @@ const MIGRATION_PREFIX: &str = "cofferctl.";
 pub fn portable(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_local = |key: &str| {
         [READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP, PAUSE_PARTITION_DROPS].contains(&key)
+            || key == LOST_PARTITIONS
             || key.starts_with(MIGRATION_PREFIX)
     };
     properties.iter().filter(|(key, _)| !is_local(key)).map(|(key, value)| (key.clone(), value.clone())).collect()

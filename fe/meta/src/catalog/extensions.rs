@@ -1,9 +1,12 @@
 //! The open part of [`State`](crate::state::State), to which new fields are added. Their types live in their subjects' files.
 
+use crate::catalog::backup_log::BackupLog;
 use crate::catalog::cluster_recovery::{Provenance, Takeover};
 use crate::catalog::copy::{CopyJob, ScheduleCopies};
 use crate::catalog::drill::{Drill, DrillRecord};
+use crate::catalog::lost_tablets::LostTablets;
 use crate::catalog::map::Map;
+use crate::catalog::schedule::Moved;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,9 +29,22 @@ pub struct Extensions {
     pub takeovers: Map<String, Takeover>,
     /// The values of SET GLOBAL, by lower-case name.
     pub global_variables: BTreeMap<String, String>,
+    /// This and the following fields are empty before feature version 16.
+    #[serde(default, skip_serializing_if = "BackupLog::is_unused")]
+    pub backup_log: BackupLog,
+    #[serde(default, skip_serializing_if = "LostTablets::is_unused")]
+    pub lost: LostTablets,
+    /// The schedules that were pointed at another repository, by id.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub moved: Map<String, Moved>,
 }
 
 impl Extensions {
+    /// Whether the schedule has moved to its second repository, where `copy_keep_` rules still expire the earlier copies.
+    pub fn has_former_copies(&self, schedule: &str) -> bool {
+        self.moved.get(&schedule.to_owned()).is_some_and(|moved| moved.copies.is_some())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Extensions::default()
     }

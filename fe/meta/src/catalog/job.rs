@@ -429,6 +429,17 @@ impl RestoreJob {
         !self.state.is_over() && (closing || overwrites()) && self.removes_partition(table, partition)
     }
 
+    /// Each tablet that the job creates, after its source in the snapshot and its partition.
+    pub fn restored_tablets(&self) -> impl Iterator<Item = (TabletId, &Partition, &Tablet)> {
+        self.targets.iter().flat_map(|target| {
+            target
+                .table
+                .tablets()
+                .zip(&target.sources)
+                .map(|((partition, tablet), (_, source))| (*source, partition, tablet))
+        })
+    }
+
     /// The backends that hold `tablet` after applying `moves`.
     pub fn replicas(&self, tablet: &Tablet) -> Vec<BackendId> {
         let mut replicas = tablet.replicas.clone();

@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod attachment;
 pub mod backup_history;
+pub mod backup_log;
 pub mod broker_load;
 pub mod clock;
 pub mod cluster;
@@ -15,6 +16,7 @@ pub mod history;
 pub mod job;
 pub mod job_condition;
 pub mod ledger;
+pub mod lost_tablets;
 pub mod map;
 pub mod name;
 pub mod notification;

@@ -89,6 +89,7 @@ pub enum EventKind {
     Recovered,
     Finished,
     Shrunk,
+    Weakened,
 }
 
 impl EventKind {
@@ -97,7 +98,7 @@ impl EventKind {
         [Self::Failed, Self::Stalled, Self::Overdue, Self::Damaged, Self::Recovered, Self::Finished];
 
     pub fn all() -> impl Iterator<Item = EventKind> {
-        Self::ALL.into_iter().chain([Self::Shrunk])
+        Self::ALL.into_iter().chain([Self::Shrunk, Self::Weakened])
     }
 
     pub fn name(self) -> &'static str {
@@ -109,6 +110,7 @@ impl EventKind {
             Self::Recovered => "recovered",
             Self::Finished => "finished",
             Self::Shrunk => "shrunk",
+            Self::Weakened => "weakened",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub use crate::compat::in_schedule::*;
 
+use crate::catalog::ledger::Ledger;
 use crate::catalog::verify::Rotation;
 use crate::limits;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -17,6 +18,10 @@ pub const CONTINUOUS: &str = "continuous";
 pub const CONTINUOUS_RETENTION: &str = "continuous_retention";
 /// The property that says how long retention keeps the snapshot before a sudden loss of rows.
 pub const KEEP_AFTER_LOSS: &str = "keep_after_loss";
+/// How far back the archive reaches without [`CONTINUOUS_RETENTION`].
+pub const DEFAULT_CONTINUOUS_RETENTION: &str = "35 DAY";
+/// The property with which ALTER points a schedule at another repository. It is not stored.
+pub const REPOSITORY: &str = "repository";
 const DEFAULT_KEEP_AFTER_LOSS_MS: u64 = 7 * 86_400_000;
 /// The key of the global snapshot among the [`Schedule::targets`] of a schedule for all databases. No database has this name.
 pub const GLOBAL: &str = "";
@@ -49,7 +54,7 @@ pub struct Schedule {
     pub verify_error: Option<Failure>,
 }
 
-fn is_idle(rotation: &Rotation) -> bool {
+pub(crate) fn is_idle(rotation: &Rotation) -> bool {
     *rotation == Rotation::default()
 }
 
@@ -66,6 +71,16 @@ impl Schedule {
         let pending = self.targets.iter().filter(|(_, target)| target.retention_pending);
         pending.filter_map(|(name, target)| Some((name.as_str(), target.success.as_ref()?)))
     }
+}
+
+/// What a schedule remembers of being pointed at another repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Moved {
+    /// The last run that went to the earlier repository.
+    pub sequence: u64,
+    /// If the new one was its `copy_to`, the copies there. The `copy_keep_` rules apply to them until they are adopted.
+    pub copies: Option<Ledger>,
 }
 
 /// What CREATE BACKUP SCHEDULE defines.

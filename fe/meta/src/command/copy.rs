@@ -1,5 +1,6 @@
-//! How a COPY job ends.
+//! How a COPY job ends, and the steps of the archive's copy.
 
+use crate::catalog::archive::OpenSegment;
 use crate::catalog::copy::CopyResult;
 use crate::catalog::job::JobError;
 use crate::catalog::verify::UnrecordedDamage;
@@ -16,4 +17,14 @@ pub struct CopyEnd {
     pub skipped: BTreeSet<String>,
     /// What the job found in the source.
     pub damage: Vec<UnrecordedDamage>,
+}
+
+/// The result of an attempt to bring a database's archive to a schedule's second repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ArchiveCopyStep {
+    Reached(OpenSegment),
+    Failed(String),
+    /// The archive has ended, and no snapshot that leads to it will be copied any more.
+    Abandoned,
 }

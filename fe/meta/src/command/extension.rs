@@ -1,13 +1,15 @@
 //! The open part of [`Command`], to which new subjects are added.
 
 use super::Command;
-use super::copy::CopyEnd;
+use super::backup_log::LogChange;
+use super::copy::{ArchiveCopyStep, CopyEnd};
+use super::lost_tablets::LostChange;
 use super::protection::GlobalRestore;
 use crate::catalog::cluster_recovery::Takeover;
 use crate::catalog::copy::{CopyProgress, CopySpec};
 use crate::catalog::drill::Drill;
 use crate::catalog::verify::VerifySpec;
-use coffer_proto::ids::JobId;
+use coffer_proto::ids::{DbId, JobId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -50,6 +52,15 @@ pub enum Extension {
         name: String,
         value: String,
     },
+    /// `target` names the repository that the step concerns.
+    ArchiveCopy {
+        schedule: String,
+        target: String,
+        db: DbId,
+        step: ArchiveCopyStep,
+    },
+    Log(LogChange),
+    Lost(LostChange),
 }
 
 impl Extension {

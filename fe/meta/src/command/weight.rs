@@ -1,6 +1,6 @@
 //! Estimates the size of commands, for batching them into log entries.
 
-use super::{Command, DrainChange, NotificationChange, UndoChange};
+use super::{Command, DrainChange, Extension, NotificationChange, UndoChange};
 use crate::definition::{DatabaseChange, Definition, Placement};
 
 impl Command {
@@ -38,6 +38,9 @@ impl Command {
                 Command::CreateRestore(_)
                 | Command::AdvanceBackup { .. }
                 | Command::Undo(UndoChange::Attach { .. }) => crate::limits::GROUP_BYTES,
+                Command::Resilience { change, .. } if matches!(**change, Extension::Lost(_)) => {
+                    crate::limits::GROUP_BYTES
+                }
                 _ => 0,
             }
     }

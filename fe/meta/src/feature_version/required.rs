@@ -5,14 +5,14 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ADOPTION, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, PROTECTION, RECOVERY, RECOVERY_POINTS, RESILIENCE, STANDBY,
-    UNATTENDED, UNDO, WHOLE_BIN,
+    ADOPTION, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LOSSES, PROTECTION, RECOVERY, RECOVERY_POINTS, RESILIENCE,
+    STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
 };
-use crate::catalog::copy::COPY_PREFIX;
+use crate::catalog::copy::{COPY_PREFIX, COPY_TO};
 use crate::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
 use crate::catalog::job_condition::ConditionChange;
 use crate::catalog::notification::EventKind;
-use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, VERIFY_EVERY};
+use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, REPOSITORY, VERIFY_EVERY};
 use crate::catalog::{database, partition_retention, rate};
 use crate::command::{
     ArchiveStep, Command, DrainChange, Extension, GlobalRestore, LedgerChange, NewRestore, NotificationChange,
@@ -111,6 +111,7 @@ pub(super) fn version(state: &State, command: &Command) -> u32 {
 fn extension_version(change: &Extension) -> u32 {
     match change {
         Extension::RecoverCluster { restore, .. } => global_version(restore).max(RESILIENCE),
+        Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
         Extension::CreateCopy(_)
         | Extension::CopyProgress { .. }
         | Extension::EndCopy { .. }
@@ -157,6 +158,7 @@ fn condition_version(state: &State, job: JobId, change: &ConditionChange) -> u32
 
 fn notification_version(change: &NotificationChange) -> u32 {
     match change {
+        NotificationChange::Create { events, .. } if events.contains(&EventKind::Weakened) => LOSSES,
         NotificationChange::Create { events, .. } if events.contains(&EventKind::Shrunk) => RECOVERY_POINTS,
         NotificationChange::Create { .. }
         | NotificationChange::Drop { .. }
@@ -168,7 +170,9 @@ fn notification_version(change: &NotificationChange) -> u32 {
 }
 
 fn global_version(restore: &GlobalRestore) -> u32 {
-    if restore.schedules.iter().any(|one| one.spec.properties.contains_key(KEEP_AFTER_LOSS)) {
+    if restore.schedules.iter().any(|one| one.spec.properties.get(COPY_TO) == Some(&one.repository)) {
+        LOSSES
+    } else if restore.schedules.iter().any(|one| one.spec.properties.contains_key(KEEP_AFTER_LOSS)) {
         RECOVERY_POINTS
     } else if restore.schedules.iter().any(|one| copies_or_drills(&one.spec.properties)) {
         RESILIENCE
@@ -181,6 +185,7 @@ fn global_version(restore: &GlobalRestore) -> u32 {
 
 fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
+        ScheduleChange::Alter { properties, .. } if properties.contains_key(REPOSITORY) => LOSSES,
         ScheduleChange::Create(spec) if spec.properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,
         ScheduleChange::Alter { properties, .. } if properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,
         ScheduleChange::Ledger(LedgerChange::Losses { .. }) => RECOVERY_POINTS,

@@ -387,7 +387,7 @@ fn sample_of_rules_10() -> State {
     for command in [Command::Schedule { id, change, now_ms: 20 }, Command::Settle(settlement)] {
         apply(&mut state, &command).into_result().unwrap();
     }
-    state.rules = feature_version::RECOVERY;
+    (state.rules, state.resilience) = (feature_version::RECOVERY, Default::default());
     state
 }
 
@@ -560,3 +560,4 @@ fn a_removed_or_reordered_section_is_detected() {
 mod rules_13;
 mod rules_14;
 mod rules_15;
+mod rules_16;

@@ -3,6 +3,7 @@
 use super::Statement;
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
+use super::{RestoreLostTablets, TablePartitions};
 
 /// Every statement that the frontend runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,6 +20,17 @@ pub enum AnyStatement {
         filter: RowFilter,
     },
     PauseJobs(PauseJobs),
+    /// SHOW BACKUP LOG ON repository
+    #[non_exhaustive]
+    ShowBackupLog {
+        repository: String,
+        filter: RowFilter,
+    },
+    RestoreLostTablets(RestoreLostTablets),
+    /// ADMIN COMPACT TABLE
+    CompactTable(TablePartitions),
+    /// SHOW DELETED ROWS FROM table
+    ShowDeletedRows(TablePartitions),
 }
 
 impl AnyStatement {
@@ -29,8 +41,11 @@ impl AnyStatement {
     pub fn is_show(&self) -> bool {
         match self {
             AnyStatement::Base(statement) => statement.is_show(),
-            AnyStatement::ShowRecoveryPoints { .. } => true,
-            AnyStatement::PauseJobs(_) => false,
+            AnyStatement::ShowRecoveryPoints { .. }
+            | AnyStatement::ShowBackupLog { .. }
+            | AnyStatement::ShowDeletedRows(_) => true,
+            AnyStatement::RestoreLostTablets(statement) => statement.explain,
+            AnyStatement::PauseJobs(_) | AnyStatement::CompactTable(_) => false,
         }
     }
 }

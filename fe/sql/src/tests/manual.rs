@@ -15,7 +15,8 @@ fn the_examples_of_the_task_pages_parse() {
             let lines: Vec<&str> = body.lines().filter_map(|line| line.split(" -- ").next()).collect();
             let script = lines.join("\n").replace("\\G", ";");
             for statement in script.split(';').map(str::trim).filter(|statement| !statement.is_empty()) {
-                crate::parse(statement).unwrap_or_else(|error| panic!("{}: {statement}: {error}", page.display()));
+                crate::parse_to_run(statement)
+                    .unwrap_or_else(|error| panic!("{}: {statement}: {error}", page.display()));
                 count += 1;
                 on_hdfs += usize::from(statement.contains("hdfs://"));
             }

@@ -181,14 +181,17 @@ fn state(one: &Listed) -> &'static str {
     }
 }
 
-/// The state and status of a snapshot that is unreadable or known to be damaged; `None` otherwise.
+/// The state and status of a snapshot that is unreadable, known to be damaged, or lacks lost tablets; `None` otherwise.
 fn problem(one: &Listed) -> Option<(&'static str, String)> {
     match (&one.damage, one.health.damage()) {
         (Some(error), _) => Some((UNREADABLE, format!("ERROR: Failed to get info: {error}"))),
         (None, Some(damage)) if one.entry.status == SnapshotStatus::Complete => {
             Some(("DAMAGED", format!("ERROR: Damaged: {damage}; see SHOW VERIFY")))
         }
-        (None, _) => None,
+        (None, _) => {
+            let lacks = one.summary.as_ref()?.lost_partitions().describe()?;
+            Some(("LACKS_TABLETS", format!("WARNING: It {lacks}")))
+        }
     }
 }
 

@@ -123,9 +123,8 @@ pub(super) fn partial_warning(chosen: &RecoveryPoint, whole: Option<&RecoveryPoi
         None => String::new(),
     };
     let id = &chosen.snapshot;
-    chosen
-        .partial
-        .then(|| format!("snapshot {id} was taken with ON or EXCLUDE and has only part of the database{hint}"))
+    let why = chosen.lost.describe().unwrap_or_else(|| "was taken with ON or EXCLUDE".to_owned());
+    chosen.partial.then(|| format!("snapshot {id} {why} and has only part of the database{hint}"))
 }
 
 /// Fails if a snapshot of `database` is dated in the future, because the dates then cannot identify the newest one.

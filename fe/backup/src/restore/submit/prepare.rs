@@ -25,7 +25,9 @@ use coffer_fe_schema::placement::Places;
 use coffer_fe_schema::properties::REPLICATION_NUM;
 use coffer_proto::ids::DbId;
 use coffer_repo::archive::{Located, Point};
-use coffer_repo::{Content, Listed, ManifestRef, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
+use coffer_repo::{
+    Content, Listed, LostPartitions, ManifestRef, SnapshotId, SnapshotInfo, SnapshotMeta, SnapshotSummary, ViewSummary,
+};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,10 +67,11 @@ impl Prepared {
 pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<Prepared> {
     let RestoreRequest { repository, snapshot, source, target, objects, options, mut warnings, .. } = request;
     let label = snapshot.label();
-    let is_archived = request.archived.is_some();
+    let (is_archived, is_recovery) = (request.archived.is_some(), request.is_recovery);
     let SnapshotMetadata { open, info, meta, listed } =
         read(context, &repository, request.open, &snapshot).await?.advanced(request.archived);
     check_source(&info, label, source)?;
+    select::check_whole(&lost_partitions(listed.as_ref()), objects, label)?;
     let saved = saved_properties(listed, &mut warnings);
     warnings.extend(select::nothing_excluded(&meta, objects, label));
     let past = request.is_whole_past.then(|| meta.clone());
@@ -101,7 +104,6 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     let places = &mut Places::living(&catalog, |backend| context.backends.disk_space(backend));
     let cluster = &mut plan::Cluster { places, backends, donors: &donors };
     let targets = plan::targets_in(selected.clone(), database, &options, cluster)?;
-    let is_recovery = request.is_recovery;
     let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery };
     let Planned { targets, views, mut after } = planned(&catalog, database, &wanted, targets, &options, &mut warnings)?;
     after.transfer = transfer.map(|plan| TransferPlan {
@@ -141,6 +143,10 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
         warnings,
     };
     Ok(Prepared { new, open, new_database, catalog, sizes, reusable })
+}
+
+fn lost_partitions(listed: Option<&Listed>) -> LostPartitions {
+    listed.and_then(|one| one.summary.as_ref()).map(SnapshotSummary::lost_partitions).unwrap_or_default()
 }
 
 /// The database's properties in the snapshot. Warns about its known damage.

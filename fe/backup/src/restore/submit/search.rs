@@ -140,7 +140,7 @@ impl Search<'_> {
         let (needed, whole_point) = (needed(meta, self.objects), whole.as_ref().map(|whole| whole.point.clone()));
         let part = |point: &RecoveryPoint| Found { point: point.clone(), archived: None, warnings: Vec::new() };
         let mut chosen = whole.or_else(|| newer.first().map(|point| part(point)));
-        for point in newer {
+        for point in newer.iter().filter(|point| select::check_whole(&point.lost, self.objects, "").is_ok()) {
             if covers(&open.read_info(&point.snapshot).await?, &needed) {
                 chosen = Some(part(point));
                 break;

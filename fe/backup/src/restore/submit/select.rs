@@ -2,7 +2,7 @@
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::{Objects, TableRef};
-use coffer_repo::{SnapshotMeta, TableMeta, ViewMeta};
+use coffer_repo::{LostPartitions, SnapshotMeta, TableMeta, ViewMeta};
 
 /// A table of the snapshot with the partitions to restore, and the name it gets.
 #[derive(Debug, Clone, PartialEq)]
@@ -127,6 +127,27 @@ fn after_exclude(mut table: TableMeta, excluded: &[TableRef]) -> Option<Selected
 
 fn is_named(names: &[String], name: &str) -> bool {
     names.iter().any(|other| other.eq_ignore_ascii_case(name))
+}
+
+/// Refuses to restore a database or table as a whole from a snapshot that left out partitions with lost tablets.
+pub(super) fn check_whole(lost: &LostPartitions, objects: &Objects, label: &str) -> Result<()> {
+    let is_whole = |one: &TableRef| one.partitions.is_empty();
+    let needs_lost = match objects {
+        Objects::All | Objects::OnKinds { tables: true, .. } => true,
+        Objects::On(named) | Objects::OnKinds { named, .. } => named.iter().any(|one| {
+            is_whole(one) && lost.has_table(&one.table) || one.partitions.iter().any(|name| lost.has(&one.table, name))
+        }),
+        Objects::Exclude(named) => {
+            lost.tables().any(|table| !named.iter().any(|one| one.table == table && is_whole(one)))
+        }
+    };
+    match lost.describe().filter(|_| needs_lost) {
+        None => Ok(()),
+        Some(lacks) => Err(Error::invalid(format!(
+            "Cannot restore snapshot {label} as if it were whole: it {lacks}. Name its other tables or partitions with ON, or \
+             use an earlier snapshot"
+        ))),
+    }
 }
 
 #[cfg(test)]

@@ -82,7 +82,8 @@ impl Shortfall<'_> {
             }
             None => {
                 self.check_unchanged()?;
-                let more = if self.own().is_some() && self.archives(self.asked).next().is_none() {
+                let more = if self.own().is_some() && self.archives(self.asked).next().is_none() && !self.is_copied_to()
+                {
                     "; the continuous backup has ended, so any later changes are missing"
                 } else if self.has_changed() {
                     "; later changes are not archived yet"
@@ -300,6 +301,15 @@ impl Shortfall<'_> {
     /// The database's id, if it is this cluster's.
     fn own(&self) -> Option<DbId> {
         (self.point.cluster_id == self.asked.cluster_id).then_some(DbId(self.point.database_id))
+    }
+
+    /// Whether a schedule copies the database's archive to this repository.
+    fn is_copied_to(&self) -> bool {
+        let Some((db, repository)) = self.own().zip(self.asked.repositories.get(&self.repository)) else {
+            return false;
+        };
+        let mut schedules = self.asked.extensions().schedule_copies.iter();
+        schedules.any(|(id, copies)| copies.target == repository.name && self.asked.history.archive(db, id).is_some())
     }
 
     fn entries(&self) -> impl DoubleEndedIterator<Item = &Entry> {

@@ -7,6 +7,7 @@ pub mod properties;
 use super::{KEEP_ON_LOCAL, simulate};
 use crate::backup::estimate::{self, PartitionEstimate};
 use crate::context::Context;
+use crate::erasure;
 use crate::repository::check_writable;
 use crate::repository::overlap::is_same;
 use coffer_fe_cluster::repositories::{Purpose, within, within_more};
@@ -120,6 +121,12 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
     }
     if !options.metadata_only {
         warnings.extend(acknowledged::wait_until_visible(context, db, &objects).await);
+    }
+    if !options.metadata_only && !options.incremental {
+        let state = context.meta.view(State::clone);
+        if let Some(database) = state.databases.get(&db) {
+            warnings.extend(Box::pin(erasure::warning(context, &state, database, &objects)).await);
+        }
     }
     let now_ms = now_ms();
     let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));

@@ -1,5 +1,6 @@
 //! Classifies commands by what they mean for the journal.
 
+use crate::apply::policy;
 use crate::command::write::Write;
 use crate::command::{Command, RestoreStep, ScheduleChange, UndoChange};
 use crate::definition::Definition;
@@ -49,6 +50,8 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         Command::Schedule { change: ScheduleChange::Alter { .. } | ScheduleChange::Drop, .. }
         | Command::PurgeTransactions { .. }
         | Command::Undo(UndoChange::Expire | UndoChange::GiveWay { .. }) => Effect::Expire,
+        // The stamp names the user for the repository's log.
+        _ if policy::Before::of(state, command).is_some() => Effect::Expire,
         Command::Settle(settlement) if !settlement.forward.is_empty() => Effect::Restart,
         // Nested commands are classified when they are applied.
         Command::Once { .. } | Command::Group(_) | Command::Stamped { .. } => return None,

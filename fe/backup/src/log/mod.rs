@@ -1,0 +1,61 @@
+//! The logs of repositories. Entries wait in the replicated state, and [`write`] stores them in batches.
+//!
+//! The state machine adds the entries of jobs and policies. This module adds those of changes that only a repository sees.
+
+pub mod read;
+pub(crate) mod write;
+
+use crate::context::Context;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::backup_log::{Entry, outcome};
+use coffer_fe_meta::command::{Extension, LogChange};
+use coffer_fe_meta::feature_version::LOSSES;
+use coffer_proto::ids::RepositoryId;
+use coffer_repo::{Repository, SnapshotId};
+use coffer_stdx::{ErrorKind, Result};
+
+/// An entry that names the user of the running statement.
+pub(crate) fn by_user(kind: &str, repository: &str) -> Entry {
+    let mut entry = Entry::new(kind, repository);
+    entry.user = coffer_fe_raft::author().user;
+    entry
+}
+
+/// Logs what has happened. A failure is not the caller's.
+pub(crate) async fn note(context: &Context, repository: RepositoryId, entry: Entry) {
+    propose(context, LogChange::End { key: String::new(), repository, entry: Some(entry) }).await;
+}
+
+/// Runs `work`, which deletes `snapshot` or changes its hold, and logs it unless it was refused. It is recorded first, so that a crash cannot hide it.
+pub(crate) async fn deletion<T>(
+    context: &Context,
+    repository: RepositoryId,
+    open: &Repository,
+    snapshot: &SnapshotId,
+    mut entry: Entry,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    use ErrorKind::{Conflict, Denied, Invalid, NotFound};
+    let key = uuid::Uuid::new_v4().simple().to_string();
+    propose(context, LogChange::Begin { key: key.clone(), repository, entry: entry.clone() }).await;
+    let result = work.await;
+    let is_refused = result.as_ref().is_err_and(|error| matches!(error.kind(), Conflict | Denied | Invalid | NotFound))
+        // The refusal may concern a pack, after the snapshot has gone.
+        && !within("the repository", open.read_info(snapshot)).await.is_err_and(|error| error.kind() == NotFound);
+    if let Err(error) = &result {
+        (entry.outcome, entry.detail) = (outcome::UNKNOWN.to_owned(), error.to_string());
+    }
+    propose(context, LogChange::End { key, repository, entry: (!is_refused).then_some(entry) }).await;
+    result
+}
+
+async fn propose(context: &Context, change: LogChange) {
+    if context.meta.view(|state| state.rules) < LOSSES {
+        return;
+    }
+    // In its own task, the command does not take the request id of the running statement.
+    let context = context.clone();
+    if let Ok(Err(error)) = tokio::spawn(async move { context.propose(Extension::Log(change)).await }).await {
+        tracing::warn!(%error, "cannot add an entry to the log of a repository");
+    }
+}

@@ -1,0 +1,217 @@
+//! Plans the restore of one database's lost tablets, and starts its job.
+
+use super::plan::{self, Group, Remedy};
+use super::search::{self, Lost, Source};
+use crate::context::Context;
+use crate::repository::points::{Listing, READ_TIMEOUT};
+use crate::restore::submit::donors::cluster_hash;
+use crate::restore::submit::sizes::{self, Sizes};
+use coffer_fe_cluster::repositories::within_more;
+use coffer_fe_meta::catalog::job::{RestoreOptions, TransferPlan};
+use coffer_fe_meta::catalog::lost_tablets::RESTORES_LOST_TABLETS;
+use coffer_fe_meta::command::{Extension, LostChange, NewRestore, Outcome};
+use coffer_fe_meta::job_control::Claim;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::preparatory;
+use coffer_proto::ids::{DbId, JobId, RepositoryId, TabletId};
+use coffer_repo::points::RecoveryPoint;
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, Result};
+use futures::FutureExt;
+use std::collections::BTreeMap;
+
+pub(super) const ALLOW_EMPTY: &str = "allow_empty";
+
+/// What happens to some lost tablets of one table.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Step {
+    pub database: String,
+    pub table: String,
+    pub tablets: u64,
+    /// REBUILD, ROLL BACK or EMPTY. SKIP if the job leaves them as they are, or RUNNING if another job has them.
+    pub action: &'static str,
+    /// The label of the snapshot that the point starts from.
+    pub snapshot: String,
+    /// The period whose changes are lost. It has no start if all are.
+    pub lost: Option<(Option<u64>, u64)>,
+    /// The size of one replica of each.
+    pub bytes: u64,
+    pub message: String,
+}
+
+pub(super) struct Request<'a> {
+    pub(super) context: &'a Context,
+    pub(super) repository: RepositoryId,
+    pub(super) listing: &'a Listing,
+    /// The worst remedy that is accepted.
+    pub(super) accepts: Remedy,
+    pub(super) timeout_s: u64,
+}
+
+/// The steps for a database, and the job that takes them.
+pub(super) struct Planned {
+    pub(super) steps: Vec<Step>,
+    pub(super) job: Option<LostChange>,
+}
+
+impl Request<'_> {
+    /// One job reads one point, so tablets that need another are left for the next.
+    pub(super) async fn plan(&self, db: DbId) -> Result<Planned> {
+        let (context, state) = (self.context, self.context.meta.view(State::clone));
+        let mut planned = Planned { steps: Vec::new(), job: None };
+        let Some(database) = state.databases.get(&db) else { return Ok(planned) };
+        let lost: Vec<Lost<'_>> = state.extensions().lost.of(database).collect();
+        if let Some(job) = state.running_job(db).filter(|job| state.extensions().lost.rebuilds.contains_key(&job.id)) {
+            let message =
+                format!("Job {} is restoring lost tablets; see SHOW RESTORE, and then repeat the statement", job.id);
+            return Ok(Planned { steps: by_table(&database.name, lost.iter(), "RUNNING", &message), job: None });
+        }
+        let sources = search::sources(context, self.listing, database, &lost).await?;
+        for source in &sources {
+            let (groups, sizes) = (plan::groups(&state, &lost, source), self.sizes(source).await?);
+            let taken: Vec<&Group<'_>> =
+                groups.iter().filter(|group| planned.job.is_none() && group.remedy <= self.accepts).collect();
+            let is_next = planned.job.is_none();
+            planned.steps.extend(groups.iter().map(|group| self.step(&database.name, group, source, &sizes, is_next)));
+            if !taken.is_empty() {
+                planned.job = Some(self.job(&state, db, &taken, source, &sizes)?);
+            }
+        }
+        let absent =
+            lost.iter().filter(|(.., tablet)| sources.iter().all(|source| !source.versions.contains_key(&tablet.id)));
+        let message = "The repository has no intact backup of them from this cluster; use another repository, or RESTORE the table";
+        planned.steps.extend(by_table(&database.name, absent, "SKIP", message));
+        Ok(planned)
+    }
+
+    async fn sizes(&self, source: &Source) -> Result<Sizes> {
+        let mut sizes = Sizes::new();
+        for name in &source.manifests {
+            let part = sizes::read_part(&self.listing.open, &source.snapshot, name).boxed();
+            let part = within_more("the repository", READ_TIMEOUT, part).await?;
+            sizes.extend(part.into_iter().filter(|(id, _)| source.versions.contains_key(&TabletId(*id))));
+        }
+        Ok(sizes)
+    }
+
+    fn step(&self, database: &str, group: &Group<'_>, source: &Source, sizes: &Sizes, is_next: bool) -> Step {
+        let now_ms = now_ms();
+        let mut message = group.describe(source, now_ms);
+        let action = match group.remedy {
+            remedy if remedy > self.accepts => {
+                message = format!(
+                    "No backup has them, because they were created, truncated or restored after the last one. RESTORE the table, or set \"{ALLOW_EMPTY}\" = \"true\" to give up their rows"
+                );
+                "SKIP"
+            }
+            _ if !is_next => {
+                message =
+                    format!("They need another recovery point; repeat the statement after this job. Then {message}");
+                "SKIP"
+            }
+            Remedy::Rebuild => "REBUILD",
+            Remedy::RollBack => "ROLL BACK",
+            Remedy::Empty => "EMPTY",
+        };
+        let is_newer = |point: &&RecoveryPoint| {
+            point.damage.is_some() && point.database == database && point.end_ms > source.at_ms
+        };
+        if let Some(damaged) = self.listing.points.iter().find(is_newer).filter(|_| group.remedy != Remedy::Rebuild) {
+            message = format!(
+                "{message}. The newer snapshot {} or its archive is damaged; REPAIR SNAPSHOT may save more",
+                damaged.snapshot.label()
+            );
+        }
+        Step {
+            database: database.to_owned(),
+            table: group.table.name.clone(),
+            tablets: group.tablets.len() as u64,
+            action,
+            snapshot: source.snapshot.label().to_owned(),
+            lost: group.lost_period(source, now_ms),
+            bytes: group
+                .tablets
+                .iter()
+                .filter_map(|(_, tablet, _)| sizes.get(&tablet.id.0))
+                .map(|size| size.bytes)
+                .sum(),
+            message,
+        }
+    }
+
+    fn job(
+        &self,
+        state: &State,
+        db: DbId,
+        groups: &[&Group<'_>],
+        source: &Source,
+        sizes: &Sizes,
+    ) -> Result<LostChange> {
+        let backends = &self.context.backends;
+        let takes = state
+            .backends
+            .values()
+            .filter(|backend| !backend.decommissioned && backends.disk_space(backend.id).is_some());
+        let usable: Vec<_> = takes.map(|backend| backend.id).collect();
+        if usable.is_empty() {
+            return Err(Error::unavailable("Cannot restore lost tablets: no backend can take them; see SHOW BACKENDS"));
+        }
+        state.claim_database(db, source.snapshot.label(), Claim::Restore)?;
+        let (targets, rebuilds) = plan::targets(groups, &usable);
+        let shares = sizes::shares(&targets, sizes);
+        sizes::check_room(backends, &shares)?;
+        let tables: BTreeMap<&String, Vec<u64>> = targets
+            .iter()
+            .map(|target| (&target.table.name, target.sources.iter().map(|(_, tablet)| tablet.0).collect()))
+            .collect();
+        let transfer = TransferPlan { source_cluster: cluster_hash(&state.cluster_id), ..TransferPlan::default() };
+        let (all, now_ms) = (sizes::sum(&shares), now_ms());
+        let restore = NewRestore {
+            db,
+            label: source.snapshot.label().to_owned(),
+            timestamp: source.snapshot.timestamp().to_owned(),
+            repository: self.repository,
+            objects: serde_json::json!({ RESTORES_LOST_TABLETS: tables }).to_string(),
+            properties: [(RESTORES_LOST_TABLETS.to_owned(), true.to_string())].into(),
+            timeout_s: self.timeout_s,
+            views: Vec::new(),
+            manifests: source.manifests.clone(),
+            bytes: all.bytes,
+            files: all.files,
+            shares: shares.into_iter().map(|(backend, share)| (backend, share.bytes)).collect(),
+            now_ms,
+            options: RestoreOptions { settles: true, transfer: Some(transfer), ..RestoreOptions::default() },
+            warnings: groups.iter().map(|group| group.describe(source, now_ms)).collect(),
+            targets,
+        };
+        Ok(LostChange::Restore { restore: Box::new(restore), rebuilds })
+    }
+}
+
+fn by_table<'a>(
+    database: &str,
+    lost: impl Iterator<Item = &'a Lost<'a>>,
+    action: &'static str,
+    message: &str,
+) -> Vec<Step> {
+    let mut counts: BTreeMap<&String, u64> = BTreeMap::new();
+    lost.for_each(|(table, ..)| *counts.entry(&table.name).or_default() += 1);
+    let step = |(table, tablets): (&String, u64)| Step {
+        database: database.to_owned(),
+        table: table.clone(),
+        tablets,
+        action,
+        message: message.to_owned(),
+        ..Step::default()
+    };
+    counts.into_iter().map(step).collect()
+}
+
+/// Starts a planned job. A statement may start several, and a repetition finds those that are running.
+pub(super) async fn start(context: &Context, job: LostChange) -> Result<()> {
+    if let Outcome::Created(job) = preparatory(context.propose(Extension::Lost(job))).await? {
+        context.lease_attempts.wait(JobId(job)).await;
+    }
+    Ok(())
+}

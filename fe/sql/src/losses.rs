@@ -1,0 +1,50 @@
+//! RESTORE LOST TABLETS, SHOW BACKUP LOG, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
+
+use crate::ast::{AnyStatement, RestoreLostTablets, TablePartitions};
+use crate::cursor::Cursor;
+use crate::table::optional_partitions;
+use crate::{backup, rows};
+use coffer_stdx::Result;
+use sqlparser::tokenizer::Token;
+
+/// `None`, with the cursor unmoved, for any other statement.
+pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<AnyStatement>> {
+    Ok(Some(if let Some(explain) = backup::eat_explain_of(cursor, &["RESTORE", "LOST", "TABLETS"]) {
+        ["RESTORE", "LOST", "TABLETS", "FROM"].into_iter().try_for_each(|word| cursor.need(word))?;
+        let repository = cursor.name("a repository name")?;
+        let database = cursor.eat_all(&["FOR", "DATABASE"]).then(|| cursor.name("a database name")).transpose()?;
+        let properties = cursor.optional_properties()?;
+        AnyStatement::RestoreLostTablets(RestoreLostTablets { explain, repository, database, properties })
+    } else if cursor.eat_all(&["SHOW", "BACKUP", "LOG"]) {
+        cursor.check_cost()?;
+        cursor.need_one_of(&["ON", "FROM"])?;
+        AnyStatement::ShowBackupLog { repository: cursor.name("a repository name")?, filter: rows::filter(cursor)? }
+    } else if cursor.eat_all(&["SHOW", "DELETED", "ROWS"]) {
+        cursor.need_one_of(&["FROM", "IN"])?;
+        AnyStatement::ShowDeletedRows(table_partitions(cursor)?)
+    } else if cursor.eat_all(&["ADMIN", "COMPACT"]) {
+        cursor.need("TABLE")?;
+        let scope = table_partitions(cursor)?;
+        compaction_type(cursor)?;
+        AnyStatement::CompactTable(scope)
+    } else {
+        return Ok(None);
+    }))
+}
+
+fn table_partitions(cursor: &mut Cursor<'_>) -> Result<TablePartitions> {
+    cursor.check_cost()?;
+    Ok(TablePartitions { table: cursor.object_name("a table name")?, partitions: optional_partitions(cursor)? })
+}
+
+/// Doris' `WHERE type = '...'`. Every type merges all rowsets.
+fn compaction_type(cursor: &mut Cursor<'_>) -> Result<()> {
+    if !cursor.eat("WHERE") {
+        return Ok(());
+    }
+    cursor.need("TYPE")?;
+    cursor.need_token(&Token::Eq)?;
+    let is_known = |name: &String| ["base", "cumulative", "full"].iter().any(|known| name.eq_ignore_ascii_case(known));
+    let given = cursor.attempt(|cursor| cursor.string("a type").ok().filter(is_known));
+    given.map(drop).ok_or_else(|| cursor.expected("'BASE', 'CUMULATIVE' or 'FULL'"))
+}
