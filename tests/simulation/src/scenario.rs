@@ -22,6 +22,8 @@ const AGEING_PERCENT: u64 = 20;
 const ABANDONED_PERCENT: u64 = 40;
 /// Of the seeds without that year, those that end with the loss and recovery of a cluster.
 const DISASTER_PERCENT: u64 = 30;
+/// Of the others, those that end with lost tablets.
+const LOST_TABLETS_PERCENT: u64 = 50;
 /// How long the clusters run after time was skipped, before the operators go on.
 const WAKE_UP_MS: u64 = 500;
 /// A day of a long run ends once nothing has been written to storage for this long, or after the longest time.
@@ -58,6 +60,8 @@ pub(crate) async fn run(root: &Path, days: u64) -> Result<()> {
         scenario.check_a_year_later().await?;
     } else if scenario.random.percent(DISASTER_PERCENT) {
         scenario.operators[1].recover_cluster(&scenario.operators[0]).await?;
+    } else if scenario.random.percent(LOST_TABLETS_PERCENT) {
+        scenario.lose_tablets(&mut faults).await?;
     }
     scenario.check_removals()
 }
@@ -115,7 +119,17 @@ impl Scenario<'_> {
         self.both(async |operator| operator.check_policies().await).await?;
         self.both(async |operator| operator.check_archives().await).await?;
         self.both(async |operator| operator.check_notifications().await).await?;
+        self.both(async |operator| operator.check_logs().await).await?;
         self.random.any(&self.operators).expect("an operator").verify_everything(2).await
+    }
+
+    /// The remedy begins during a storm.
+    async fn lose_tablets(&self, faults: &mut Faults<'_>) -> Result<()> {
+        let operator = &self.operators[0];
+        let Some(loss) = operator.lose_tablets().await? else { return Ok(()) };
+        events::sleep(self.random.scaled(500, 12_000)).await;
+        futures::join!(operator.try_remedy(&loss), faults.storm()).1?;
+        operator.check_remedy(&loss).await
     }
 
     async fn pass_days(&self, days: u64) -> Result<()> {

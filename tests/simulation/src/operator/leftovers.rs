@@ -12,8 +12,8 @@ use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// What an emptied repository keeps. Health records replace one another.
-const KEPT: [&str; 4] = ["/__repo_info", "/__probe_copies", "/keys/", "/verification/"];
+/// What an emptied repository keeps. Health records replace one another, and the log has a limit.
+const KEPT: [&str; 5] = [".log/", "/__repo_info", "/__probe_copies", "/keys/", "/verification/"];
 /// Room for the catalog and the bounded lists of ended jobs. A leak of 300 bytes a day exceeds it within a year.
 const MAX_METADATA_BYTES: u64 = 150_000;
 /// The folders of a backend's data directory, but for `set_aside`, which only an operator may empty.
@@ -108,7 +108,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// With a lag of zero, the archive must have the latest change.
+    /// With a lag of zero, the archive must have the latest change, and so must its copy.
     pub(crate) async fn check_archives(&self) -> Result<()> {
         self.insert().await?;
         self.wait_for_schedules().await?;
@@ -117,6 +117,11 @@ impl Operator<'_> {
             let database = self.model().database_named(self.cluster.name, &row["Database"], now(), now());
             if let Some(database) = database.filter(|_| !self.model().has_rot(repository)) {
                 self.restore_latest(database, repository).await?;
+                let second = other_repository(repository);
+                if row["CopyLag"] == "0" && row["LastError"] == "NULL" && !self.model().has_rot(second) {
+                    trace::count("checked: a copy without lag has the present rows");
+                    self.restore_latest(database, second).await?;
+                }
             }
         }
         self.wait_for_jobs().await

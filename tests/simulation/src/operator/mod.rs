@@ -9,6 +9,8 @@ mod disaster;
 mod jobs;
 mod leftovers;
 mod listings;
+mod log;
+mod lost_tablets;
 mod notifications;
 mod restores;
 mod runbooks;
