@@ -61,8 +61,8 @@ pub(super) fn decide(table: &Table, written: &[TabletWritten]) -> Result<Verdict
     Ok(verdict)
 }
 
-/// Refuses rows for a tablet whose replicas have all lost their older rows. They could never become visible, and would
-/// keep the tablet from being rebuilt exactly. Only the report of a backend that `started_ms` later proves a replica missing.
+/// Refuses rows for a partition with a tablet whose replicas have all lost their older rows. They could not become visible,
+/// and would hold up the table's other loads. Only the report of a backend that `started_ms` later proves a replica missing.
 pub(super) fn check_publishable(
     table: &Table,
     verdict: &Verdict,
@@ -71,7 +71,7 @@ pub(super) fn check_publishable(
 ) -> Result<()> {
     let partitions = verdict.partitions.iter().filter_map(|id| table.partitions.get(id));
     for partition in partitions.filter(|partition| partition.visible_version > FIRST_VERSION) {
-        for tablet in partition.tablets.iter().filter(|tablet| verdict.tablets.contains(&tablet.id)) {
+        for tablet in &partition.tablets {
             let is_gone = |backend: &BackendId| match replica(tablet.id, *backend) {
                 Replica::Missing => started_ms(*backend) > partition.visible_ms,
                 found => found == Replica::Bad,

@@ -118,6 +118,7 @@ async fn lost_tablets_are_rebuilt_or_rolled_back_and_the_others_keep_their_rows(
     db.run(&format!("RESTORE SNAPSHOT {partial} FROM d ON (idle AS again)")).await?;
     db.sql().job_finished("SHOW RESTORE").await?;
 
+    db.set_hold(&whole, true).await?;
     let steps = db.sql().query("RESTORE LOST TABLETS FROM d").await?;
     assert_eq!(
         ["Action", "Table", "Tablets", "Snapshot"].map(|name| steps[0].get(name)),
@@ -142,12 +143,17 @@ async fn lost_tablets_are_rebuilt_or_rolled_back_and_the_others_keep_their_rows(
     db.incremental("after").await?;
     db.check_restore("after").await?;
 
-    // The loads that the leader still knows must not bring the rolled-back tablet back empty.
+    // It is lost again, and only the first backup is left. The loads that the leader knows must not bring it back empty.
+    for label in db.labels_in("d").await?.iter().filter(|label| **label != whole) {
+        db.drop_snapshot(label).await?;
+    }
     let (rows, tablet) = (halves(&db).await?, db.sql().query("SHOW TABLETS FROM t PARTITION (p1)").await?.remove(0));
     backend.kill();
     std::fs::remove_dir_all(backend.data.join("data").join(tablet.get("TabletId")))?;
     backend.start()?;
-    assert_eq!(eventually("the table is readable", TIMEOUT, || halves(&db)).await?, rows);
+    wait_until(|| db.sql(), "RESTORE LOST TABLETS FROM d", |row| row.get("Action") == "ROLL BACK").await?;
+    db.sql().job_finished("SHOW RESTORE").await?;
+    assert_eq!(halves(&db).await?, rows);
     Ok(())
 }
 

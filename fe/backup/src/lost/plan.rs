@@ -30,7 +30,7 @@ pub(super) struct Group<'a> {
     pub(super) remedy: Remedy,
     /// Each with the version that it is restored at.
     pub(super) tablets: Vec<(&'a Partition, &'a Tablet, u64)>,
-    /// The loads that have rows in them and are not visible yet.
+    /// The loads and deletions that change them and are not visible yet.
     loads: BTreeSet<&'a str>,
 }
 
@@ -46,6 +46,8 @@ pub(super) fn groups<'a>(state: &'a State, lost: &[Lost<'a>], source: &Source) -
             .filter(|id| source.versions.contains_key(id))
             .for_each(|id| pending.entry(*id).or_default().push(&load.label));
     }
+    let deletions: Vec<&Transaction> =
+        state.transactions.values().filter(is_pending).filter(|one| one.delete.is_some()).collect();
     let mut groups: BTreeMap<(&str, Remedy), Group<'a>> = BTreeMap::new();
     for &(table, partition, tablet) in lost {
         let Some(version) = source.versions.get(&tablet.id) else { continue };
@@ -55,6 +57,7 @@ pub(super) fn groups<'a>(state: &'a State, lost: &[Lost<'a>], source: &Source) -
             Some(version)
                 if *version == partition.visible_version
                     && source.own.contains(&partition.id.0)
+                    && source.stored_id(tablet.id) == tablet.id
                     && loads.is_empty() =>
             {
                 Remedy::Rebuild
@@ -65,6 +68,11 @@ pub(super) fn groups<'a>(state: &'a State, lost: &[Lost<'a>], source: &Source) -
         let group = groups.entry((&table.name, remedy)).or_insert_with(new);
         group.tablets.push((partition, tablet, version.unwrap_or(FIRST_VERSION)));
         group.loads.extend(loads);
+        let is_skipped = |one: &&&Transaction| match &one.state {
+            TransactionState::Committed { versions, .. } => versions.iter().any(|(id, _)| *id == partition.id),
+            _ => false,
+        };
+        group.loads.extend(deletions.iter().filter(is_skipped).map(|one| one.label.as_str()));
     }
     groups.into_values().collect()
 }
@@ -91,7 +99,11 @@ impl Group<'_> {
             self.table.name
         );
         let loads = Vec::from_iter(self.loads.iter().take(MAX_NAMED_LOADS).copied()).join(", ");
-        let loads = if loads.is_empty() { loads } else { format!(". These loads lose their rows there too: {loads}") };
+        let loads = if loads.is_empty() {
+            loads
+        } else {
+            format!(". These pending loads and deletions have no effect there either: {loads}")
+        };
         match self.lost_period(source, now_ms) {
             None => format!("{subject} are rebuilt with all their rows"),
             Some((Some(from_ms), until_ms)) => format!(
@@ -107,7 +119,11 @@ impl Group<'_> {
 }
 
 /// The job's targets, which have only the lost tablets, and what becomes of each. `usable` are the backends that take replicas.
-pub(super) fn targets(groups: &[&Group<'_>], usable: &[BackendId]) -> (Vec<RestoreTarget>, Vec<Rebuild>) {
+pub(super) fn targets(
+    groups: &[&Group<'_>],
+    source: &Source,
+    usable: &[BackendId],
+) -> (Vec<RestoreTarget>, Vec<Rebuild>) {
     let (mut tables, mut rebuilds) = (BTreeMap::<TableId, Table>::new(), Vec::new());
     for group in groups {
         let table =
@@ -120,9 +136,13 @@ pub(super) fn targets(groups: &[&Group<'_>], usable: &[BackendId]) -> (Vec<Resto
                 ..partition.clone()
             };
             let mut restored = table.partitions.remove(&partition.id).unwrap_or_else(empty);
-            restored.tablets.push(Tablet { id: tablet.id, replicas: place(group.table, partition, tablet, usable) });
+            let mut rebuild = Rebuild::new(group.table.id, partition, tablet.id, group.remedy == Remedy::Rebuild);
+            rebuild.source = source.stored_id(tablet.id);
+            restored
+                .tablets
+                .push(Tablet { id: rebuild.source, replicas: place(group.table, partition, tablet, usable) });
             table.partitions.insert(partition.id, restored);
-            rebuilds.push(Rebuild::new(group.table.id, partition, tablet.id, group.remedy == Remedy::Rebuild));
+            rebuilds.push(rebuild);
         }
     }
     let target = |table: Table| {

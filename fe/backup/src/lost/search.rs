@@ -33,6 +33,14 @@ pub(super) struct Source {
     pub(super) own: BTreeSet<u64>,
     /// The version that it has of each tablet; `None` if the tablet is newer than the point.
     pub(super) versions: BTreeMap<TabletId, Option<u64>>,
+    /// The ids under which it has the tablets that were rolled back after it.
+    pub(super) former_ids: BTreeMap<TabletId, TabletId>,
+}
+
+impl Source {
+    pub(super) fn stored_id(&self, tablet: TabletId) -> TabletId {
+        self.former_ids.get(&tablet).copied().unwrap_or(tablet)
+    }
 }
 
 /// The points to restore from, newest first. Damaged points are passed over.
@@ -70,7 +78,8 @@ async fn search(
             Some(Located { meta, point: Some(archived), .. }) => (meta, Some(archived)),
             _ => (open.read_meta(&info).await?, None),
         };
-        let versions = take_matches(&meta, !point.partial, &mut left);
+        let former_ids = former_ids(&listing.state, &meta, &left);
+        let versions = take_matches(&meta, !point.partial, &former_ids, &mut left);
         if !versions.is_empty() {
             let has_changes = match archived {
                 Some(archived) => has_written(context, db, archived.record).await,
@@ -88,22 +97,39 @@ async fn search(
                 || info.manifests.iter().map(|part| part.name.clone()).collect(),
                 |one| vec![one.to_string()],
             );
-            found.push(Source { snapshot: info.id()?, manifests, at_ms: point.end_ms, own, versions });
+            found.push(Source { snapshot: info.id()?, manifests, at_ms: point.end_ms, own, versions, former_ids });
         }
         tried.push(point);
     }
     Ok(found)
 }
 
+/// For each lost tablet, the replaced one that `meta` has in its bucket. Pure.
+fn former_ids(state: &State, meta: &SnapshotMeta, lost: &[Lost<'_>]) -> BTreeMap<TabletId, TabletId> {
+    let partitions: BTreeMap<u64, _> =
+        meta.tables.iter().flat_map(|table| &table.partitions).map(|one| (one.id, one)).collect();
+    let former = |(_, partition, tablet): &Lost<'_>| {
+        let bucket = partition.tablets.iter().position(|other| other.id == tablet.id)?;
+        let stored = TabletId(*partitions.get(&partition.id.0)?.tablets.get(bucket)?);
+        state.extensions().lost.replaced.contains_key(&stored).then_some((tablet.id, stored))
+    };
+    lost.iter().filter_map(former).collect()
+}
+
 /// Removes from `left` the tablets that `meta` has, and those that a whole point lacks. Pure.
-fn take_matches(meta: &SnapshotMeta, is_whole: bool, left: &mut Vec<Lost<'_>>) -> BTreeMap<TabletId, Option<u64>> {
+fn take_matches(
+    meta: &SnapshotMeta,
+    is_whole: bool,
+    former_ids: &BTreeMap<TabletId, TabletId>,
+    left: &mut Vec<Lost<'_>>,
+) -> BTreeMap<TabletId, Option<u64>> {
     let partitions: BTreeMap<u64, _> =
         meta.tables.iter().flat_map(|table| &table.partitions).map(|one| (one.id, one)).collect();
     let mut versions = BTreeMap::new();
     left.retain(|(_, partition, tablet)| {
         let version = partitions
             .get(&partition.id.0)
-            .filter(|stored| stored.tablets.contains(&tablet.id.0))
+            .filter(|stored| stored.tablets.contains(&tablet.id.0) || former_ids.contains_key(&tablet.id))
             .map(|stored| stored.visible_version);
         // A later version comes from a history that a recovery of the metadata has abandoned.
         let is_settled = version.map_or(is_whole, |version| version <= partition.visible_version);

@@ -13,12 +13,12 @@ use coffer_fe_meta::command::{Extension, LostChange, NewRestore, Outcome};
 use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
-use coffer_proto::ids::{DbId, JobId, RepositoryId, TabletId};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::points::RecoveryPoint;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ALLOW_EMPTY: &str = "allow_empty";
 
@@ -86,11 +86,12 @@ impl Request<'_> {
     }
 
     async fn sizes(&self, source: &Source) -> Result<Sizes> {
+        let wanted: BTreeSet<u64> = source.versions.keys().map(|id| source.stored_id(*id).0).collect();
         let mut sizes = Sizes::new();
         for name in &source.manifests {
             let part = sizes::read_part(&self.listing.open, &source.snapshot, name).boxed();
             let part = within_more("the repository", READ_TIMEOUT, part).await?;
-            sizes.extend(part.into_iter().filter(|(id, _)| source.versions.contains_key(&TabletId(*id))));
+            sizes.extend(part.into_iter().filter(|(id, _)| wanted.contains(id)));
         }
         Ok(sizes)
     }
@@ -133,7 +134,7 @@ impl Request<'_> {
             bytes: group
                 .tablets
                 .iter()
-                .filter_map(|(_, tablet, _)| sizes.get(&tablet.id.0))
+                .filter_map(|(_, tablet, _)| sizes.get(&source.stored_id(tablet.id).0))
                 .map(|size| size.bytes)
                 .sum(),
             message,
@@ -158,7 +159,7 @@ impl Request<'_> {
             return Err(Error::unavailable("Cannot restore lost tablets: no backend can take them; see SHOW BACKENDS"));
         }
         state.claim_database(db, source.snapshot.label(), Claim::Restore)?;
-        let (targets, rebuilds) = plan::targets(groups, &usable);
+        let (targets, rebuilds) = plan::targets(groups, source, &usable);
         let shares = sizes::shares(&targets, sizes);
         sizes::check_room(backends, &shares)?;
         let tables: BTreeMap<&String, Vec<u64>> = targets

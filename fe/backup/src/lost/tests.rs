@@ -61,11 +61,12 @@ fn a_tablet_is_lost_only_when_no_backend_has_it_or_may_bring_it_back() {
 fn only_the_visible_version_from_this_cluster_is_a_rebuild() {
     let (state, [_, other], table) = cluster();
     let (partition, tablet) = table.tablets().next().unwrap();
-    for (version, is_own, remedy, period) in [
-        (Some(5), true, Remedy::Rebuild, None),
-        (Some(5), false, Remedy::RollBack, Some((Some(700), 900))),
-        (Some(4), true, Remedy::RollBack, Some((Some(700), 900))),
-        (None, true, Remedy::Empty, Some((None, 900))),
+    for (version, is_own, stored, remedy, period) in [
+        (Some(5), true, tablet.id, Remedy::Rebuild, None),
+        (Some(5), true, TabletId(3), Remedy::RollBack, Some((Some(700), 900))),
+        (Some(5), false, tablet.id, Remedy::RollBack, Some((Some(700), 900))),
+        (Some(4), true, tablet.id, Remedy::RollBack, Some((Some(700), 900))),
+        (None, true, tablet.id, Remedy::Empty, Some((None, 900))),
     ] {
         let source = Source {
             snapshot: SnapshotId::new("s", "2024-01-01-00-00-00").unwrap(),
@@ -73,12 +74,13 @@ fn only_the_visible_version_from_this_cluster_is_a_rebuild() {
             at_ms: 700,
             own: is_own.then_some(partition.id.0).into_iter().collect(),
             versions: [(tablet.id, version)].into(),
+            former_ids: [(tablet.id, stored)].into(),
         };
         let groups = plan::groups(&state, &[(&table, partition, tablet)], &source);
         assert_eq!((groups.len(), groups[0].remedy, groups[0].lost_period(&source, 2_000)), (1, remedy, period));
-        let (targets, rebuilds) = plan::targets(&[&groups[0]], &[other]);
+        let (targets, rebuilds) = plan::targets(&[&groups[0]], &source, &[other]);
         let restored: Vec<(TabletId, &[BackendId])> =
             targets[0].table.tablets().map(|(_, one)| (one.id, &one.replicas[..])).collect();
-        assert_eq!((restored, rebuilds[0].is_exact), (vec![(tablet.id, &[other][..])], remedy == Remedy::Rebuild));
+        assert_eq!((restored, rebuilds[0].is_exact), (vec![(stored, &[other][..])], remedy == Remedy::Rebuild));
     }
 }

@@ -22,7 +22,7 @@ pub(super) async fn run(context: &Context, id: JobId, backend: BackendId) -> Res
     let state = context.meta.view(State::clone);
     let Some(rebuilds) = state.extensions().lost.rebuilds.get(&id) else { return Ok(()) };
     let job = state.restores.get(&id).ok_or_else(|| gone(id))?;
-    let by_tablet: BTreeMap<TabletId, &Rebuild> = rebuilds.iter().map(|rebuild| (rebuild.tablet, rebuild)).collect();
+    let by_tablet: BTreeMap<TabletId, &Rebuild> = rebuilds.iter().map(|rebuild| (rebuild.source, rebuild)).collect();
     let mut requests: BTreeMap<PartitionId, v1::RebuildTablets> = BTreeMap::new();
     for (source, partition, restored) in
         job.restored_tablets().filter(|(.., tablet)| job.replicas(tablet).contains(&backend))
@@ -31,10 +31,11 @@ pub(super) async fn run(context: &Context, id: JobId, backend: BackendId) -> Res
             by_tablet.get(&source).ok_or_else(|| Error::bug(format!("job {id} has no plan for tablet {source}")))?;
         let (_, table) = state.table_by_id(job.db, rebuild.table).ok_or_else(|| gone(id))?;
         let visible = table.partitions.get(&rebuild.partition).ok_or_else(|| gone(id))?.visible_version;
-        let is_back = |backend: &BackendId| matches!(context.backends.replica(source, *backend), Replica::At(at) if at >= visible);
+        let is_back = |backend: &BackendId| matches!(context.backends.replica(rebuild.tablet, *backend), Replica::At(at) if at >= visible);
         if !rebuild.is_exact && state.backends.keys().any(is_back) {
             return Err(Error::invalid(format!(
-                "tablet {source} has a replica again; repeat the statement for any other tablets"
+                "tablet {} has a replica again; repeat the statement for any other tablets",
+                rebuild.tablet
             )));
         }
         let request = requests.entry(rebuild.partition).or_default();

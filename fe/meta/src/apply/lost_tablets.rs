@@ -70,7 +70,7 @@ pub(super) fn check(state: &State, db: DbId, rebuilds: &[Rebuild]) -> Result<()>
 pub(super) fn bring_up_to_date(state: &State, db: DbId, rebuilds: &[Rebuild]) -> Vec<Rebuild> {
     let current = |one: &Rebuild| {
         let partition = state.table_by_id(db, one.table)?.1.partitions.get(&one.partition)?;
-        (!one.is_exact).then(|| Rebuild::new(one.table, partition, one.tablet, false))
+        (!one.is_exact).then(|| Rebuild { version: partition.committed_version, ..one.clone() })
     };
     rebuilds.iter().map(|one| current(one).unwrap_or_else(|| one.clone())).collect()
 }
@@ -98,7 +98,7 @@ pub(super) fn switch(state: &mut State, job: &RestoreJob, planned: &[Rebuild], n
         .for_each(|ids| planned.iter().for_each(|one| _ = ids.remove(&one.tablet)));
     for rebuild in rebuilds {
         let table = state.databases.get_mut(&job.db).and_then(|database| database.tables.get_mut(&rebuild.table));
-        let Some((table, replicas)) = table.zip(homes.remove(&rebuild.tablet)) else { continue };
+        let Some((table, replicas)) = table.zip(homes.remove(&rebuild.source)) else { continue };
         let mut tablets = table.partitions.get_mut(&rebuild.partition).into_iter().flat_map(|found| &mut found.tablets);
         if let Some(tablet) = tablets.find(|tablet| tablet.id == rebuild.tablet) {
             *tablet = Tablet { id: rebuild.new_id, replicas };

@@ -52,6 +52,8 @@ pub struct Rebuild {
     pub table: TableId,
     pub partition: PartitionId,
     pub tablet: TabletId,
+    /// Its id in the recovery point, which differs if it has been rolled back since.
+    pub source: TabletId,
     /// The version that it gets.
     pub version: u64,
     /// Whether it is proven to get exactly the rows that it had.
@@ -64,7 +66,7 @@ impl Rebuild {
     /// An exact rebuild ends at the visible version, and committed loads follow. Any other passes over those too.
     pub fn new(table: TableId, partition: &Partition, tablet: TabletId, is_exact: bool) -> Rebuild {
         let version = if is_exact { partition.visible_version } else { partition.committed_version };
-        Rebuild { table, partition: partition.id, tablet, version, is_exact, new_id: tablet }
+        Rebuild { table, partition: partition.id, tablet, source: tablet, version, is_exact, new_id: tablet }
     }
 }
 

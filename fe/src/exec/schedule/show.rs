@@ -8,7 +8,9 @@ use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
+use coffer_proto::ids::DbId;
 use coffer_stdx::time::now_ms;
+use std::collections::BTreeSet;
 
 const COLUMNS: [&str; 16] = [
     "Name",
@@ -111,7 +113,11 @@ fn errors(state: &State, schedule: &Schedule) -> String {
             lines.push(format!("{}: {subject}: {}", text::time(error.at_ms), error.message));
         }
     }
-    for (db, ..) in state.history.archives().filter(|(_, id, _)| **id == schedule.id) {
+    let archived = state.history.archives().filter(|(_, id, _)| **id == schedule.id).map(|(db, ..)| db);
+    let is_covered =
+        |db: &DbId| state.databases.get(db).is_some_and(|found| schedule.targets.contains_key(&found.name));
+    let with_lost_tablets = state.extensions().lost.tablets.keys().copied().filter(is_covered);
+    for db in BTreeSet::from_iter(archived.chain(with_lost_tablets)) {
         let name = state
             .databases
             .get(&db)

@@ -25,7 +25,7 @@ fn sample_of_rules_16() -> State {
     let anchor = json!({"position": 1, "at_ms": 2, "job": 3, "database": "d", "label": "s", "timestamp": "t", "pack_prefix": "ab"});
     let segment = json!({"anchor": anchor, "position": 4, "until_ms": 5, "number": 6, "checksum": "c", "items": 7});
     let extensions = &mut state.resilience;
-    let rebuild = json!({"table": table.id, "partition": partition.id, "tablet": tablet.id, "version": 4, "is_exact": false, "new_id": 90});
+    let rebuild = json!({"table": table.id, "partition": partition.id, "tablet": tablet.id, "source": 80, "version": 4, "is_exact": false, "new_id": 90});
     extensions.lost.rebuilds.insert(job.id, vec![parse(rebuild)]);
     extensions.lost.replaced.insert(tablet.id, parse(json!({"db": db, "table": "t", "job": 8, "returned": [1, 9]})));
     extensions.lost.broken_archives.insert(db, parse(segment.clone()));
