@@ -35,7 +35,7 @@ ALL = [
     *CORE,
     *(Section(f"undo-{name}", f"tests/bench/undo {name}") for name in ("loss", "requests", "restore")),
     Section("undo-throughput", "tests/bench/undo throughput --rounds 2"),
-    *(Section(f"recovery-{name}", f"{RECOVERY} {name}") for name in ("copy", "disaster")),
+    *(Section(f"recovery-{name}", f"{RECOVERY} {name}") for name in ("copy", "disaster", "offsite", "tablet")),
     Section("one-percent", f"{SCENARIOS} one-percent --peers restic", "s3"),
     Section("protection", f"{BENCH} protection --size 256MiB --peers restic", "s3"),
     Section("growth", f"{SCENARIOS} growth --growth-size 128MiB --peers restic", "s3"),

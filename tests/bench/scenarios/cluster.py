@@ -74,9 +74,9 @@ class Cluster:
             self.sql(f"ALTER SYSTEM ADD {node}")
         self.wait_for("all nodes", self.is_alive)
 
-    def attach(self) -> None:
+    def attach(self, name: str = "safe") -> None:
         access = "BROKER counter" if "broker" in self.processes else "LOCAL"
-        self.sql(f'CREATE REPOSITORY safe WITH {access} ON LOCATION "file://{self.repository}"')
+        self.sql(f'CREATE REPOSITORY {name} WITH {access} ON LOCATION "file://{self.repository.with_name(name)}"')
 
     def spawn(self, node: str, **options: object) -> str:
         """Starts a process, and returns its gRPC address."""
@@ -153,10 +153,13 @@ class Cluster:
         require(found, f"the broker has no metric {name}")
         return {labels: int(float(value)) for labels, value in found}
 
-    def start_archive(self, interval_s: int) -> str:
-        """Returns the label of the first snapshot, once it is complete."""
-        properties = f'PROPERTIES ("continuous" = "{interval_s} SECOND")'
-        self.sql(f"CREATE BACKUP SCHEDULE always FOR DATABASE shop TO safe EVERY 1 WEEK {properties}")
+    def start_archive(self, interval_s: int, copies: bool = False) -> str:
+        """Returns the label of the first snapshot, once it is complete. If it `copies`, then all databases to `offsite`."""
+        subject, properties = "DATABASE shop", f'"continuous" = "{interval_s} SECOND"'
+        if copies:
+            self.attach("offsite")
+            subject, properties = "ALL DATABASES", f'{properties}, "copy_to" = "offsite"'
+        self.sql(f"CREATE BACKUP SCHEDULE always FOR {subject} TO safe EVERY 1 WEEK PROPERTIES ({properties})")
         self.wait_for_archive()
         self.wait_for("the first record", lambda: self.sql("SHOW ARCHIVE ON safe"))
         return str(self.sql("SHOW BACKUP SCHEDULES")[0]["LastSnapshot"])
@@ -165,7 +168,7 @@ class Cluster:
         def is_current() -> bool:
             row = self.sql("SHOW BACKUP SCHEDULES")[0]
             require(row["LastError"] == "NULL", f"the schedule failed: {row['LastError']}")
-            return (row["ArchiveLag"], row["Activity"]) == ("0", "IDLE")
+            return (row["ArchiveLag"], row["Activity"]) == ("0", "IDLE") and row["CopyLag"] in ("0", "NULL")
 
         self.wait_for("the archive", is_current)
 

@@ -2,6 +2,7 @@
 
 import argparse
 import random
+import shutil
 import statistics
 import threading
 import time
@@ -13,6 +14,7 @@ TABLES = ("even", "odd")
 ROWS_PER_COMMIT = 4
 COMMIT_EVERY_S = 0.2
 BACKENDS = 2
+STATEMENTS = 2
 
 
 def write(cluster: Cluster, dying: threading.Event) -> list[float]:
@@ -41,7 +43,15 @@ def restored_commits(cluster: Cluster) -> int:
     return commits
 
 
-def lose(site: Site, interval_s: int) -> tuple[int, float]:
+def recover_from_copy(cluster: Cluster) -> None:
+    before = cluster.changes
+    cluster.attach("offsite")
+    cluster.sql("RESTORE ALL DATABASES FROM offsite")
+    cluster.wait_for_job("SHOW BRIEF RESTORE FROM shop")
+    require(cluster.changes - before == STATEMENTS, f"the recovery took {cluster.changes - before} statements")
+
+
+def lose(site: Site, interval_s: int, with_repository: bool) -> tuple[int, float]:
     """Returns the number of restored commits, and the seconds from the last of them to the loss."""
     with site.repository() as repository:
         with site.cluster(repository, BACKENDS) as cluster, ThreadPoolExecutor(1) as pool:
@@ -51,7 +61,7 @@ def lose(site: Site, interval_s: int) -> tuple[int, float]:
                     f"CREATE TABLE shop.{table} (n INT NOT NULL, line INT NOT NULL) DUPLICATE KEY (n, line) "
                     f'DISTRIBUTED BY HASH (n, line) BUCKETS {BACKENDS} PROPERTIES ("replication_num" = "1")'
                 )
-            cluster.start_archive(interval_s)
+            cluster.start_archive(interval_s, copies=with_repository)
             dying, begun = threading.Event(), time.monotonic()
             writer = pool.submit(write, cluster, dying)
             # Any phase of the interval, and late enough that an archive which stood still would show.
@@ -61,8 +71,12 @@ def lose(site: Site, interval_s: int) -> tuple[int, float]:
             cluster.kill()
             # The commit in flight may have been archived without an acknowledgement.
             times = [begun, *writer.result(), lost_at]
-        with site.cluster(repository) as cluster:
-            cluster.restore()
+        with site.cluster(repository, attach=not with_repository) as cluster:
+            if with_repository:
+                shutil.rmtree(repository)
+                recover_from_copy(cluster)
+            else:
+                cluster.restore()
             commits = restored_commits(cluster)
     require(0 < commits < len(times), f"{commits} commits were restored, of {len(times) - 2} acknowledged ones")
     return commits, max(0, lost_at - times[commits])
@@ -70,8 +84,12 @@ def lose(site: Site, interval_s: int) -> tuple[int, float]:
 
 def run(site: Site, args: argparse.Namespace) -> None:
     print(f"== loss: total loss under a steady writer, archived every {args.interval} s")
+    measure(site, args, with_repository=False)
+
+
+def measure(site: Site, args: argparse.Namespace, with_repository: bool) -> None:
     with ThreadPoolExecutor(args.clusters) as pool:
-        commits, short = zip(*pool.map(lambda _: lose(site, args.interval), range(args.losses)))
+        commits, short = zip(*pool.map(lambda _: lose(site, args.interval, with_repository), range(args.losses)))
     print(f"restores that are an exact prefix of the commits: {len(commits)} of {args.losses}")
     print(f"restored commits: {min(commits)} to {max(commits)}")
     print(f"from the last restored commit to the loss: median {statistics.median(short):.1f} s, at most {max(short):.1f} s")
