@@ -108,9 +108,9 @@ async fn run(cluster: &Cluster, root: &mut Sql, fence: &str, statement: &str, ti
         let end = root.job_finished("SHOW VERIFY").await?;
         anyhow::ensure!(end.get("Status") == "[OK]", "{statement}: {end:?}");
     }
-    for kind in
-        ["BACKUP", "RESTORE"].iter().filter(|kind| statement.starts_with(*kind) && !statement.contains(" GLOBAL "))
-    {
+    // The fixture has no lost tablets.
+    let starts_job = !statement.contains(" GLOBAL ") && !statement.contains(" LOST TABLETS ");
+    for kind in ["BACKUP", "RESTORE"].iter().filter(|kind| statement.starts_with(*kind) && starts_job) {
         let end = root.job_end(&format!("SHOW {kind} FROM shop")).await?;
         anyhow::ensure!(end.get("State") == "FINISHED", "{statement}: {end:?}");
     }
