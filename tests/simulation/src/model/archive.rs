@@ -51,10 +51,9 @@ impl Model {
         // The prune after a run may come before the archive has reached that run, and then counts from the one before.
         let counted_ms = runs.iter().nth_back(1).map_or(0, |run| run.dated_ms - retention_ms);
         let base = runs.iter().rfind(|run| run.dated_ms < counted_ms && run.exists() && policy.keep != Keep::default());
-        // A listed range does not say which schedule has archived it.
+        // A listed range does not say which schedule has archived it, and may be a copy from the other repository.
         let archivers = self.schedules.values().filter(|other| {
-            (other.cluster, other.repository) == (schedule.cluster, schedule.repository)
-                && other.policies.iter().any(|policy| policy.archive_ms.is_some())
+            other.cluster == schedule.cluster && other.policies.iter().any(|policy| policy.archive_ms.is_some())
         });
         if let Some(base) = base.filter(|_| archivers.count() == 1) {
             let stale = ranges.iter().find(|range| range.times.start() + slack_ms < base.dated_ms);
