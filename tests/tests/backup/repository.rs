@@ -414,14 +414,15 @@ async fn ten_thousand_labels_are_listed_and_do_not_slow_a_backup() -> Outcome {
     }
 
     // A backup must list only its own label's folder and pack folder, the deletion intents and the verification records.
+    // The leader lists the days of the repository's log whenever it stores a batch.
     let log = || std::fs::read_to_string(&cluster.node("broker-1").log);
     let so_far = log()?.len();
     let among_many = backup(&mut sql, "last").await?;
     println!("backup: {alone:.1?} alone, {among_many:.1?} among {LABELS}");
     let log = log()?;
     let lists: Vec<&str> = log[so_far..].lines().filter(|line| line.contains("operation=\"list\"")).collect();
-    let expected =
-        |line: &&str| ["/__ss_last", "/packs/", "/deleting", "/verification"].iter().any(|path| line.contains(path));
+    let folders = ["/__ss_last", "/packs/", "/deleting", "/verification", "/__coffer_repository_.log"];
+    let expected = |line: &&str| folders.iter().any(|path| line.contains(path));
     assert!(!lists.is_empty() && lists.iter().all(expected), "{lists:#?}");
 
     // The cloned snapshots are valid and can be restored.
