@@ -53,8 +53,9 @@ pub use format::layout::{Layout, PackId, PackPrefix, SnapshotId};
 pub use format::manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
 pub use format::manifest_reader::ManifestReader;
 pub use format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
+pub use format::native::{NATIVE_CLUSTER_PREFIX, NATIVE_PROPERTY};
 pub use format::record::OriginClaim;
-pub use format::stray::Stray;
+pub use format::stray::{Stray, is_litter};
 pub use format::summary::{LostPartitions, SnapshotSummary};
 pub use format::tally::{Loss, Run, Tally};
 pub use protect::lease::{Lease, NewSnapshot, Remover};
@@ -85,8 +86,10 @@ const GLOBAL_SNAPSHOT_VERSION: u32 = 4;
 const EXTENDED_SCHEMA_VERSION: u32 = 5;
 /// The version of a snapshot with layered manifest parts.
 const LAYERED_VERSION: u32 = 6;
+/// The version of a snapshot that holds the files of a Doris or StarRocks backup. Older readers would take them for tables.
+pub const NATIVE_SNAPSHOT_VERSION: u32 = 7;
 /// The newest snapshot format version that can be read.
-pub const NEWEST_SNAPSHOT_VERSION: u32 = LAYERED_VERSION;
+pub const NEWEST_SNAPSHOT_VERSION: u32 = NATIVE_SNAPSHOT_VERSION;
 /// The version of `__repo_info` and the key objects of an encrypted repository.
 pub const ENCRYPTED_VERSION: u32 = 2;
 

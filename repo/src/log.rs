@@ -39,6 +39,29 @@ pub struct BatchName {
     checksum: Checksum,
 }
 
+/// An entry for something that `cofferctl` did without a cluster. Its fields are those of a cluster's entries.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Note {
+    id: u64,
+    at_ms: u64,
+    kind: &'static str,
+    outcome: &'static str,
+    repository: String,
+    label: String,
+    detail: String,
+    /// Whether a person has reduced what can be restored.
+    pub weakens: bool,
+}
+
+impl Note {
+    /// A successful action of this `kind`, such as `DROP`, on the snapshot `label`.
+    pub fn new(kind: &'static str, label: &str, detail: String) -> Note {
+        let (label, repository) = (label.to_owned(), String::new());
+        Note { id: 0, at_ms: 0, kind, outcome: "OK", repository, label, detail, weakens: false }
+    }
+}
+
 /// The day of a time in UTC, such as `2026-04-08`.
 pub fn day_of(ms: u64) -> String {
     timestamp_text(ms).chars().take(DAY_CHARS).collect()
@@ -71,6 +94,15 @@ impl Repository {
             tracing::warn!(%error, "cannot delete the oldest days of the log");
         }
         Ok(())
+    }
+
+    /// Stores `notes` with the current time. They count as the entries of a cluster of their own.
+    pub async fn append_notes(&self, mut notes: Vec<Note>) -> Result<()> {
+        let now_ms = coffer_stdx::time::now_ms();
+        for (id, note) in (1..).zip(&mut notes) {
+            (note.id, note.at_ms, note.repository) = (id, now_ms, self.info().name.clone());
+        }
+        self.append_log(&format!("cofferctl-{}", crate::PackPrefix::random()), notes, |note| note.at_ms).await
     }
 
     async fn trim_log(&self) -> Result<()> {

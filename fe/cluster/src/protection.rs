@@ -7,7 +7,6 @@ use coffer_fe_meta::catalog::rate::is_hours_property;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::{Credential, MasterKey, ObjectLock};
 use coffer_stdx::{Error, Result};
-use coffer_store::lock::LockMode;
 use coffer_store::{LocalAccess, Store, keyed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +20,9 @@ pub const PASSPHRASE: &str = "encryption.passphrase";
 /// The key file property, given in statements. The path is kept only for SHOW CREATE REPOSITORY.
 pub const KEY_FILE: &str = "encryption.key_file";
 /// The property for how long S3 Object Lock protects each new snapshot.
-pub const LOCK_RETENTION: &str = "object_lock.retention";
+pub const LOCK_RETENTION: &str = ObjectLock::RETENTION_PROPERTY;
 /// The Object Lock mode: `governance` or `compliance`.
-pub const LOCK_MODE: &str = "object_lock.mode";
-/// The longest retention that S3 accepts.
-const MAX_RETENTION_DAYS: u64 = 36_500;
+pub const LOCK_MODE: &str = ObjectLock::MODE_PROPERTY;
 
 type Properties = BTreeMap<String, String>;
 
@@ -67,40 +64,14 @@ pub async fn connect(spec: &StorageSpec, access: &LocalAccess) -> Result<(Arc<dy
 
 /// The Object Lock settings for new snapshots, if any.
 pub fn object_lock(properties: &Properties) -> Result<Option<ObjectLock>> {
-    let find = |name: &str| properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
-    let mode = match find(LOCK_MODE) {
-        None => LockMode::Governance,
-        Some(mode) if mode.eq_ignore_ascii_case("governance") => LockMode::Governance,
-        Some(mode) if mode.eq_ignore_ascii_case("compliance") => LockMode::Compliance,
-        Some(mode) => {
-            return Err(Error::invalid(format!("Invalid {LOCK_MODE}: '{mode}'; use governance or compliance")));
-        }
-    };
-    match (find(LOCK_RETENTION), find(LOCK_MODE)) {
-        (Some(period), _) => Ok(Some(ObjectLock { mode, period_ms: period_ms(period)? })),
-        (None, None) => Ok(None),
-        (None, Some(_)) => Err(Error::invalid(format!("{LOCK_MODE} needs {LOCK_RETENTION}: set or remove both"))),
-    }
-}
-
-/// Parses a retention period. The unit is required, because a lock that is too long by mistake cannot be shortened.
-fn period_ms(text: &str) -> Result<u64> {
-    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-    let seconds = units
-        .into_iter()
-        .find_map(|(unit, seconds)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds));
-    seconds.filter(|seconds| (1..=MAX_RETENTION_DAYS * 86_400).contains(seconds)).map(|seconds| seconds * 1_000).ok_or_else(|| {
-        Error::invalid(format!(
-            "Invalid {LOCK_RETENTION}: '{text}'; write a whole number and one of s, m, h, d, such as 30d, from 1s to \
-             {MAX_RETENTION_DAYS}d"
-        ))
-    })
+    ObjectLock::from_properties(properties)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use coffer_stdx::secret::is_secret_key;
+    use coffer_store::lock::LockMode;
 
     fn properties(pairs: &[(&str, &str)]) -> Properties {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()

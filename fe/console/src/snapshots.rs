@@ -14,6 +14,8 @@ pub(crate) enum State {
     Damaged,
     /// The backup left out partitions with lost tablets. What it has is intact.
     LacksTablets,
+    /// A backup of Doris or StarRocks that was not shown to be complete when it was stored.
+    Unsound,
     /// There is no single readable info.
     #[default]
     Unreadable,
@@ -27,6 +29,7 @@ impl State {
             Some("INCOMPLETE") => State::Incomplete,
             Some("DAMAGED") => State::Damaged,
             Some("LACKS_TABLETS") => State::LacksTablets,
+            Some("UNSOUND") => State::Unsound,
             Some(_) => State::Unreadable,
             None => legacy_state(row.get("Status")),
         }

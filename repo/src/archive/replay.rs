@@ -159,7 +159,7 @@ impl Replay {
             (tables.into_values().collect(), self.views.values().cloned().collect());
         tables.sort_by(|left, right| left.name.cmp(&right.name));
         views.sort_by(|left, right| left.name.cmp(&right.name));
-        SnapshotMeta { format: crate::NEWEST_SNAPSHOT_VERSION, tables, views, pack_prefix: String::new() }
+        SnapshotMeta { format: crate::LAYERED_VERSION, tables, views, pack_prefix: String::new() }
     }
 
     /// Empty records for the tablets that have an origin or whose partition the snapshot does not list.

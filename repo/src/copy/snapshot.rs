@@ -170,11 +170,8 @@ impl Snapshot {
         Ok(!is_weak && self.is_intact(target, object).await?)
     }
 
-    /// Whether its info in the target was never locked, or only by a default retention that ends before the meta's lock.
     pub(super) async fn is_unlocked(&self, target: &Repository) -> Result<bool> {
-        let info = target.locked_until(&target.layout.path_of(&self.id, &self.info_object())).await?;
-        let meta = target.locked_until(&target.layout.snapshot_object(self.id.label(), &self.info.meta.name)).await?;
-        Ok(info.is_none() || info < meta)
+        target.lacks_lock(&target.layout.path_of(&self.id, &self.info_object()), &self.info).await
     }
 
     async fn is_intact(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {

@@ -8,6 +8,7 @@ pub mod layout;
 pub mod manifest;
 pub mod manifest_reader;
 pub mod meta;
+pub(crate) mod native;
 pub(crate) mod outline;
 pub mod pack;
 mod pack_id;

@@ -83,7 +83,7 @@ impl Stray {
 }
 
 /// Whether a path below the root is, or is inside, a file or folder that an OS or tool left behind.
-pub(crate) fn is_litter(path: &str) -> bool {
+pub fn is_litter(path: &str) -> bool {
     path.to_lowercase().split('/').any(|name| {
         // macOS stores the attributes of `x` in `._x`, which can be ignored. But a name such as `.__info_...` is a
         // snapshot object that was hidden with a leading dot.

@@ -10,9 +10,10 @@ use crate::summary::Listed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// The point of a complete, readable snapshot, unless it has only the definitions of tables.
+/// The point of a complete, readable snapshot, unless it is native or has only the definitions of tables.
 pub(super) fn instant(listed: &Listed) -> Option<RecoveryPoint> {
-    let summary = listed.summary.as_ref().filter(|summary| summary.content == Content::All || summary.is_global())?;
+    let summary = listed.summary.as_ref().filter(|summary| summary.content == Content::All || summary.is_global());
+    let summary = summary.filter(|summary| !summary.is_native())?;
     Some(RecoveryPoint {
         database: summary.database.clone(),
         cluster_id: summary.cluster_id.clone(),

@@ -100,6 +100,11 @@ impl Repository {
         self.delete_all(vec![self.layout.lease(name)]).await
     }
 
+    /// Whether a job has left its lease behind, so that a prune has something to delete.
+    pub async fn has_expired_lease(&self) -> Result<bool> {
+        Ok(self.leases(&Remover::default(), &mut None).await?.iter().any(|lease| lease.remaining_ms == 0))
+    }
+
     /// Reads all leases. `clock` caches the store's time, which is fetched only if there is a lease to check.
     pub(crate) async fn leases(&self, remover: &Remover, clock: &mut Option<u64>) -> Result<Vec<FoundLease>> {
         let mut found = Vec::new();

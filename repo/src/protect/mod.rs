@@ -5,4 +5,5 @@ pub(crate) mod hold;
 pub(crate) mod intent;
 pub(crate) mod keys;
 pub(crate) mod lease;
+mod lock_properties;
 pub(crate) mod object_lock;

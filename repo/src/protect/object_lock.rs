@@ -233,12 +233,19 @@ impl Repository {
     }
 
     /// Whether this handle locks nothing, although a snapshot of the repository is still locked.
-    pub(crate) async fn lacks_lock_settings(&self) -> Result<bool> {
+    pub async fn lacks_lock_settings(&self) -> Result<bool> {
         Ok(self.object_lock.is_none()
             && self
                 .locked_until(&self.layout.repo_info())
                 .await?
                 .is_some_and(|until_ms| until_ms > coffer_stdx::time::now_ms()))
+    }
+
+    /// Whether the info at `path` was never locked, or only by a default retention that ends before the meta's lock.
+    pub(crate) async fn lacks_lock(&self, path: &str, info: &SnapshotInfo) -> Result<bool> {
+        let own = self.locked_until(path).await?;
+        let meta = self.locked_until(&self.layout.snapshot_object(&info.label, &info.meta.name)).await?;
+        Ok(own.is_none() || own < meta)
     }
 
     /// When the retention of the object at `path` ends or has ended.

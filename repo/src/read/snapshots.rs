@@ -159,8 +159,11 @@ impl Repository {
         Ok(found)
     }
 
-    /// The catalog objects of a snapshot.
+    /// The catalog objects of a snapshot. `Invalid` for a [native](SnapshotInfo::is_native) one, which has none.
     pub async fn read_meta(&self, info: &SnapshotInfo) -> Result<SnapshotMeta> {
+        if info.is_native() {
+            return Err(crate::format::native::refusal(&info.label));
+        }
         let name = &info.meta.name;
         let object = checksum_in(name, "the meta of a snapshot")?;
         check_label(&info.label)?;

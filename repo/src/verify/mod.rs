@@ -50,18 +50,34 @@ impl Observer for () {
 impl Repository {
     /// Runs a whole verification in this process. Writes nothing.
     pub async fn verify(&self, request: &Request, observer: &dyn Observer) -> Result<Report> {
-        let (mut from, mut suspects) = (0, BTreeSet::new());
+        self.verify_in_process(request, observer, None).await
+    }
+
+    /// Like [`Repository::verify`], and records the result, so that listings show it and no backup reuses a damaged pack.
+    pub async fn verify_and_record(&self, request: &Request, observer: &dyn Observer) -> Result<Report> {
+        self.verify_in_process(request, observer, Some(coffer_stdx::time::now_ms())).await
+    }
+
+    async fn verify_in_process(
+        &self,
+        request: &Request,
+        observer: &dyn Observer,
+        checked_ms: Option<u64>,
+    ) -> Result<Report> {
+        let mut inventory = self.inventory(request, 0).await?;
+        observer.planned(inventory.selected_bytes);
+        let (committed_ms, mut suspects) = (inventory.newest_ms, BTreeSet::new());
         loop {
-            let mut inventory = self.inventory(request, from).await?;
-            if from == 0 {
-                observer.planned(inventory.selected_bytes);
-            }
             let packs = std::mem::take(&mut inventory.packs).into_iter().map(|pack| pack.contents).collect();
             suspects.extend(self.check_packs(packs, request.depth, &|bytes| observer.read(bytes)).await?);
-            match inventory.next {
-                Some(next) => from = next,
-                None => return self.conclude(&inventory, suspects, self, None).await,
-            }
+            let Some(next) = inventory.next else { break };
+            inventory = self.inventory(request, next).await?;
         }
+        let is_whole = request.depth == Depth::Full && request.selection == Selection::All;
+        let stamp = checked_ms.map(|since_ms| Stamp {
+            checked_ms: since_ms,
+            verified: is_whole.then_some(Verified { since_ms, committed_ms }),
+        });
+        self.conclude(&inventory, suspects, self, stamp).await
     }
 }

@@ -137,6 +137,20 @@ impl Repository {
         self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
     }
 
+    /// If this handle has a retention period, locks a snapshot that never got its lock, as after a crash in its commit.
+    pub async fn lock_if_unlocked(&self, info: &SnapshotInfo) -> Result<()> {
+        if self.object_lock.is_none() {
+            return Ok(());
+        }
+        let id = info.id()?;
+        for object in self.objects_of(&id).await?.iter().filter(|object| object.kind == ObjectKind::Info) {
+            if self.lacks_lock(&self.layout.path_of(&id, object), info).await? {
+                self.lock_snapshot(info, self.references_in(info).await?.packs.into_keys().collect()).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces the draft's parts with layered ones first. Writes nothing if the snapshot is committed or was dropped.
     async fn prepare_layered(&self, draft: &mut Draft<'_>, sharing: Sharing<'_>) -> Result<Prepared> {
         let ((), folder) = try_join!(self.check_there(), self.folder_of(draft))?;

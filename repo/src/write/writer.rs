@@ -32,6 +32,13 @@ impl Repository {
         self.put(&self.layout.pack(id), Box::pin(body), options, || failure.get()).await
     }
 
+    /// Like [`Repository::put_pack_unchecked`], for a caller that assembles the pack itself.
+    pub async fn put_pack_stream(&self, id: &PackId, body: ByteStream, bytes: u64) -> Result<()> {
+        let ((body, failure), options) =
+            (Failure::watch(body), PutOptions { create_new: false, length_hint: Some(bytes) });
+        self.put(&self.layout.pack(id), body, options, || failure.get()).await
+    }
+
     /// Like [`Repository::put_pack`], but reads the files twice if that saves buffering them. It uses one connection and
     /// does not retry; after a transient error, use `put_pack`.
     pub async fn put_pack_unbuffered(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {

@@ -74,7 +74,8 @@ type Unmatched<'a> = BTreeMap<PartitionId, (&'a Table, &'a Partition)>;
 
 impl Base {
     async fn read(repository: &Repository, id: SnapshotId) -> Result<Option<Base>> {
-        let info = readable(repository.read_info(&id).await)?.filter(|info| info.content == Content::All);
+        let info =
+            readable(repository.read_info(&id).await)?.filter(|info| info.content == Content::All && !info.is_native());
         Ok(info.map(|info| Base { id, info, same_lineage: false, counterparts: BTreeMap::new() }))
     }
 
@@ -223,7 +224,10 @@ async fn newest_of_database(repository: &Repository, job: &BackupJob) -> Result<
     let fits = |found: &SnapshotSummary| {
         found.database == job.db_name && found.content == Content::All && found.id.label() != job.label
     };
-    Ok(all.filter(fits).max_by_key(|found| found.backup_time_ms).map(|found| found.id))
+    Ok(all
+        .filter(|found| fits(found) && !found.is_native())
+        .max_by_key(|found| found.backup_time_ms)
+        .map(|found| found.id))
 }
 
 impl Bases {

@@ -112,7 +112,13 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
     let (open, points) = (&listing.open, &listing.points);
     let misdated: BTreeSet<_> =
         points.iter().filter(|one| one.misdated && !one.is_range()).map(|one| &one.snapshot).collect();
-    for one in listing.snapshots.iter().flat_map(|one| &one.summary).filter(|one| !misdated.contains(&one.id)) {
+    let summaries = || listing.snapshots.iter().flat_map(|one| &one.summary);
+    if summaries().all(|one| one.is_native())
+        && let Some(refusal) = summaries().find_map(|one| one.native_refusal())
+    {
+        return Err(refusal);
+    }
+    for one in summaries().filter(|one| !one.is_native() && !misdated.contains(&one.id)) {
         let id = one.cluster_id.as_str();
         if options.until_ms.is_none_or(|until| one.backup_time_ms <= until)
             && options.cluster_id.as_ref().is_none_or(|wanted| wanted == id)

@@ -135,6 +135,7 @@ fn cells(visit: &Visit, repository: &str, snapshot: &Snapshot) -> [Markup; 7] {
                 }
                 (text::notes(&damage::describe(&snapshot.status)))
             }
+            @else if snapshot.state == snapshots::State::Unsound { (layout::badge(Tone::Bad, "UNSOUND")) (text::notes(&snapshot.status)) }
             @else if snapshot.state == snapshots::State::LacksTablets { (layout::badge(Tone::Bad, "LACKS TABLETS")) (text::notes(&snapshot.status)) }
             @else { (layout::badge(Tone::Good, "OK")) }
         },

@@ -54,7 +54,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     let taken = format::parse_timestamp(row.get("Timestamp")).map(format::time);
     let (state, status) = (State::of(row, 0), row.get("Status"));
     let lost = match state {
-        State::Ok | State::LacksTablets => Some(BTreeSet::new()),
+        State::Ok | State::LacksTablets | State::Unsound => Some(BTreeSet::new()),
         _ => damage::lost_partitions(row, &visit.read(&sql::verifications(repository)).await?),
     };
     Ok(html! {
@@ -78,6 +78,8 @@ async fn content(visit: &Visit) -> Result<Markup> {
         }
         @if row.get("Type") == "GLOBAL" {
             p { "It holds accounts, schedules and repository definitions. Restore it with RESTORE GLOBAL SNAPSHOT in a MySQL client." }
+        } @else if row.get("Type") == "NATIVE" {
+            p { "It holds a backup of Doris or StarRocks. Write it back with " code { "cofferctl native restore" } "." }
         } @else if let Some(details) = details {
             h2 { "Restore" }
             @if details.content == "METADATA_ONLY" {

@@ -181,12 +181,15 @@ fn state(one: &Listed) -> &'static str {
     }
 }
 
-/// The state and status of a snapshot that is unreadable, known to be damaged, or lacks lost tablets; `None` otherwise.
+/// The state and status of a snapshot that is unreadable, known to be damaged, or incomplete; `None` otherwise.
 fn problem(one: &Listed) -> Option<(&'static str, String)> {
     match (&one.damage, one.health.damage()) {
         (Some(error), _) => Some((UNREADABLE, format!("ERROR: Failed to get info: {error}"))),
         (None, Some(damage)) if one.entry.status == SnapshotStatus::Complete => {
             Some(("DAMAGED", format!("ERROR: Damaged: {damage}; see SHOW VERIFY")))
+        }
+        (None, _) if let Some(problem) = one.summary.as_ref().and_then(|summary| summary.native_problem()) => {
+            Some(("UNSOUND", format!("WARNING: Not sound when it was stored: {problem}")))
         }
         (None, _) => {
             let lacks = one.summary.as_ref()?.lost_partitions().describe()?;
@@ -203,7 +206,12 @@ fn summary_cells(group: &[&Listed]) -> [Option<String>; 5] {
     [
         lines(group, |one| {
             let summary = one.summary.as_ref()?;
-            Some(if summary.is_global() { "GLOBAL" } else { type_name(summary.incremental) }.to_owned())
+            let kind = match summary {
+                _ if summary.is_global() => "GLOBAL",
+                _ if summary.is_native() => "NATIVE",
+                _ => type_name(summary.incremental),
+            };
+            Some(kind.to_owned())
         }),
         lines(group, |one| Some(one.summary.as_ref()?.new_bytes.to_string())),
         lines(group, |one| Some(one.summary.as_ref()?.reused_bytes.to_string())),

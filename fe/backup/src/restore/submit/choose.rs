@@ -76,11 +76,14 @@ pub(super) fn none_found(
     if let Err(error) = check_unreadable(all, None, database, until_ms) {
         return error;
     }
+    let of_database = || all.iter().flat_map(|one| &one.summary).filter(|one| one.database == database);
     let when = until_ms.map(|until| format!(" at or before {} UTC", timestamp_text(until))).unwrap_or_default();
+    let newest_native = of_database().filter(|one| one.is_native()).max_by_key(|one| one.backup_time_ms);
     let hint = match named(points, database, None).into_iter().min_by_key(|one| (one.start_ms, one.is_range())) {
         Some(oldest) if oldest.is_range() => format!("it has had that name since {}", exact_time(oldest.start_ms)),
         Some(oldest) => format!("the oldest is {}", oldest.snapshot),
-        None if all.iter().flat_map(|one| &one.summary).any(|one| one.database == database) => {
+        None if let Some(refusal) = newest_native.and_then(|one| one.native_refusal()) => return refusal,
+        None if of_database().next().is_some() => {
             "metadata_only snapshots do not count, restore them with RESTORE SNAPSHOT".to_owned()
         }
         None => "SHOW SNAPSHOT lists the snapshots and their databases".to_owned(),
