@@ -5,6 +5,7 @@ mod import;
 mod jobs;
 mod login;
 mod migrate;
+mod native;
 mod operate;
 mod report;
 mod repository;
@@ -13,9 +14,12 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub(crate) use import::{ImportArgs, TransferArgs};
 pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
 pub(crate) use migrate::MigrateArgs;
+pub(crate) use native::{NativeCommand, VaultArgs, WriteBackArgs};
 pub(crate) use operate::{CompletionArgs, DoctorArgs};
 pub(crate) use report::ReportArgs;
-pub(crate) use repository::{CopyArgs, ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
+pub(crate) use repository::{
+    CopyArgs, ExportArgs, HoldArgs, LocationArgs, PruneArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode,
+};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -58,9 +62,12 @@ pub(crate) enum Command {
     /// Copy the tables of a database to Doris, StarRocks or another cluster, and compare them.
     #[command(after_help = import::EXPORT)]
     Export(TransferArgs),
-    /// Read a repository without a cluster: list, describe, verify and export its snapshots.
+    /// Use a repository without a cluster: list, describe, verify, export, copy, hold and drop its snapshots.
     #[command(subcommand, after_help = repository::EXAMPLES)]
     Repository(RepositoryCommand),
+    /// Protect the backups of a Doris or StarRocks cluster: verify, deduplicate, expire and write them back.
+    #[command(subcommand, after_help = native::EXAMPLES)]
+    Native(NativeCommand),
     /// Print a shell completion script.
     Completion(CompletionArgs),
     /// Create a cluster secret or metadata key, or print the metrics token.

@@ -17,6 +17,7 @@ mod import;
 pub mod interrupt;
 mod jobs;
 mod migrate;
+mod native;
 mod report;
 mod repository;
 pub mod screen;
@@ -95,6 +96,7 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         cli::Command::Import(args) => return import::run(&args).await,
         cli::Command::Export(args) => return import::export(&args).await,
         cli::Command::Repository(command) => return Ok(repository::run(&command).await),
+        cli::Command::Native(command) => return Ok(native::run(&command).await),
         cli::Command::Completion(args) => match find_program(BENCH_PROGRAM) {
             // Delegate to coffer-bench if it is installed, because only it knows the benchmarks' options.
             Ok(bench) => exec(Command::new(bench).args(["__completion", &args.shell.to_string()]))?,

@@ -14,6 +14,7 @@ Examples:
       --repository safe --database shop --dry-run  what would happen
   cofferctl import --from mysql://doris --to mysql://coffer --database shop --dry-run  which tables Coffer can hold
   cofferctl repository verify --location file:///mnt/backups  are the backups intact? Needs no cluster
+  cofferctl native verify --location file:///mnt/doris        the same for backups of Doris or StarRocks
   cofferctl cluster up --dir /tmp/c               a small cluster on this machine
   cofferctl tour --dir /tmp/c                     load, back up, lose and restore two tables there
   cofferctl completion bash > ~/.local/share/bash-completion/completions/cofferctl

@@ -5,9 +5,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
-These commands need no cluster, and all but `copy` only read the storage. Properties are those of CREATE REPOSITORY. Other
-users of this machine can see arguments, so pass secrets with --property-file or --property-env; COFFER_PASSPHRASE is the
-default of encryption.passphrase, except for the target of a copy.
+These commands need no cluster, and only `copy`, `hold`, `drop`, `prune` and `verify --record` write to the storage.
+Properties are those of CREATE REPOSITORY. Other users of this machine can see arguments, so pass secrets with
+--property-file or --property-env; COFFER_PASSPHRASE is the default of encryption.passphrase, except for the target of a copy.
 
 Exit codes: 0 done, no damage found; 1 failed, for example because the storage is unreachable; 2 the request is wrong, or the
 repository, snapshot or table does not exist; 4 damage found; 5 the passphrase or key file is missing or wrong.
@@ -17,6 +17,7 @@ Examples:
   cofferctl repository show --location s3://bucket/backups --property-file s3.properties --snapshot nightly
   cofferctl repository verify --location file:///mnt/backups --sample 5% --output json
   cofferctl repository copy --location file:///mnt/backups --to s3://bucket/backups --to-property-file s3.properties
+  cofferctl repository hold --location file:///mnt/backups --snapshot year_end
   COFFER_PASSPHRASE=... cofferctl repository export --location file:///mnt/backups --snapshot nightly --to /tmp/rows";
 
 #[derive(Debug, Subcommand)]
@@ -33,6 +34,12 @@ pub(crate) enum RepositoryCommand {
     Export(ExportArgs),
     /// Copy snapshots to another repository, moving only the packs that it lacks.
     Copy(CopyArgs),
+    /// Keep a snapshot from being dropped or expired, or release it.
+    Hold(HoldArgs),
+    /// Delete a snapshot, and the data that no other one needs.
+    Drop(ShowArgs),
+    /// Delete what no snapshot or running job needs.
+    Prune(PruneArgs),
 }
 
 /// The options that all `repository` commands share.
@@ -81,10 +88,22 @@ pub(crate) struct CopyArgs {
     /// Only the snapshot with this label. May be repeated; without it, all snapshots.
     #[arg(long = "snapshot", value_name = "LABEL")]
     pub(crate) snapshots: Vec<String>,
+    #[command(flatten)]
+    pub(crate) to: TargetArgs,
+    /// Allow creating an unencrypted target for an encrypted source.
+    #[arg(long)]
+    pub(crate) decrypt: bool,
+    /// Only list what would be copied.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TargetArgs {
     /// The target's location.
     #[arg(long, visible_alias = "to-location", value_name = "URL")]
     to: String,
-    /// The target's name; it is created if it does not exist. By default the only repository there, or the source's name.
+    /// The target's name; it is created if it does not exist. By default the only Coffer repository there, or the source's name.
     #[arg(long, value_name = "NAME")]
     to_repository: Option<String>,
     /// Like --property, for the target.
@@ -96,26 +115,39 @@ pub(crate) struct CopyArgs {
     /// Like --property-file, for the target.
     #[arg(long, value_name = "FILE")]
     to_property_file: Vec<PathBuf>,
-    /// Allow creating an unencrypted target for an encrypted source.
-    #[arg(long)]
-    pub(crate) decrypt: bool,
-    /// Only list what would be copied.
-    #[arg(long)]
-    pub(crate) dry_run: bool,
 }
 
-impl CopyArgs {
-    pub(crate) fn target(&self) -> LocationArgs {
+impl TargetArgs {
+    /// The target, with the options that it shares with the `source`.
+    pub(crate) fn with(&self, source: &LocationArgs) -> LocationArgs {
         LocationArgs {
             location: self.to.clone(),
             repository: self.to_repository.clone(),
             properties: self.to_property.clone(),
             property_variables: self.to_property_env.clone(),
             property_files: self.to_property_file.clone(),
-            hadoop_conf_dir: self.at.hadoop_conf_dir.clone(),
-            output: self.at.output,
+            hadoop_conf_dir: source.hadoop_conf_dir.clone(),
+            output: source.output,
         }
     }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HoldArgs {
+    #[command(flatten)]
+    pub(crate) of: ShowArgs,
+    /// Release the hold.
+    #[arg(long)]
+    pub(crate) release: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PruneArgs {
+    #[command(flatten)]
+    pub(crate) at: LocationArgs,
+    /// Only list what would be deleted.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// How much `verify` reads.
@@ -125,6 +157,15 @@ pub(crate) enum VerifyMode {
     Quick,
     /// Also check every byte of the packs.
     Full,
+}
+
+impl VerifyMode {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            VerifyMode::Quick => "quick",
+            VerifyMode::Full => "full",
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -143,6 +184,9 @@ pub(crate) struct VerifyArgs {
     /// In full mode, read only a random share of the packs, such as 5%.
     #[arg(long, value_name = "PERCENT", value_parser = parts_per_million)]
     pub(crate) sample: Option<u32>,
+    /// Store the result in the repository, so that listings show it and later backups avoid damaged packs.
+    #[arg(long)]
+    pub(crate) record: bool,
 }
 
 #[derive(Debug, Args)]

@@ -22,6 +22,12 @@ pub(crate) fn set_bytes(bar: &ProgressBar, done: u64, total: u64) {
     at(bar, done, total, BYTES);
 }
 
+/// Turns a bar back into a spinner.
+pub(crate) fn set_unknown(bar: &ProgressBar) {
+    bar.set_style(style(UNKNOWN));
+    bar.unset_length();
+}
+
 pub(crate) fn set_steps(bar: &ProgressBar, done: u64, total: u64) {
     at(bar, done, total, COUNT);
 }

@@ -21,7 +21,9 @@ pub(super) async fn run(source: &Repository, args: &CopyArgs) -> Result<Outcome>
     for label in &labels {
         snapshot::matching(source, label, None).await?;
     }
-    let target = open::target(args, source).await?;
+    let (name, may_be_plain) = (&source.info().name, !source.is_encrypted() || args.decrypt);
+    let new = open::NewTarget { name, passphrase: None, may_be_plain, dry_run: args.dry_run };
+    let target = open::target(&args.to.with(&args.at), new).await?;
     let copier = Copier::new(source, &target, (!labels.is_empty()).then_some(&labels[..]));
     let bar = progress::spinner("comparing the repositories").with_finish(ProgressFinish::AndClear);
     let mut report = copier.estimate().await?;

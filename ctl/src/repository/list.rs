@@ -7,7 +7,7 @@ use coffer_repo::layout::timestamp_text;
 use coffer_repo::{Content, Listed, Repository, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::Result;
 use indicatif::ProgressFinish;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 const HEADER: [&str; 9] = ["snapshot", "timestamp", "status", "database", "type", "size", "new", "held", "verified"];
@@ -28,14 +28,28 @@ pub(super) struct Row {
     schedule: Option<String>,
     held: bool,
     verified_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) native: Option<Native>,
+}
+
+/// What a backup of Doris or StarRocks was called there, and what its check found when it was stored.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Native {
+    pub(super) product: String,
+    pub(super) label: String,
+    pub(super) info: String,
+    status: String,
+    problem: Option<String>,
 }
 
 impl Row {
     pub(super) fn new(listed: &Listed) -> Row {
         let summary = listed.summary.as_ref();
         let damage = listed.damage.as_ref().map(ToString::to_string).or(listed.health.damage().map(str::to_owned));
+        let native: Option<Native> = summary.and_then(|one| serde_json::from_str(one.native_description()?).ok());
         let status = match listed.entry.status {
             _ if damage.is_some() => "damaged",
+            SnapshotStatus::Complete if summary.is_some_and(|one| one.native_problem().is_some()) => "unsound",
             SnapshotStatus::Complete if summary.is_some_and(|one| !one.lost_partitions().is_empty()) => "lacks_tablets",
             SnapshotStatus::Complete => "ok",
             SnapshotStatus::Incomplete => "incomplete",
@@ -54,6 +68,7 @@ impl Row {
             schedule: summary.and_then(|summary| Some(summary.schedule.as_ref()?.name.clone())),
             held: listed.held,
             verified_ms: Some(listed.health.verified_ms).filter(|time| *time > 0),
+            native,
         }
     }
 
@@ -85,6 +100,7 @@ impl Row {
 fn kind(summary: &SnapshotSummary) -> &'static str {
     match summary.content {
         _ if summary.is_global() => "global",
+        _ if summary.is_native() => "native",
         Content::MetadataOnly => "metadata_only",
         Content::All if summary.incremental => "incremental",
         Content::All => "full",
@@ -95,6 +111,9 @@ fn kind(summary: &SnapshotSummary) -> &'static str {
 pub(super) fn text(rows: &[Row]) -> String {
     let mut lines = vec![screen::table(&HEADER, &rows.iter().map(Row::cells).collect::<Vec<_>>())];
     lines.extend(rows.iter().filter_map(|row| Some(format!("{}: {}", row.snapshot, row.damage.as_ref()?))));
+    lines.extend(
+        rows.iter().filter_map(|row| Some(format!("{}: {}", row.snapshot, row.native.as_ref()?.problem.as_ref()?))),
+    );
     lines.join("\n")
 }
 

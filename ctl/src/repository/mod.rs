@@ -7,35 +7,45 @@ mod open;
 mod outcome;
 mod points;
 mod properties;
+mod remove;
 mod show;
 mod snapshot;
 mod verify;
 
+pub(crate) use open::{NewTarget, passphrase_from_environment, plain_store, repository as open, target};
+pub(crate) use outcome::{Outcome, Verdict, size};
+pub(crate) use remove::log;
 pub(crate) use verify::finding;
 
 use crate::cli::{LocationArgs, Output, RepositoryCommand};
 use crate::{interrupt, screen};
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
-use outcome::{Outcome, Verdict};
 use std::process::ExitCode;
 
 pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
     let at = match command {
         RepositoryCommand::List(at) | RepositoryCommand::Points(at) => at,
-        RepositoryCommand::Show(args) => &args.at,
+        RepositoryCommand::Show(args) | RepositoryCommand::Drop(args) => &args.at,
+        RepositoryCommand::Hold(args) => &args.of.at,
+        RepositoryCommand::Prune(args) => &args.at,
         RepositoryCommand::Verify(args) => &args.at,
         RepositoryCommand::Export(args) => &args.of.at,
         RepositoryCommand::Copy(args) => &args.at,
     };
-    match interrupt::run_until_signal(execute(command, at)).await {
+    finish(at.output, execute(command, at)).await
+}
+
+/// Runs a command until a signal arrives, prints its outcome or its error, and returns the exit code.
+pub(crate) async fn finish(output: Output, command: impl Future<Output = Result<Outcome>>) -> ExitCode {
+    match interrupt::run_until_signal(command).await {
         Ok(outcome) => {
-            screen::stdout_line(&if at.output == Output::Json { outcome.json.to_string() } else { outcome.text });
+            screen::stdout_line(&if output == Output::Json { outcome.json.to_string() } else { outcome.text });
             outcome.verdict.into()
         }
         Err(error) => {
             screen::stderr_line(&format!("cofferctl: {error}"));
-            if at.output == Output::Json {
+            if output == Output::Json {
                 screen::json_error(&error);
             }
             verdict(&error).into()
@@ -52,6 +62,9 @@ async fn execute(command: &RepositoryCommand, at: &LocationArgs) -> Result<Outco
         RepositoryCommand::Verify(args) => verify::run(&repository, args).await,
         RepositoryCommand::Export(args) => export::run(&repository, args).await,
         RepositoryCommand::Copy(args) => copy::run(&repository, args).await,
+        RepositoryCommand::Hold(args) => remove::hold(&repository, args).await,
+        RepositoryCommand::Drop(args) => remove::drop(&repository, args).await,
+        RepositoryCommand::Prune(args) => remove::prune(&repository, args).await,
     }
 }
 

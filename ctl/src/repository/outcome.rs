@@ -1,10 +1,10 @@
-//! The result of a `repository` command, and its exit code.
+//! The result of a `repository` or `native` command, and its exit code.
 
 use std::process::ExitCode;
 
 /// How a command ended. The values are exit codes; 3 is used by `migrate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Done = 0,
     Failed = 1,
     WrongRequest = 2,
@@ -13,7 +13,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    pub(super) fn damaged_if(damaged: bool) -> Verdict {
+    pub(crate) fn damaged_if(damaged: bool) -> Verdict {
         if damaged { Verdict::Damaged } else { Verdict::Done }
     }
 }
@@ -25,12 +25,12 @@ impl From<Verdict> for ExitCode {
 }
 
 #[derive(Debug)]
-pub(super) struct Outcome {
-    pub(super) text: String,
-    pub(super) json: serde_json::Value,
-    pub(super) verdict: Verdict,
+pub(crate) struct Outcome {
+    pub(crate) text: String,
+    pub(crate) json: serde_json::Value,
+    pub(crate) verdict: Verdict,
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }

@@ -5,7 +5,7 @@ use super::outcome::{Outcome, Verdict};
 use super::snapshot;
 use crate::cli::ShowArgs;
 use crate::screen;
-use coffer_repo::{PartitionMeta, Repository, SnapshotMeta, TableMeta};
+use coffer_repo::{PartitionMeta, Repository, SnapshotMeta, TableMeta, TableSummary};
 use coffer_stdx::Result;
 use coffer_table::Column;
 use serde_json::{Value, json};
@@ -14,6 +14,7 @@ pub(super) async fn run(repository: &Repository, args: &ShowArgs) -> Result<Outc
     let (listed, info) = snapshot::find(repository, args).await?;
     let row = Row::new(&listed);
     let (mut json, verdict) = (json!(row), Verdict::damaged_if(row.damage.is_some()));
+    let native = row.native.as_ref().map(|one| format!("{} backup {} ({})", one.product, one.label, one.info));
     let mut text = list::text(&[row]);
     json["cluster_id"] = json!(info.cluster_id);
     json["format"] = json!(info.format);
@@ -24,6 +25,15 @@ pub(super) async fn run(repository: &Repository, args: &ShowArgs) -> Result<Outc
             "\n\nA global snapshot has no tables. RESTORE GLOBAL SNAPSHOT restores its accounts and definitions.",
         );
         (Vec::new(), Vec::new())
+    } else if let Some(native) = native {
+        let names =
+            |table: &TableSummary| Vec::from_iter(table.partitions.iter().map(|partition| partition.name.clone()));
+        let rows = Vec::from_iter(info.tables.iter().map(|table| vec![table.name.clone(), names(table).join(", ")]));
+        let (tables, files) = (screen::table(&["name", "partitions"], &rows), info.totals.files);
+        text.push_str(&format!(
+            "\n\n{tables}\n\n{files} files of the {native}. `cofferctl native restore` writes them back."
+        ));
+        (info.tables.iter().map(|table| json!(table)).collect(), Vec::new())
     } else {
         let meta = snapshot::meta(repository, &info).await?;
         let totals = info.totals;

@@ -22,15 +22,20 @@ pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Op
     Ok(found)
 }
 
-/// The single snapshot that the options of `show` or `export` select.
-pub(super) async fn find(repository: &Repository, args: &ShowArgs) -> Result<(Listed, SnapshotInfo)> {
+/// The single snapshot that the options select. It may be damaged.
+pub(super) async fn only(repository: &Repository, args: &ShowArgs) -> Result<Listed> {
     let mut found = matching(repository, &args.snapshot, args.timestamp.as_deref()).await?;
     if found.len() > 1 {
         let times: Vec<&str> = found.iter().map(|listed| listed.entry.timestamp.as_str()).collect();
         let (label, times) = (&args.snapshot, times.join(", "));
         return Err(Error::invalid(format!("label '{label}' has several snapshots; choose with --timestamp: {times}")));
     }
-    let listed = found.remove(0);
+    Ok(found.remove(0))
+}
+
+/// Like [`only`], with the snapshot's info.
+pub(super) async fn find(repository: &Repository, args: &ShowArgs) -> Result<(Listed, SnapshotInfo)> {
+    let listed = only(repository, args).await?;
     let id = coffer_repo::SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
     Ok((listed, repository.read_info(&id).await?))
 }

@@ -1,4 +1,4 @@
-//! `repository verify`: the checks of VERIFY, in this process. The result is not recorded in the repository.
+//! `repository verify`: the checks of VERIFY, in this process. The result is recorded only with `--record`.
 
 use super::outcome::{Outcome, Verdict, size};
 use super::snapshot;
@@ -25,10 +25,7 @@ impl Observer for Progress {
 }
 
 pub(super) async fn run(repository: &Repository, args: &VerifyArgs) -> Result<Outcome> {
-    let (depth, mode) = match args.mode {
-        VerifyMode::Full => (Depth::Full, "full"),
-        VerifyMode::Quick => (Depth::Quick, "quick"),
-    };
+    let (depth, mode) = (if args.mode == VerifyMode::Full { Depth::Full } else { Depth::Quick }, args.mode.name());
     let selection = match args.sample {
         Some(_) if depth == Depth::Quick => return Err(Error::invalid("--sample needs --mode full")),
         Some(parts_per_million) => Selection::Sample { parts_per_million, salt: coffer_stdx::time::now_ms() },
@@ -42,7 +39,11 @@ pub(super) async fn run(repository: &Repository, args: &VerifyArgs) -> Result<Ou
         None => Scope::Repository,
     };
     let bar = Progress(progress::spinner("checking metadata").with_finish(ProgressFinish::AndClear));
-    let report = repository.verify(&Request { scope, depth, selection }, &bar).await?;
+    let request = Request { scope, depth, selection };
+    let report = match args.record {
+        true => repository.verify_and_record(&request, &bar).await?,
+        false => repository.verify(&request, &bar).await?,
+    };
     let mut json = json!(report);
     json["repository"] = json!(repository.info().name);
     json["mode"] = json!(mode);

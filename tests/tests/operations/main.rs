@@ -10,6 +10,7 @@ mod machine;
 #[path = "../statements/mariadb.rs"]
 mod mariadb;
 mod migrate;
+mod native;
 mod operate;
 mod repository;
 mod standby;

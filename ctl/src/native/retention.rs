@@ -1,0 +1,235 @@
+//! Decides which snapshots of one database stay, both in the source and in the vault. Pure.
+//!
+//! Users back up single tables and partitions, so a newer snapshot does not simply replace an older one. Each table and
+//! each partition keeps its newest sound snapshot. They are matched by name, because TRUNCATE and INSERT OVERWRITE change ids.
+
+use coffer_repo::TableSummary;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+
+/// A snapshot that is dated further ahead of this machine's clock replaces no other.
+const MAX_SKEW_MS: u64 = 3_600_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Period {
+    Snapshot,
+    Hour,
+    Day,
+    Week,
+    Month,
+    Year,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Policy {
+    /// Each rule keeps the newest snapshot of each table in each of the last N periods that have one.
+    pub(super) rules: Vec<(Period, u32)>,
+    /// The age from which a dropped partition keeps no snapshot.
+    pub(super) release_after_ms: Option<u64>,
+    pub(super) zone: TimeZone,
+    pub(super) now_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Candidate<'a> {
+    pub(super) time_ms: u64,
+    pub(super) is_sound: bool,
+    /// False for METADATA_ONLY, which holds tables but no partitions.
+    pub(super) has_data: bool,
+    pub(super) tables: &'a [TableSummary],
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Decision {
+    Keep(Reason),
+    /// It may go, provided that the snapshots at these positions really are sound.
+    Replace(BTreeSet<usize>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Reason {
+    Rule(Period),
+    InFuture,
+    /// No later sound snapshot exists at all, or none without tables if this one has none.
+    Newest,
+    Table(String),
+    Partition {
+        table: String,
+        partition: String,
+        looks_dropped: bool,
+    },
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Reason::Rule(period) => f.write_str(match period {
+                Period::Snapshot => "--keep-last",
+                Period::Hour => "--keep-hourly",
+                Period::Day => "--keep-daily",
+                Period::Week => "--keep-weekly",
+                Period::Month => "--keep-monthly",
+                Period::Year => "--keep-yearly",
+            }),
+            Reason::InFuture => f.write_str("its backup time is in the future; check the clocks"),
+            Reason::Newest => f.write_str("no later sound snapshot replaces it"),
+            Reason::Table(table) => write!(f, "no later sound snapshot has table {table}"),
+            Reason::Partition { table, partition, looks_dropped } => {
+                write!(f, "no later sound snapshot has partition {partition} of table {table}; ")?;
+                f.write_str(match looks_dropped {
+                    true => "if that was dropped, see --release-dropped-after",
+                    false => "later ones seem to back up only some partitions",
+                })
+            }
+        }
+    }
+}
+
+/// A rule's progress from the newest snapshot to the oldest.
+struct Rule<'a> {
+    period: Period,
+    periods_left: u32,
+    current: Option<i64>,
+    /// By table, the most partitions in one snapshot of the current period.
+    tables: HashMap<&'a str, usize>,
+}
+
+impl<'a> Rule<'a> {
+    /// A snapshot that does not count is kept as long as any other would be, but takes no other's place.
+    fn keeps(&mut self, one: &Candidate<'a>, period: i64, counts: bool) -> bool {
+        let is_new = self.current != Some(period);
+        if is_new && self.periods_left == 0 {
+            return false;
+        }
+        let is_kept =
+            is_new || one.tables.iter().any(|table| !seems_whole(&self.tables, table, table.partitions.len()));
+        if counts && is_new {
+            (self.current, self.periods_left) = (Some(period), self.periods_left - 1);
+            self.tables.clear();
+        }
+        if counts {
+            note_sizes(&mut self.tables, one);
+        }
+        is_kept
+    }
+}
+
+/// What the later sound snapshots hold. The values are the positions of the newest that hold it.
+#[derive(Default)]
+struct Later<'a> {
+    without_tables: Option<usize>,
+    tables: HashMap<&'a str, usize>,
+    partitions: HashMap<(&'a str, &'a str), usize>,
+    /// By table, the most partitions in one snapshot.
+    most_partitions: HashMap<&'a str, usize>,
+}
+
+impl<'a> Later<'a> {
+    fn add(&mut self, at: usize, one: &Candidate<'a>) {
+        self.without_tables = self.without_tables.or(one.tables.is_empty().then_some(at));
+        for table in one.tables {
+            self.tables.entry(&table.name).or_insert(at);
+            for partition in table.partitions.iter().filter(|_| one.has_data) {
+                self.partitions.entry((&table.name, &partition.name)).or_insert(at);
+            }
+        }
+        note_sizes(&mut self.most_partitions, one);
+    }
+
+    /// `largest` has, for each of its tables, the most partitions in it or an earlier snapshot.
+    fn replace(&self, one: &Candidate<'a>, largest: &[usize], releases: bool) -> Result<BTreeSet<usize>, Reason> {
+        if one.tables.is_empty() || self.tables.is_empty() {
+            return self.without_tables.filter(|_| one.tables.is_empty()).map(|at| [at].into()).ok_or(Reason::Newest);
+        }
+        let mut by = BTreeSet::new();
+        for (table, largest) in one.tables.iter().zip(largest) {
+            by.insert(*self.tables.get(&*table.name).ok_or_else(|| Reason::Table(table.name.clone()))?);
+            let looks_dropped = seems_whole(&self.most_partitions, table, *largest);
+            for partition in table.partitions.iter().filter(|_| one.has_data) {
+                match self.partitions.get(&(&*table.name, &*partition.name)) {
+                    Some(at) => _ = by.insert(*at),
+                    None if releases && looks_dropped => {}
+                    None => {
+                        let (table, partition) = (table.name.clone(), partition.name.clone());
+                        return Err(Reason::Partition { table, partition, looks_dropped });
+                    }
+                }
+            }
+        }
+        Ok(by)
+    }
+}
+
+/// Whether one of the later snapshots probably has the whole table, which once had `partitions`. An info does not say so,
+/// and a snapshot with fewer than half as many is taken for a backup of single partitions.
+fn seems_whole(most_partitions: &HashMap<&str, usize>, table: &TableSummary, partitions: usize) -> bool {
+    most_partitions.get(&*table.name).is_some_and(|later| 2 * later >= partitions)
+}
+
+fn note_sizes<'a>(most_partitions: &mut HashMap<&'a str, usize>, one: &Candidate<'a>) {
+    for table in one.tables.iter().filter(|_| one.has_data) {
+        let most = most_partitions.entry(&table.name).or_default();
+        *most = table.partitions.len().max(*most);
+    }
+}
+
+/// One decision for each snapshot of a database, in the same order. Of two with the same time, the later one is newer.
+pub(super) fn decide(series: &[Candidate<'_>], policy: &Policy) -> Vec<Decision> {
+    let mut order: Vec<usize> = (0..series.len()).collect();
+    order.sort_by_key(|at| Reverse((series[*at].time_ms, series[*at].is_sound, *at)));
+    let (mut largest, mut so_far) = (vec![Vec::new(); series.len()], HashMap::new());
+    for at in order.iter().rev() {
+        note_sizes(&mut so_far, &series[*at]);
+        largest[*at] = series[*at].tables.iter().map(|table| so_far.get(&*table.name).copied().unwrap_or(0)).collect();
+    }
+    let rule = |&(period, periods_left)| Rule { period, periods_left, current: None, tables: HashMap::new() };
+    let mut rules: Vec<Rule<'_>> = policy.rules.iter().map(rule).collect();
+    let (mut decisions, mut later) = (vec![Decision::Keep(Reason::InFuture); series.len()], Later::default());
+    for at in order.into_iter().filter(|at| series[*at].time_ms <= policy.now_ms.saturating_add(MAX_SKEW_MS)) {
+        let (one, mut kept_by) = (&series[at], None);
+        for rule in &mut rules {
+            let period = period_of(rule.period, one.time_ms, &policy.zone).unwrap_or(at as i64);
+            let keeps = rule.keeps(one, period, one.is_sound && one.has_data);
+            kept_by = kept_by.or(keeps.then_some(rule.period));
+        }
+        let releases =
+            policy.release_after_ms.is_some_and(|age_ms| policy.now_ms.saturating_sub(one.time_ms) >= age_ms);
+        decisions[at] = match kept_by {
+            Some(period) => Decision::Keep(Reason::Rule(period)),
+            None => later.replace(one, &largest[at], releases).map_or_else(Decision::Keep, Decision::Replace),
+        };
+        if one.is_sound {
+            later.add(at, one);
+        }
+    }
+    decisions
+}
+
+/// The positions of the snapshots that replace those which `may_go`.
+pub(super) fn relied_on(decisions: &[Decision], may_go: impl Fn(usize) -> bool) -> BTreeSet<usize> {
+    let replacing = decisions.iter().enumerate().filter_map(|(at, decision)| match decision {
+        Decision::Replace(by) if may_go(at) => Some(by),
+        _ => None,
+    });
+    replacing.flatten().copied().collect()
+}
+
+/// A number that is equal for times in the same period. `None` if the snapshot is a period of its own.
+fn period_of(period: Period, time_ms: u64, zone: &TimeZone) -> Option<i64> {
+    let time = Timestamp::from_millisecond(time_ms.try_into().ok()?).ok()?.to_zoned(zone.clone());
+    let (year, week) = (i64::from(time.year()), time.date().iso_week_date());
+    match period {
+        Period::Snapshot => None,
+        Period::Hour => Some(time.timestamp().as_second() - i64::from(time.minute()) * 60 - i64::from(time.second())),
+        Period::Day => Some(year * 1_000 + i64::from(time.day_of_year())),
+        Period::Week => Some(i64::from(week.year()) * 100 + i64::from(week.week())),
+        Period::Month => Some(year * 100 + i64::from(time.month())),
+        Period::Year => Some(year),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,211 @@
+//! `--delete-source`: the only code that deletes native files.
+//!
+//! A marker is written, then the info is deleted, then the other files, and last the marker. After a crash the label is
+//! either whole or has no info. The marker tells the next run that such a folder is no running backup.
+
+use super::report::{Action, Fate};
+use super::state::Run;
+use crate::native::finding::Status;
+use crate::native::format::info::printable;
+use crate::native::format::layout::DELETING;
+use crate::native::retention::{self, Candidate, Decision, Policy};
+use crate::native::source::{Head, Listing};
+use crate::native::vault::{Held, Packs, holds};
+use coffer_repo::log::Note;
+use coffer_stdx::error::Context;
+use coffer_stdx::{ErrorKind, Result};
+use coffer_store::{PutOptions, Store, from_bytes};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+const CONCURRENT_DELETES: usize = 16;
+const MARKER: &str = "cofferctl native vault is deleting this snapshot. Run it again to finish.\n";
+
+impl Run<'_> {
+    pub(super) async fn clean_source(&mut self, min_age_ms: u64) -> Result<()> {
+        self.awaited.extend(self.items.iter().filter_map(|item| item.copy));
+        let is_dependent = |at: &&usize| !self.catalog.stored[**at].native.self_contained;
+        let dependent = self.awaited.iter().find(is_dependent).map(|at| self.catalog.stored[*at].native.label.clone());
+        if let Some(entry) = self.unrecognised.clone().or(dependent) {
+            self.report.fail(format!(
+                "nothing was deleted in the source, because '{}' is not understood, and snapshots may depend on each other. \
+                 Mend it or move it out of the repository",
+                printable(&entry)
+            ));
+            return Ok(());
+        }
+        if self.has_unlisted_label {
+            self.report.fail("nothing was deleted in the source, because a snapshot could not be listed".to_owned());
+            return Ok(());
+        }
+        let mut by_database = BTreeMap::<_, Vec<_>>::new();
+        for at in 0..self.items.len() {
+            let (head, is_selected) = (self.items[at].head, self.items[at].is_selected);
+            match self.items[at].copy {
+                Some(copy) => by_database.entry(self.catalog.stored[copy].database()).or_default().push((at, copy)),
+                None if !is_selected => {}
+                None if head.info.is_none() => self.finish_deletion(head).await?,
+                None if self.items[at].entry.status == Status::Unfinished => {}
+                None => self.note_fate(head, Some("the vault does not hold it as it is now".to_owned())),
+            }
+        }
+        for series in by_database.into_values() {
+            self.clean_database(&series, min_age_ms).await?;
+        }
+        Ok(())
+    }
+
+    fn note_fate(&mut self, head: &Head, kept_for: Option<String>) {
+        self.report.source.push(Fate::new(&head.label, Action::Deleted, kept_for));
+    }
+
+    /// `series` has the positions of each item and of its copy.
+    async fn clean_database(&mut self, series: &[(usize, usize)], min_age_ms: u64) -> Result<()> {
+        let (policy, mut confirmed) = (Policy { rules: Vec::new(), ..self.options.policy.clone() }, BTreeSet::new());
+        let decisions = loop {
+            let candidate = |&(at, copy): &(usize, usize)| Candidate {
+                is_sound: self.items[at].entry.status == Status::Ok,
+                ..self.catalog.stored[copy].candidate()
+            };
+            let decisions = retention::decide(&Vec::from_iter(series.iter().map(candidate)), &policy);
+            let may_go =
+                |at: usize| self.items[series[at].0].is_selected && self.obstacle(series[at], min_age_ms).is_none();
+            let next = retention::relied_on(&decisions, may_go).into_iter().find(|at| !confirmed.contains(at));
+            let Some(next) = next.filter(|_| !self.options.dry_run) else { break decisions };
+            confirmed.insert(next);
+            self.verify_in_source(series[next].0).await?;
+        };
+        for (&(at, copy), decision) in series.iter().zip(decisions) {
+            let head = self.items[at].head;
+            if !self.items[at].is_selected || self.items[at].copy.is_none() {
+                continue;
+            }
+            let kept_for = match (decision, self.obstacle((at, copy), min_age_ms)) {
+                (Decision::Keep(reason), _) => Some(reason.to_string()),
+                (Decision::Replace(_), Some(obstacle)) => Some(obstacle.to_owned()),
+                (Decision::Replace(_), None) => self.delete(head, copy).await?,
+            };
+            self.note_fate(head, kept_for);
+        }
+        Ok(())
+    }
+
+    /// Why a snapshot stays even if later ones replace it. A write-back has an old backup time, but new files.
+    fn obstacle(&self, (at, copy): (usize, usize), min_age_ms: u64) -> Option<&'static str> {
+        let written_ms =
+            self.items[at].modified_ms.unwrap_or(u64::MAX).max(self.catalog.stored[copy].info.backup_time_ms);
+        match self.items[at].entry.status {
+            Status::Ok if coffer_stdx::time::now_ms().saturating_sub(written_ms) >= min_age_ms => None,
+            Status::Ok => Some("it is younger than --min-age"),
+            _ => Some("it is not sound, so only you may delete it"),
+        }
+    }
+
+    /// Reads every byte of a snapshot that is to stay in place of others. Storing it has read only its new files.
+    async fn verify_in_source(&mut self, at: usize) -> Result<()> {
+        let head = self.items[at].head;
+        match self.source.unless_deleted(head, self.source.check(head, true).await).await? {
+            Some(snapshot) => self.items[at].entry.found(snapshot.findings),
+            None => self.note_deletion(at),
+        }
+        Ok(())
+    }
+
+    /// Completes a deletion that was interrupted, if this unfinished label is one.
+    async fn finish_deletion(&mut self, head: &Head) -> Result<()> {
+        let listing = Listing::read(&*self.source.reader.store, &head.folder).await?;
+        // A file that is newer than the marker belongs to a new backup.
+        let markers = || listing.markers.iter().filter(|marker| marker.modified_ms >= listing.modified_ms);
+        let is_marked = |at: &usize| {
+            let stored = &self.catalog.stored[*at];
+            let is_its = |path: &String| *path == marker_path(head, &stored.native.listing);
+            stored.is_intact() && stored.native.label == head.label && markers().any(|marker| is_its(&marker.path))
+        };
+        if let Some(copy) = (0..self.catalog.stored.len()).find(is_marked) {
+            self.awaited.insert(copy);
+            let kept_for = self.delete(head, copy).await?;
+            self.note_fate(head, kept_for);
+        }
+        Ok(())
+    }
+
+    /// Deletes a snapshot once its copy has been read back. Otherwise returns why it stays.
+    async fn delete(&mut self, head: &Head, copy: usize) -> Result<Option<String>> {
+        if self.options.dry_run {
+            self.awaited.remove(&copy);
+            return Ok(None);
+        }
+        let deleted = async {
+            let lease = Held::take(self.vault, vec![self.catalog.stored[copy].id.clone()], None).await?;
+            let deleted = self.delete_leased(head, copy).await;
+            lease.release().await;
+            deleted
+        };
+        match deleted.await {
+            Err(error) if error.kind().is_transient() => Err(error),
+            Ok(kept_for) => {
+                self.awaited.retain(|other| *other != copy || kept_for.is_some());
+                Ok(kept_for)
+            }
+            Err(error) => {
+                self.report.has_failed = true;
+                Ok(Some(format!("its deletion failed, and the next run tries again: {error}")))
+            }
+        }
+    }
+
+    async fn delete_leased(&mut self, head: &Head, copy: usize) -> Result<Option<String>> {
+        let listing = match self.held_files(head, copy).await {
+            Ok(Ok(listing)) => listing,
+            // Another run was faster, and is responsible for the rest.
+            _ if head.info.is_some() && self.source.head(head.label.clone()).await?.info.is_none() => return Ok(None),
+            refused => return refused.map(|reason| reason.err().map(str::to_owned)),
+        };
+        let stored = &self.catalog.stored[copy];
+        let marker = marker_path(head, &stored.native.listing);
+        remove(&*self.source.reader.store, &listing, listing.find(&stored.native.info), &marker).await?;
+        let detail = format!("Deleted {} in {} after reading its copy back", printable(&head.label), self.source.root);
+        self.log(Note::new("DELETE_SOURCE", stored.id.label(), detail)).await;
+        Ok(None)
+    }
+
+    /// The label's files if the copy has all of them intact, or else why they must stay.
+    async fn held_files(&mut self, head: &Head, copy: usize) -> Result<Result<Listing, &'static str>> {
+        if !self.check_copy(copy, Packs::All).await? {
+            return Ok(Err("its copy in the vault is damaged or gone; the next run stores it again"));
+        }
+        let (stored, reader) = (&self.catalog.stored[copy], &self.source.reader);
+        reader.meter.begin(format!("deleting {}", head.label), None);
+        let listing = Listing::read(&*reader.store, &head.folder).await?;
+        let has_info = listing.find(&stored.native.info).is_some();
+        if has_info != head.info.is_some() || !holds(self.vault, stored, reader, &listing).await? {
+            return Ok(Err("it has files that the vault does not hold"));
+        }
+        self.vault.check_not_dropped(&stored.id).await.map(|()| Ok(listing))
+    }
+}
+
+fn marker_path(head: &Head, digest: &str) -> String {
+    format!("{}/{DELETING}/{digest}", head.folder)
+}
+
+/// Deletes the listed files by name, so that nothing else is lost if a new backup takes the label.
+async fn remove(store: &dyn Store, listing: &Listing, info: Option<usize>, marker: &str) -> Result<()> {
+    let delete = async |path: String| store.delete(&path, false).await.context(|| format!("delete '{path}'"));
+    if let Some(info) = info {
+        match store.put_metadata(marker, from_bytes(MARKER), PutOptions::default()).await {
+            // Full storage must be able to free space. After a crash, the rest of this label then stays.
+            Err(error) if error.kind() == ErrorKind::NoSpace => {}
+            written => written.map(drop).context(|| format!("write '{marker}'"))?,
+        }
+        delete(listing.full_path(info)).await?;
+    }
+    let others =
+        (0..listing.files.len()).filter(|file| Some(*file) != info).map(|file| delete(listing.full_path(file)));
+    stream::iter(others).buffer_unordered(CONCURRENT_DELETES).try_collect::<()>().await?;
+    // What remains is the marker, and the empty folders or folder markers that other programs leave.
+    if Listing::read(store, &listing.root).await?.is_empty() && store.delete(&listing.root, true).await.is_ok() {
+        return Ok(());
+    }
+    delete(marker.to_owned()).await
+}

@@ -1,0 +1,100 @@
+//! The last step of a run: expires snapshots in the vault, and frees their space and that of failed attempts.
+
+use super::report::{Action, Fate};
+use super::state::Run;
+use crate::native::retention::{self, Decision};
+use crate::native::vault::{Packs, common_blobs};
+use coffer_repo::log::Note;
+use coffer_stdx::{ErrorKind, Result};
+use std::collections::BTreeSet;
+
+impl Run<'_> {
+    pub(super) async fn expire(&mut self) -> Result<()> {
+        let all = self.stored_series();
+        let own = || all.values().flatten().map(|at| &self.catalog.stored[*at]);
+        if let Some(label) = own().find(|one| !one.native.self_contained).map(|one| one.id.label().to_owned()) {
+            self.report.fail(format!(
+                "nothing was expired, because snapshot {label} is not understood and may need others. If it does not, move it \
+                 out of the source and drop it with `cofferctl repository drop`"
+            ));
+            return Ok(());
+        }
+        let others = self.catalog.stored.iter().filter(|one| !one.is_dropped).count() - own().count();
+        self.report.warnings.extend((others > 0).then(|| {
+            format!("retention left {others} snapshots alone, because they came from another repository or an earlier one of this name")
+        }));
+        for series in all.into_values() {
+            self.expire_database(&series).await?;
+        }
+        Ok(())
+    }
+
+    /// `series` has positions in the catalog.
+    async fn expire_database(&mut self, series: &[usize]) -> Result<()> {
+        let mut confirmed = BTreeSet::new();
+        let decisions = loop {
+            let stored = |at: usize| &self.catalog.stored[series[at]];
+            let candidates: Vec<_> = (0..series.len()).map(|at| stored(at).candidate()).collect();
+            let decisions = retention::decide(&candidates, &self.options.policy);
+            let may_go =
+                |at: usize| matches!(decisions[at], Decision::Replace(_)) && self.protection(series[at]).is_none();
+            let next = retention::relied_on(&decisions, may_go).into_iter().find(|at| !confirmed.contains(at));
+            let Some(next) = next.filter(|_| !self.options.dry_run) else { break decisions };
+            // Damage to the files that they all share would be no reason to keep the older snapshots.
+            let is_replaced =
+                |at: &usize| may_go(*at) && matches!(&decisions[*at], Decision::Replace(by) if by.contains(&next));
+            let replaced: Vec<_> = (0..series.len()).filter(is_replaced).map(stored).collect();
+            let shared = common_blobs(self.vault, &replaced).await?;
+            confirmed.insert(next);
+            self.check_copy(series[next], Packs::Beyond(&shared)).await?;
+        };
+        let mut decided: Vec<_> = series.iter().copied().zip(decisions).collect();
+        decided.sort_by_key(|(at, _)| self.catalog.stored[*at].info.backup_time_ms);
+        for (at, decision) in decided {
+            let kept_for = match (decision, self.protection(at)) {
+                _ if self.catalog.stored[at].is_dropped => continue,
+                (Decision::Keep(reason), _) => Some(reason.to_string()),
+                (Decision::Replace(_), Some(protection)) => Some(protection.to_owned()),
+                (Decision::Replace(_), None) => self.expire_one(at).await?,
+            };
+            self.report.retention.push(Fate::new(self.catalog.stored[at].id.label(), Action::Expired, kept_for));
+        }
+        Ok(())
+    }
+
+    fn protection(&self, at: usize) -> Option<&'static str> {
+        let awaited = self.awaited.contains(&at).then_some("--delete-source needs it until its source can be deleted");
+        self.catalog.stored[at].is_held.then_some("it is on hold").or(awaited)
+    }
+
+    /// Returns why the snapshot stays, if it does.
+    async fn expire_one(&mut self, at: usize) -> Result<Option<String>> {
+        let id = self.catalog.stored[at].id.clone();
+        if let Some(lock) = self.vault.snapshot_lock(&id).await? {
+            return Ok(Some(format!("it is {lock}")));
+        }
+        if !self.options.dry_run {
+            match self.vault.expire_snapshot(&id, &self.remover(), &|| Ok(())).await {
+                Err(error) if error.kind() == ErrorKind::Conflict => return Ok(Some(error.to_string())),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error.while_doing(&format!("expire snapshot {id}"))),
+                Ok(()) => {
+                    self.log(Note::new("EXPIRE", id.label(), "Expired by cofferctl native vault".to_owned())).await
+                }
+            }
+        }
+        (self.catalog.stored[at].is_dropped, self.catalog.has_leftovers) = (true, true);
+        Ok(None)
+    }
+
+    /// A prune reads every manifest, so it runs only if there may be something to free.
+    pub(super) async fn prune(&mut self) -> Result<()> {
+        if self.catalog.has_leftovers || !self.ended_leases.is_empty() || self.vault.has_expired_lease().await? {
+            self.source.reader.meter.begin("pruning".to_owned(), None);
+            let pruned = self.vault.prune(&self.remover(), false).await?;
+            self.report.freed_bytes = pruned.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
+            self.report.warnings.extend(pruned.problems);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! `native vault`: stores what is new, then deletes in the source, then expires in the vault.
+//!
+//! Modules, bottom to top: `report` | `state` | `storing` | `cleanup`, `expiry`.
+
+mod cleanup;
+mod expiry;
+mod report;
+mod state;
+mod storing;
+
+pub(super) use state::Options;
+
+use crate::native::source::Source;
+use crate::native::vault::{Catalog, ReadBack, Stored};
+use crate::repository::Outcome;
+use coffer_repo::Repository;
+use coffer_stdx::Result;
+use report::{Entry, Report};
+use state::{Item, Run};
+use std::collections::BTreeSet;
+
+pub(super) async fn run(source: &Source, vault: &Repository, options: &Options) -> Result<Outcome> {
+    let items = source.heads.iter().map(|head| Item {
+        head,
+        is_selected: options.labels.is_empty() || options.labels.contains(&head.label),
+        entry: Entry::new(head),
+        copy: None,
+        modified_ms: None,
+    });
+    let mut run = Run {
+        source,
+        vault,
+        options,
+        catalog: Catalog::read(vault).await?,
+        read_back: ReadBack::new(vault, &source.reader.meter),
+        items: items.collect(),
+        unrecognised: source.unrecognised.clone(),
+        has_unlisted_label: false,
+        awaited: BTreeSet::new(),
+        ended_leases: BTreeSet::new(),
+        report: Report::default(),
+    };
+    if run.catalog.stored.is_empty() && options.delete_after_ms.is_some() {
+        let warning =
+            "the vault had no native snapshot before this run; if that is a surprise, check that it is mounted";
+        run.report.warnings.push(warning.to_owned());
+    }
+    run.store_all().await?;
+    // What follows deletes, so its errors must not hide the report of what was already done.
+    if let Err(error) = run.clean_up().await {
+        run.report.fail(format!("the run stopped early: {error}"));
+    }
+    if vault.lacks_lock_settings().await.unwrap_or(false) {
+        run.report.warnings.push(
+            "the vault has snapshots under Object Lock, but this run locks none; add --to-property object_lock.retention=PERIOD"
+                .to_owned(),
+        );
+    }
+    Ok(run.conclude().into_outcome())
+}
+
+impl Run<'_> {
+    async fn clean_up(&mut self) -> Result<()> {
+        if let Some(min_age_ms) = self.options.delete_after_ms {
+            self.clean_source(min_age_ms).await?;
+        }
+        if !self.options.policy.rules.is_empty() {
+            self.expire().await?;
+        }
+        if self.options.dry_run { Ok(()) } else { self.prune().await }
+    }
+
+    /// What is wrong in the vault and has no intact copy there.
+    fn vault_damage(&self) -> Vec<String> {
+        let stored = || self.catalog.stored.iter().filter(|one| !one.is_dropped);
+        let is_replaced = |one: &Stored| {
+            let is_same =
+                |other: &Stored| (&other.native.label, &other.native.info) == (&one.native.label, &one.native.info);
+            stored().any(|other| other.is_intact() && is_same(other))
+        };
+        let damaged = stored().filter_map(|one| Some((one, one.damage.as_ref()?))).filter(|(one, _)| !is_replaced(one));
+        let damaged =
+            damaged.map(|(one, damage)| format!("snapshot {} is damaged in the vault: {damage}", one.id.label()));
+        damaged
+            .chain(self.catalog.unreadable.iter().map(|problem| format!("the vault cannot read {problem}")))
+            .collect()
+    }
+
+    fn conclude(mut self) -> Report {
+        let mut damage = self.vault_damage();
+        damage.extend(self.read_back.other_damage.iter().map(|problem| format!("the vault has damage: {problem}")));
+        self.report.is_vault_damaged |= !damage.is_empty();
+        self.report.warnings.extend(damage);
+        let snapshots: Vec<Entry> =
+            self.items.into_iter().filter(|item| item.is_selected).map(|item| item.entry).collect();
+        Report {
+            repository: self.source.name.clone(),
+            vault: self.vault.info().name.clone(),
+            dry_run: self.options.dry_run,
+            read_bytes: self.source.reader.meter.source_bytes(),
+            stored_bytes: snapshots.iter().map(|entry| entry.stored_bytes).sum(),
+            findings: self.source.findings.clone(),
+            snapshots,
+            ..self.report
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! What `native vault` did, as text and JSON, and its exit code.
+
+use crate::native::finding::{Findings, Status};
+use crate::native::format::info::printable;
+use crate::native::source::Head;
+use crate::repository::{Outcome, Verdict, size};
+use serde::Serialize;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Action {
+    Stored,
+    /// The vault already had it.
+    Present,
+    Skipped,
+    Failed,
+    Kept,
+    Deleted,
+    Expired,
+}
+
+/// What became of one label of the source.
+#[derive(Debug, Serialize)]
+pub(super) struct Entry {
+    pub(super) snapshot: String,
+    pub(super) timestamp: Option<String>,
+    pub(super) action: Action,
+    pub(super) status: Status,
+    pub(super) vault_label: Option<String>,
+    pub(super) read_bytes: u64,
+    pub(super) stored_bytes: u64,
+    pub(super) reason: Option<String>,
+    #[serde(flatten)]
+    pub(super) findings: Findings,
+}
+
+impl Entry {
+    pub(super) fn new(head: &Head) -> Entry {
+        Entry {
+            snapshot: printable(&head.label),
+            timestamp: head.timestamp().map(str::to_owned),
+            action: Action::Skipped,
+            status: if head.info.is_some() { Status::Unchecked } else { Status::Unfinished },
+            vault_label: None,
+            read_bytes: 0,
+            stored_bytes: 0,
+            reason: head.info.is_none().then(|| "it has no info, so its backup is running or has failed".to_owned()),
+            findings: Findings::default(),
+        }
+    }
+
+    pub(super) fn found(&mut self, findings: Findings) {
+        (self.status, self.findings) = (findings.status(), findings);
+    }
+}
+
+/// Whether a snapshot stays in the source or the vault.
+#[derive(Debug, Serialize)]
+pub(super) struct Fate {
+    snapshot: String,
+    action: Action,
+    reason: Option<String>,
+}
+
+impl Fate {
+    /// `kept_for` is `None` if the snapshot went as `action` says.
+    pub(super) fn new(label: &str, action: Action, kept_for: Option<String>) -> Fate {
+        Fate {
+            snapshot: printable(label),
+            action: if kept_for.is_some() { Action::Kept } else { action },
+            reason: kept_for,
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    pub(super) repository: String,
+    pub(super) vault: String,
+    pub(super) dry_run: bool,
+    pub(super) read_bytes: u64,
+    pub(super) stored_bytes: u64,
+    pub(super) freed_bytes: u64,
+    /// About the source, outside its labels.
+    #[serde(flatten)]
+    pub(super) findings: Findings,
+    pub(super) snapshots: Vec<Entry>,
+    pub(super) source: Vec<Fate>,
+    pub(super) retention: Vec<Fate>,
+    pub(super) warnings: Vec<String>,
+    /// Whether something that was asked for was not done.
+    #[serde(skip)]
+    pub(super) has_failed: bool,
+    #[serde(skip)]
+    pub(super) is_vault_damaged: bool,
+}
+
+impl Report {
+    pub(super) fn fail(&mut self, warning: String) {
+        self.has_failed = true;
+        self.warnings.push(warning);
+    }
+
+    fn verb(&self, action: Action) -> &'static str {
+        match (action, self.dry_run) {
+            (Action::Stored, false) => "stored",
+            (Action::Stored, true) => "would store",
+            (Action::Deleted, false) => "deleted",
+            (Action::Deleted, true) => "would delete",
+            (Action::Expired, false) => "expired",
+            (Action::Expired, true) => "would expire",
+            (Action::Present, _) => "already stored",
+            (Action::Skipped, _) => "skipped",
+            (Action::Failed, _) => "NOT STORED",
+            (Action::Kept, _) => "kept",
+        }
+    }
+
+    fn line(&self, entry: &Entry) -> String {
+        let other_label = entry.vault_label.as_ref().filter(|label| **label != entry.snapshot);
+        let mut details =
+            Vec::from_iter((entry.status > Status::Ok).then(|| format!("its status is {}", entry.status.name())));
+        details.extend((entry.action == Action::Stored).then(|| format!("{} new", size(entry.stored_bytes))));
+        details.extend(entry.reason.clone());
+        let label = other_label.map(|label| format!(" as {label}")).unwrap_or_default();
+        let colon = if details.is_empty() { "" } else { ": " };
+        format!("{} {}{label}{colon}{}", self.verb(entry.action), entry.snapshot, details.join("; "))
+    }
+
+    pub(super) fn into_outcome(self) -> Outcome {
+        let mut lines = Vec::from_iter(self.findings.listed.iter().map(ToString::to_string));
+        for entry in &self.snapshots {
+            lines.extend(std::iter::once(self.line(entry)).chain(entry.findings.lines()));
+        }
+        for (place, fates) in [("source", &self.source), ("vault", &self.retention)] {
+            lines.extend(fates.iter().map(|fate| {
+                let reason = fate.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+                format!("{} {} in the {place}{reason}", self.verb(fate.action), fate.snapshot)
+            }));
+        }
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        let count = |action| self.snapshots.iter().filter(|entry| entry.action == action).count();
+        lines.push(format!(
+            "{}vault '{}': {} stored, {} already there, {} not stored; read {}, added {}, freed {}",
+            if self.dry_run { "dry run for " } else { "" },
+            self.vault,
+            count(Action::Stored),
+            count(Action::Present),
+            count(Action::Failed),
+            size(self.read_bytes),
+            size(self.stored_bytes),
+            size(self.freed_bytes)
+        ));
+        let worst = self.snapshots.iter().map(|entry| entry.status).fold(self.findings.status(), Status::max);
+        let verdict = match worst.verdict() {
+            _ if self.is_vault_damaged => Verdict::Damaged,
+            Verdict::Done if self.has_failed || count(Action::Failed) > 0 => Verdict::Failed,
+            verdict => verdict,
+        };
+        Outcome { text: lines.join("\n"), json: serde_json::json!(self), verdict }
+    }
+}

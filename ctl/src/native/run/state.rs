@@ -1,0 +1,88 @@
+//! What the steps of one `native vault` run share.
+
+use super::report::{Entry, Report};
+use crate::native::retention::Policy;
+use crate::native::source::{Head, Source};
+use crate::native::vault::{Catalog, Packs, ReadBack};
+use coffer_repo::log::Note;
+use coffer_repo::{Remover, Repository};
+use coffer_stdx::{ErrorKind, Result};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Options {
+    /// The labels to store and delete; all if empty.
+    pub(crate) labels: Vec<String>,
+    pub(crate) policy: Policy,
+    /// With `--delete-source`, the minimum age.
+    pub(crate) delete_after_ms: Option<u64>,
+    pub(crate) dry_run: bool,
+}
+
+/// A label of the source.
+#[derive(Debug)]
+pub(super) struct Item<'a> {
+    pub(super) head: &'a Head,
+    pub(super) is_selected: bool,
+    pub(super) entry: Entry,
+    /// The position in the catalog of a copy with exactly its files.
+    pub(super) copy: Option<usize>,
+    /// When its newest file was written, once it has been listed.
+    pub(super) modified_ms: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Run<'a> {
+    pub(super) source: &'a Source,
+    pub(super) vault: &'a Repository,
+    pub(super) options: &'a Options,
+    pub(super) catalog: Catalog,
+    pub(super) read_back: ReadBack<'a>,
+    pub(super) items: Vec<Item<'a>>,
+    /// The first entry of the source that is not understood.
+    pub(super) unrecognised: Option<String>,
+    pub(super) has_unlisted_label: bool,
+    /// The positions of the copies whose source is still to be deleted.
+    pub(super) awaited: BTreeSet<usize>,
+    /// The leases of this run's failed attempts.
+    pub(super) ended_leases: BTreeSet<String>,
+    pub(super) report: Report,
+}
+
+impl Run<'_> {
+    pub(super) fn remover(&self) -> Remover {
+        Remover { now_ms: coffer_stdx::time::now_ms(), ended_leases: self.ended_leases.clone() }
+    }
+
+    /// Whether the copy at this position in the catalog is intact. A dry run goes by what is recorded.
+    pub(super) async fn check_copy(&mut self, at: usize, packs: Packs<'_>) -> Result<bool> {
+        let stored = &mut self.catalog.stored[at];
+        if self.options.dry_run {
+            return Ok(stored.damage.is_none());
+        }
+        match self.read_back.check(stored, packs).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => stored.is_dropped = true,
+            checked => checked?,
+        }
+        Ok(stored.is_intact())
+    }
+
+    /// The positions in the catalog of this source's snapshots, by database.
+    pub(super) fn stored_series(&self) -> BTreeMap<(String, u64), Vec<usize>> {
+        let (mut all, source) = (BTreeMap::<_, Vec<_>>::new(), self.source.id());
+        for (at, stored) in self.catalog.stored.iter().enumerate() {
+            if stored.info.cluster_id == source && !stored.is_dropped {
+                all.entry(stored.database()).or_default().push(at);
+            }
+        }
+        // Of two copies of one snapshot, retention keeps the later one.
+        for series in all.values_mut() {
+            series.sort_by_key(|at| std::cmp::Reverse(self.catalog.stored[*at].rank()));
+        }
+        all
+    }
+
+    pub(super) async fn log(&mut self, note: Note) {
+        self.report.warnings.extend(crate::repository::log(self.vault, note).await);
+    }
+}

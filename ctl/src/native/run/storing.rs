@@ -1,0 +1,267 @@
+//! The first step of a run: stores the finished snapshots that the vault lacks.
+
+use super::report::{Action, Entry};
+use super::state::Run;
+use crate::native::finding::{Fault, Status};
+use crate::native::format::info::Backup;
+use crate::native::format::layout::Md5;
+use crate::native::retention::{self, Candidate, Decision};
+use crate::native::source::{Listing, Snapshot, unrecognised};
+use crate::native::vault::{Catalog, Done, Job, Packs, name_of_writer};
+use coffer_repo::PackPrefix;
+use coffer_stdx::{Error, ErrorKind, Result};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// Attempts per snapshot when other runs, drops or prunes get in the way.
+const ATTEMPTS: u32 = 3;
+
+/// The MD5 and size of each file that a dry run has counted.
+type Counted = HashSet<(Option<Md5>, u64)>;
+
+impl Run<'_> {
+    pub(super) async fn store_all(&mut self) -> Result<()> {
+        self.check_newest_copies().await?;
+        let mut pending = Vec::new();
+        for at in 0..self.items.len() {
+            if self.items[at].is_selected || self.options.delete_after_ms.is_some() {
+                let surveyed = self.survey(at).await;
+                pending.extend((self.settle(at, surveyed).await? == Some(true)).then_some(at));
+            }
+        }
+        let (backups, mut counted) = (self.backups_to_weigh(&pending).await?, Counted::new());
+        // A snapshot that fails makes room for an older one, so the choice is repeated.
+        loop {
+            let unwanted = self.would_expire(&pending, &backups);
+            let wanted: Vec<usize> = pending.extract_if(.., |at| !unwanted.contains(at)).collect();
+            if wanted.is_empty() {
+                break;
+            }
+            for at in wanted {
+                let before = self.source.reader.meter.source_bytes();
+                let stored = self.store(at, &mut counted).await;
+                self.items[at].entry.read_bytes = self.source.reader.meter.source_bytes() - before;
+                self.settle(at, stored).await?;
+            }
+        }
+        pending
+            .into_iter()
+            .for_each(|at| self.items[at].entry.reason = Some("retention would expire it at once".to_owned()));
+        Ok(())
+    }
+
+    /// Checks that the newest copy of each database still has its objects, while the source can supply them again.
+    async fn check_newest_copies(&mut self) -> Result<()> {
+        let mut is_intact = true;
+        for series in self.stored_series().into_values() {
+            let stored = &self.catalog.stored;
+            let in_source = |at: &usize| self.source.heads.iter().any(|head| stored[*at].is_copy_of(head));
+            let mut series: Vec<usize> = series.into_iter().filter(|at| stored[*at].is_intact()).collect();
+            series.sort_by_key(|at| stored[*at].info.backup_time_ms);
+            if let Some(newest) = series.into_iter().rev().find(in_source) {
+                is_intact &= self.check_copy(newest, Packs::None).await?;
+            }
+        }
+        if !is_intact {
+            // The damage may affect other snapshots too. A full vault could not record it, so it is carried over.
+            let before = std::mem::replace(&mut self.catalog, Catalog::read(self.vault).await?).stored;
+            let mut found: BTreeMap<_, _> = before.into_iter().filter_map(|one| Some((one.id, one.damage?))).collect();
+            self.catalog.stored.iter_mut().for_each(|one| one.damage = found.remove(&one.id).or(one.damage.take()));
+        }
+        Ok(())
+    }
+
+    /// Turns one snapshot's error into its entry. Only an outage ends the run.
+    async fn settle<T>(&mut self, at: usize, result: Result<T>) -> Result<Option<T>> {
+        let head = self.items[at].head;
+        let is_suspect = result.is_err() || self.items[at].entry.status > Status::Ok;
+        match result {
+            Err(error) if error.kind().is_transient() => {
+                Err(error.while_doing(&format!("store snapshot {}", head.label)))
+            }
+            _ if is_suspect && self.source.was_deleted(head).await? => {
+                self.note_deletion(at);
+                Ok(None)
+            }
+            Err(error) => {
+                self.has_unlisted_label |= self.items[at].modified_ms.is_none();
+                let entry = &mut self.items[at].entry;
+                (entry.action, entry.reason) = (Action::Failed, Some(error.to_string()));
+                self.report.is_vault_damaged |= error.kind() == ErrorKind::Corrupt;
+                Ok(None)
+            }
+            Ok(value) => Ok(Some(value)),
+        }
+    }
+
+    pub(super) fn note_deletion(&mut self, at: usize) {
+        let item = &mut self.items[at];
+        let reason = Some("it was deleted during this run".to_owned());
+        (item.entry, item.copy) = (Entry { status: Status::Unfinished, reason, ..Entry::new(item.head) }, None);
+    }
+
+    fn note_listing(&mut self, at: usize, listing: &Listing) {
+        self.items[at].modified_ms = Some(listing.modified_ms);
+        // Files that a running backup adds during the listing are listed as unreadable.
+        let unreadable = listing.unreadable.first().filter(|_| self.items[at].head.info.is_some());
+        if self.unrecognised.is_none() {
+            let path = unrecognised(listing).or(unreadable.map(|(path, _)| path.clone()));
+            self.unrecognised = path.map(|path| format!("{}/{path}", listing.root));
+        }
+    }
+
+    /// Compares a label with its copies in the vault. Returns whether it is to be stored.
+    async fn survey(&mut self, at: usize) -> Result<bool> {
+        let (head, is_selected) = (self.items[at].head, self.items[at].is_selected);
+        let copies: Vec<usize> =
+            self.catalog.copies_of(head).filter(|at| self.catalog.stored[*at].is_intact()).collect();
+        let is_new = head.info.is_some() && copies.is_empty() && is_selected;
+        if is_new || copies.is_empty() && self.options.delete_after_ms.is_none() {
+            return Ok(is_new);
+        }
+        self.source.reader.meter.begin(format!("listing {}", head.label), None);
+        let listing = Listing::read(&*self.source.reader.store, &head.folder).await?;
+        self.note_listing(at, &listing);
+        let digest = listing.unreadable.is_empty().then(|| listing.digest.to_string());
+        drop(listing);
+        let same = copies.iter().copied().find(|at| Some(&self.catalog.stored[*at].native.listing) == digest.as_ref());
+        let Some(copy) = same.or(copies.iter().copied().min_by_key(|at| self.catalog.stored[*at].rank())) else {
+            return Ok(false);
+        };
+        let (stored, item) = (&self.catalog.stored[copy], &mut self.items[at]);
+        if !self.options.dry_run {
+            match self.vault.lock_if_unlocked(&stored.info).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(is_selected),
+                locked => locked?,
+            }
+        }
+        (item.entry.action, item.entry.vault_label) = (Action::Present, Some(stored.id.label().to_owned()));
+        (item.entry.status, item.entry.reason) = (stored.native.status, stored.native.problem.clone());
+        item.copy = same;
+        if same.is_some() { Ok(false) } else { self.survey_changed(at, copy).await }
+    }
+
+    /// The files differ from those of the copy. They are stored again only if they are sound and better than the copy.
+    async fn survey_changed(&mut self, at: usize, copy: usize) -> Result<bool> {
+        let mut snapshot = self.source.check(self.items[at].head, false).await?;
+        let (stored, item) = (&self.catalog.stored[copy], &mut self.items[at]);
+        if snapshot.findings.status() == Status::Ok {
+            if stored.native.status != Status::Ok || snapshot.listing.files.len() as u64 > stored.info.totals.files {
+                item.entry = Entry::new(item.head);
+                return Ok(item.is_selected);
+            }
+            snapshot.report(Fault::Unknown, "", ".", "it lacks a file that it had when it was stored");
+        }
+        item.entry.found(snapshot.findings);
+        item.entry.reason = Some("its files have changed since, and the vault keeps them as they were".to_owned());
+        Ok(false)
+    }
+
+    /// What retention needs to know of the pending snapshots. With `--delete-source` all are stored, so that they can go.
+    async fn backups_to_weigh(&self, pending: &[usize]) -> Result<BTreeMap<usize, Backup>> {
+        let mut backups = BTreeMap::new();
+        if self.options.policy.rules.is_empty() || self.options.delete_after_ms.is_some() {
+            return Ok(backups);
+        }
+        for (at, info) in pending.iter().filter_map(|at| Some((*at, self.items[*at].head.info.as_ref()?))) {
+            match self.source.backup_of(info).await {
+                Err(error) if error.kind().is_transient() => return Err(error),
+                read => backups.extend(read.ok().flatten().map(|backup| (at, backup))),
+            }
+        }
+        Ok(backups)
+    }
+
+    /// Those of `pending` that retention would not keep, if all of them turned out to be sound.
+    fn would_expire(&self, pending: &[usize], backups: &BTreeMap<usize, Backup>) -> BTreeSet<usize> {
+        let (stored, mut new) = (self.stored_series(), BTreeMap::<_, Vec<_>>::new());
+        for (at, backup) in pending.iter().filter_map(|at| backups.get_key_value(at)) {
+            let Backup { time_ms, has_data, ref tables, .. } = *backup;
+            let candidate = Candidate { time_ms, is_sound: true, has_data, tables };
+            new.entry((backup.database.clone(), backup.database_id)).or_default().push((*at, candidate));
+        }
+        let mut unwanted = BTreeSet::new();
+        for (database, new) in new {
+            let old = stored.get(&database).into_iter().flatten().map(|at| self.catalog.stored[*at].candidate());
+            // Of two with the same time the stored one wins, or else they would replace each other in every run.
+            let series: Vec<_> = new.iter().map(|(_, candidate)| *candidate).chain(old).collect();
+            let decided = new.iter().zip(retention::decide(&series, &self.options.policy));
+            unwanted.extend(
+                decided.filter(|(_, decision)| matches!(decision, Decision::Replace(_))).map(|((at, _), _)| *at),
+            );
+        }
+        unwanted
+    }
+
+    async fn store(&mut self, at: usize, counted: &mut Counted) -> Result<()> {
+        let (head, mut attempt) = (self.items[at].head, 1);
+        loop {
+            // Another run may have stored it, or taken its label, since the catalog was read.
+            let known = self.catalog.stored.len();
+            self.catalog.read_label(self.vault, &self.catalog.free_label(head)).await?;
+            let copy = self.catalog.copies_of(head).find(|copy| *copy >= known);
+            if let Some(copy) = copy
+                && self.check_copy(copy, Packs::None).await?
+                && !self.survey(at).await?
+            {
+                return Ok(());
+            }
+            let mut snapshot = self.source.scan(head).await?;
+            self.note_listing(at, &snapshot.listing);
+            let done = self.attempt(&mut snapshot).await;
+            let is_contested = |error: &Error| matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::Conflict);
+            if attempt < ATTEMPTS && done.as_ref().is_err_and(is_contested) {
+                attempt += 1;
+                continue;
+            }
+            if done.is_ok() || snapshot.findings.worst().is_some() {
+                self.items[at].entry.found(std::mem::take(&mut snapshot.findings));
+            }
+            return self.note_stored(at, &snapshot, done?, counted).await;
+        }
+    }
+
+    async fn attempt(&mut self, snapshot: &mut Snapshot) -> Result<Done> {
+        if !snapshot.is_self_contained {
+            self.unrecognised.get_or_insert_with(|| snapshot.head.folder.clone());
+        }
+        if let Some((path, _)) = snapshot.listing.unreadable.first() {
+            let text =
+                format!("the vault cannot hold it whole, because '{path}' cannot be read; remove or rename that");
+            return Err(Error::invalid(text));
+        }
+        let (label, prefix) = (&self.catalog.free_label(&snapshot.head), PackPrefix::random());
+        let repacks = !self.options.policy.rules.is_empty();
+        let job = Job { source: self.source, vault: self.vault, snapshot, label, prefix, repacks };
+        if self.options.dry_run {
+            return job.estimate(&self.catalog).await;
+        }
+        let done = job.run(&self.catalog).await;
+        if !done.as_ref().is_ok_and(|done| done.stored.is_some()) {
+            self.ended_leases.insert(name_of_writer(prefix));
+        }
+        done
+    }
+
+    async fn note_stored(&mut self, at: usize, snapshot: &Snapshot, done: Done, counted: &mut Counted) -> Result<()> {
+        let (item, is_dry) = (&mut self.items[at], self.options.dry_run);
+        let Some(stored) = done.stored else {
+            let reason =
+                "a file is missing or damaged, and `cofferctl native verify` names all such files; take a new backup";
+            (item.entry.action, item.entry.reason) = (Action::Failed, Some(reason.to_owned()));
+            return Ok(());
+        };
+        let new = done.new_files.iter().map(|file| &snapshot.listing.files[*file]);
+        let new = new.filter(|file| !is_dry || file.md5().is_none() || counted.insert((file.md5(), file.bytes)));
+        let label = stored.id.label().to_owned();
+        (item.entry.action, item.entry.stored_bytes) = (Action::Stored, new.map(|file| file.bytes).sum());
+        let copy = self.catalog.push(stored);
+        (item.entry.vault_label, item.copy) = (Some(label.clone()), Some(copy));
+        // A dropped snapshot with the same label and time may have left a record of its damage, which a check clears.
+        let listed = self.vault.summaries(vec![label]).await?;
+        self.catalog.stored[copy].damage = listed.iter().find_map(|one| Some(one.health.damage()?.to_owned()));
+        if self.catalog.stored[copy].damage.is_some() {
+            self.check_copy(copy, Packs::None).await?;
+        }
+        Ok(())
+    }
+}

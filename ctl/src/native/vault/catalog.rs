@@ -1,0 +1,190 @@
+//! The native snapshots in a vault, as section 18 of `repo/FORMAT.md` describes them.
+
+use crate::native::finding::Status;
+use crate::native::format::info::Product;
+use crate::native::format::layout;
+use crate::native::retention::Candidate;
+use crate::native::source::{Footers, Head};
+use coffer_repo::{Checksum, Content, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, TabletRecord};
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const CONCURRENT_READS: usize = 16;
+/// How much of a native label is kept when it cannot be the vault's label.
+const MAX_STEM_CHARS: usize = 40;
+
+/// What the vault knows of a native snapshot, beyond its tables and files.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) product: Product,
+    pub(crate) version: Option<String>,
+    /// The folder of the repository that it came from.
+    pub(crate) root: String,
+    /// The content of that repository's `__repo_info`.
+    pub(crate) repo_info: Option<Vec<u8>>,
+    pub(crate) label: String,
+    /// The file name of the native info.
+    pub(crate) info: String,
+    /// The digest of its paths and sizes.
+    pub(crate) listing: String,
+    /// What the check found when it was stored.
+    pub(crate) status: Status,
+    pub(crate) problem: Option<String>,
+    pub(crate) footers: Footers,
+    pub(crate) self_contained: bool,
+}
+
+impl Description {
+    pub(crate) fn timestamp(&self) -> &str {
+        layout::info_timestamp(&self.info).unwrap_or_default()
+    }
+
+    pub(super) fn properties(&self) -> Result<BTreeMap<String, String>> {
+        let json = serde_json::to_string(self).map_err(|error| Error::bug(format!("write JSON: {error}")))?;
+        Ok([(coffer_repo::NATIVE_PROPERTY.to_owned(), json)].into())
+    }
+
+    /// The description of a listed snapshot, if it is a native one. Its names are safe to use as path segments.
+    fn of(listed: &Listed) -> Option<Description> {
+        let found: Description = serde_json::from_str(listed.summary.as_ref()?.native_description()?).ok()?;
+        let is_segment = |name: &str| !name.contains('/') && coffer_store::path::check(name).is_ok();
+        let is_valid = layout::repository_name(&found.root).is_some() && layout::info_timestamp(&found.info).is_some();
+        (is_valid && is_segment(&found.root) && is_segment(&format!("_{}", found.label))).then_some(found)
+    }
+}
+
+/// A native snapshot in the vault.
+#[derive(Debug, Clone)]
+pub(crate) struct Stored {
+    pub(crate) id: SnapshotId,
+    pub(crate) info: SnapshotInfo,
+    pub(crate) native: Description,
+    pub(crate) is_held: bool,
+    /// The known damage to the vault's copy.
+    pub(crate) damage: Option<String>,
+    /// Whether it was dropped after the catalog was read.
+    pub(crate) is_dropped: bool,
+}
+
+impl Stored {
+    pub(crate) fn is_intact(&self) -> bool {
+        self.damage.is_none() && !self.is_dropped
+    }
+
+    pub(crate) fn is_sound(&self) -> bool {
+        self.native.status == Status::Ok && self.is_intact()
+    }
+
+    /// Orders the copies of one native snapshot, the best first.
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
+        (!self.is_intact(), self.native.status, std::cmp::Reverse(self.info.totals.files))
+    }
+
+    pub(crate) fn is_copy_of(&self, head: &Head) -> bool {
+        self.native.label == head.label && Some(&*self.native.info) == head.info_name()
+    }
+
+    /// Two clusters that share a repository may both have a database of this name.
+    pub(crate) fn database(&self) -> (String, u64) {
+        (self.info.database.clone(), self.info.database_id)
+    }
+
+    pub(crate) fn candidate(&self) -> Candidate<'_> {
+        let (time_ms, has_data) = (self.info.backup_time_ms, self.info.content == Content::All);
+        Candidate { time_ms, is_sound: self.is_sound(), has_data, tables: &self.info.tables }
+    }
+
+    /// The records of one manifest part, which can be trusted only once all are read. A missing part is `Corrupt`.
+    pub(crate) async fn records(&self, vault: &Repository, part: &str) -> Result<Vec<TabletRecord>> {
+        let (mut reader, mut records) = (vault.manifest(&self.id, part).await.map_err(missing_as_damage)?, Vec::new());
+        while let Some(record) = reader.next().await? {
+            records.push(record);
+        }
+        Ok(records)
+    }
+
+    /// Reads the snapshot's info; `None` if it is not a native one, or was dropped meanwhile.
+    async fn read(vault: &Repository, listed: &Listed) -> Result<Option<Stored>> {
+        let Some(native) = Description::of(listed) else { return Ok(None) };
+        let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
+        let damage = listed.health.damage().map(str::to_owned);
+        match vault.read_info(&id).await {
+            Ok(info) => Ok(Some(Stored { id, info, native, is_held: listed.held, damage, is_dropped: false })),
+            // With `Conflict`, two runs have just committed it, and one is about to withdraw.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+pub(crate) fn missing_as_damage(error: Error) -> Error {
+    if error.kind() == ErrorKind::NotFound { Error::corrupt(error.message()) } else { error }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    pub(crate) stored: Vec<Stored>,
+    /// The labels of all committed snapshots, Coffer's own too.
+    labels: BTreeSet<String>,
+    /// Whether an interrupted run has left objects behind.
+    pub(crate) has_leftovers: bool,
+    /// Each entry that cannot be read, and why.
+    pub(crate) unreadable: Vec<String>,
+}
+
+impl Catalog {
+    pub(crate) async fn read(vault: &Repository) -> Result<Catalog> {
+        let (listed, strays) = vault.overview(None).await?;
+        let mut catalog = Catalog::default();
+        catalog.unreadable.extend(strays.iter().map(|stray| format!("{}: {}", stray.path, stray.problem)));
+        catalog.add(vault, &listed).await?;
+        Ok(catalog)
+    }
+
+    /// Adds what the vault has under a label that was free.
+    pub(crate) async fn read_label(&mut self, vault: &Repository, label: &str) -> Result<()> {
+        self.add(vault, &vault.summaries(vec![label.to_owned()]).await?).await
+    }
+
+    async fn add(&mut self, vault: &Repository, listed: &[Listed]) -> Result<()> {
+        for one in listed {
+            match one.entry.status {
+                SnapshotStatus::Incomplete => self.has_leftovers = true,
+                SnapshotStatus::Complete | SnapshotStatus::Contested => _ = self.labels.insert(one.entry.label.clone()),
+            }
+            self.unreadable.extend(one.damage.as_ref().map(|error| format!("{}: {error}", one.entry.label)));
+        }
+        let mut reads = stream::iter(listed).map(|one| Stored::read(vault, one)).buffered(CONCURRENT_READS);
+        while let Some(stored) = reads.try_next().await? {
+            self.stored.extend(stored);
+        }
+        Ok(())
+    }
+
+    /// Adds a snapshot that this run has stored, or would store. Returns its position.
+    pub(crate) fn push(&mut self, stored: Stored) -> usize {
+        self.labels.insert(stored.id.label().to_owned());
+        self.stored.push(stored);
+        self.stored.len() - 1
+    }
+
+    /// The positions of the copies of a native snapshot.
+    pub(crate) fn copies_of<'a>(&'a self, head: &'a Head) -> impl Iterator<Item = usize> + 'a {
+        (0..self.stored.len()).filter(|at| self.stored[*at].is_copy_of(head))
+    }
+
+    /// The native label if it is free and valid here. Otherwise one with a suffix, the same in concurrent runs.
+    pub(crate) fn free_label(&self, head: &Head) -> String {
+        let is_free = |label: &String| !self.labels.contains(label) && coffer_repo::layout::check_label(label).is_ok();
+        let valid = head.label.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '_' });
+        let stem: String = valid.take(MAX_STEM_CHARS).collect();
+        let with_suffix = |attempt: u32| {
+            let hash =
+                Checksum::of(format!("{}/{}/{attempt}", head.label, head.info_name().unwrap_or_default()).as_bytes());
+            format!("{stem}-{}", &hash.to_string()[..8])
+        };
+        std::iter::once(head.label.clone()).chain((0..).map(with_suffix)).find(is_free).unwrap_or_default()
+    }
+}

@@ -1,0 +1,68 @@
+//! `repository hold`, `drop` and `prune`: ALTER SNAPSHOT, DROP SNAPSHOT and PRUNE REPOSITORY in this process.
+
+use super::outcome::{Outcome, Verdict, size};
+use super::snapshot;
+use crate::cli::{HoldArgs, PruneArgs, ShowArgs};
+use crate::client::progress;
+use coffer_repo::log::Note;
+use coffer_repo::{PruneItem, Remover, Repository, SnapshotId};
+use coffer_stdx::Result;
+use indicatif::ProgressFinish;
+use serde_json::json;
+
+/// Adds an entry to the repository's log. Returns a warning if that fails, as on full storage.
+pub(crate) async fn log(repository: &Repository, note: Note) -> Option<String> {
+    repository.append_notes(vec![note]).await.err().map(|error| format!("the repository's log lacks an entry: {error}"))
+}
+
+fn remover() -> Remover {
+    Remover { now_ms: coffer_stdx::time::now_ms(), ..Remover::default() }
+}
+
+fn outcome(done: String, mut json: serde_json::Value, warnings: &[String]) -> Outcome {
+    json["warnings"] = json!(warnings);
+    let lines: Vec<String> = warnings.iter().map(|warning| format!("warning: {warning}")).chain([done]).collect();
+    Outcome { text: lines.join("\n"), json, verdict: Verdict::Done }
+}
+
+pub(super) async fn hold(repository: &Repository, args: &HoldArgs) -> Result<Outcome> {
+    let entry = snapshot::only(repository, &args.of).await?.entry;
+    let id = SnapshotId::new(&entry.label, &entry.timestamp)?;
+    repository.set_hold(&id, !args.release).await?;
+    let mut note = Note::new(if args.release { "RELEASE" } else { "HOLD" }, id.label(), "By cofferctl".to_owned());
+    note.weakens = args.release;
+    let done = format!("snapshot {id} is {} hold", if args.release { "not on" } else { "on" });
+    let json = json!({"snapshot": id.label(), "timestamp": id.timestamp(), "held": !args.release});
+    Ok(outcome(done, json, log(repository, note).await.as_slice()))
+}
+
+pub(super) async fn drop(repository: &Repository, args: &ShowArgs) -> Result<Outcome> {
+    let entry = snapshot::only(repository, args).await?.entry;
+    let id = SnapshotId::new(&entry.label, &entry.timestamp)?;
+    let _bar = progress::spinner("dropping").with_finish(ProgressFinish::AndClear);
+    let (_, mut warnings) = repository.drop_snapshot(&id, &remover(), &|| Ok(())).await?;
+    let mut note = Note::new("DROP", id.label(), "By cofferctl".to_owned());
+    note.weakens = true;
+    warnings.extend(log(repository, note).await);
+    let json = json!({"snapshot": id.label(), "timestamp": id.timestamp(), "dropped": true});
+    Ok(outcome(format!("dropped snapshot {id}"), json, &warnings))
+}
+
+pub(super) async fn prune(repository: &Repository, args: &PruneArgs) -> Result<Outcome> {
+    let _bar = progress::spinner("pruning").with_finish(ProgressFinish::AndClear);
+    let report = repository.prune(&remover(), args.dry_run).await?;
+    let (items, mut warnings, has_problems) = (report.items, report.problems.clone(), !report.problems.is_empty());
+    let bytes: u64 = items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
+    if bytes > 0 && !args.dry_run {
+        warnings.extend(log(repository, Note::new("PRUNE", "", format!("Deleted {bytes} bytes by cofferctl"))).await);
+    }
+    let deleted = if args.dry_run { "would delete" } else { "deleted" };
+    let line = |item: &PruneItem| {
+        let action = if item.deleted { deleted } else { "kept" };
+        format!("{action} {} objects ({}) in {}: {}\n", item.objects, size(item.bytes), item.path, item.reason)
+    };
+    let object = |item: &PruneItem| json!({"path": item.path, "deleted": item.deleted, "objects": item.objects, "bytes": item.bytes, "reason": item.reason});
+    let done = format!("{}{deleted} {}", String::from_iter(items.iter().map(line)), size(bytes));
+    let json = json!({"dry_run": args.dry_run, "bytes": bytes, "items": Vec::from_iter(items.iter().map(object))});
+    Ok(Outcome { verdict: Verdict::damaged_if(has_problems), ..outcome(done, json, &warnings) })
+}
