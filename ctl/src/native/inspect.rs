@@ -2,8 +2,8 @@
 
 use super::finding::{Fault, Finding, Findings, Status};
 use super::format::info::{Product, printable};
-use super::format::layout::{Md5, is_meta};
-use super::source::{Head, Listing, Proof, Snapshot, Source};
+use super::format::layout::Md5;
+use super::source::{Head, LOST_INFO, Listing, Proof, Snapshot, Source};
 use crate::cli::VerifyMode;
 use crate::repository::{Outcome, size};
 use crate::screen;
@@ -12,8 +12,6 @@ use serde::Serialize;
 use serde_json::json;
 use std::collections::HashSet;
 
-/// The info follows the meta within moments. A label that has had only its meta for this long may have lost its info.
-const LOST_INFO_MS: u64 = 86_400_000;
 const HEADER: [&str; 8] = ["snapshot", "timestamp", "status", "product", "database", "tables", "files", "size"];
 
 /// Fields from the info are `None` for an unfinished label.
@@ -89,11 +87,11 @@ impl Row {
         let mut parts: Vec<String> = lists
             .iter()
             .filter(|(count, _)| *count > 0)
-            .map(|(count, list)| format!("{count} tablets match {list}"))
+            .map(|(count, list)| format!("tablets that match {list}: {count}"))
             .collect();
         parts.extend(
             (unlisted_files > 0)
-                .then(|| format!("{unlisted_files} index files are in no list, so a lost one would not show")),
+                .then(|| format!("index files in no list, whose loss would not show: {unlisted_files}")),
         );
         if parts.is_empty() { "no tablet was shown to be complete".to_owned() } else { parts.join("; ") }
     }
@@ -172,16 +170,8 @@ pub(super) async fn run(source: &Source, labels: &[String], mode: Option<VerifyM
 async fn row(source: &Source, head: &Head, mode: Option<VerifyMode>, space: &mut Space) -> Result<Option<Row>> {
     if head.info.is_none() {
         let (listing, mut findings) = (Listing::read(&*source.reader.store, &head.folder).await?, Findings::default());
-        let has_meta = listing
-            .folder("")
-            .is_some_and(|top| listing.files[top.files.clone()].iter().any(|file| is_meta(&file.name)));
-        let is_old = coffer_stdx::time::now_ms().saturating_sub(listing.modified_ms) > LOST_INFO_MS;
-        if has_meta && is_old && listing.markers.is_empty() {
-            findings.add(Finding::new(
-                Fault::Unknown,
-                "__info_",
-                "the backup failed at its very end, or has lost its info",
-            ));
+        if head.may_have_lost_info {
+            findings.add(Finding::new(Fault::Unknown, "__info_", LOST_INFO));
         }
         return Ok((!listing.is_empty()).then(|| Row::new(head, &listing, findings, Status::Unfinished)));
     }

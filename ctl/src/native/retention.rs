@@ -27,7 +27,7 @@ pub(super) enum Period {
 pub(super) struct Policy {
     /// Each rule keeps the newest snapshot of each table in each of the last N periods that have one.
     pub(super) rules: Vec<(Period, u32)>,
-    /// The age from which a dropped partition keeps no snapshot.
+    /// How long a dropped partition keeps a snapshot, counted from the last backup that names it.
     pub(super) release_after_ms: Option<u64>,
     pub(super) zone: TimeZone,
     pub(super) now_ms: u64,
@@ -45,13 +45,23 @@ pub(super) struct Candidate<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decision {
     Keep(Reason),
-    /// It may go, provided that the snapshots at these positions really are sound.
-    Replace(BTreeSet<usize>),
+    Replace(Replaced),
+}
+
+/// Why a snapshot may go.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Replaced {
+    /// The positions of the snapshots that take its place, provided that they really are sound.
+    pub(super) by: BTreeSet<usize>,
+    /// Its partitions that count as dropped, as `table.partition`.
+    pub(super) released: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reason {
     Rule(Period),
+    /// It is unsound or has no rows, and a rule would keep it otherwise.
+    Recent,
     InFuture,
     /// No later sound snapshot exists at all, or none without tables if this one has none.
     Newest,
@@ -74,6 +84,9 @@ impl fmt::Display for Reason {
                 Period::Month => "--keep-monthly",
                 Period::Year => "--keep-yearly",
             }),
+            Reason::Recent => {
+                f.write_str("it is as recent as others that stay, but does not count: it is unsound or has no rows")
+            }
             Reason::InFuture => f.write_str("its backup time is in the future; check the clocks"),
             Reason::Newest => f.write_str("no later sound snapshot replaces it"),
             Reason::Table(table) => write!(f, "no later sound snapshot has table {table}"),
@@ -81,7 +94,7 @@ impl fmt::Display for Reason {
                 write!(f, "no later sound snapshot has partition {partition} of table {table}; ")?;
                 f.write_str(match looks_dropped {
                     true => "if that was dropped, see --release-dropped-after",
-                    false => "later ones seem to back up only some partitions",
+                    false => "later ones are smaller and may be partial. If the table has shrunk, remove its large snapshots yourself",
                 })
             }
         }
@@ -125,33 +138,53 @@ struct Later<'a> {
     partitions: HashMap<(&'a str, &'a str), usize>,
     /// By table, the most partitions in one snapshot.
     most_partitions: HashMap<&'a str, usize>,
+    /// When each partition still existed according to a later snapshot that is not sound.
+    seen_ms: HashMap<(&'a str, &'a str), u64>,
 }
 
 impl<'a> Later<'a> {
     fn add(&mut self, at: usize, one: &Candidate<'a>) {
-        self.without_tables = self.without_tables.or(one.tables.is_empty().then_some(at));
         for table in one.tables {
-            self.tables.entry(&table.name).or_insert(at);
-            for partition in table.partitions.iter().filter(|_| one.has_data) {
-                self.partitions.entry((&table.name, &partition.name)).or_insert(at);
+            for key in table.partitions.iter().map(|partition| (&*table.name, &*partition.name)) {
+                match one.is_sound && one.has_data {
+                    true => _ = self.partitions.entry(key).or_insert(at),
+                    false => _ = self.seen_ms.entry(key).or_insert(one.time_ms),
+                }
             }
         }
-        note_sizes(&mut self.most_partitions, one);
+        if one.is_sound {
+            self.without_tables = self.without_tables.or(one.tables.is_empty().then_some(at));
+            one.tables.iter().for_each(|table| _ = self.tables.entry(&table.name).or_insert(at));
+            note_sizes(&mut self.most_partitions, one);
+        }
+    }
+
+    /// Whether the partitions of `table` that no later snapshot has were probably dropped. It once had `largest` partitions.
+    fn shows_drops(&self, table: &TableSummary, largest: usize) -> bool {
+        let shares = || table.partitions.iter().any(|one| self.partitions.contains_key(&(&*table.name, &*one.name)));
+        let is_as_large = self.most_partitions.get(&*table.name).is_some_and(|later| *later >= largest);
+        is_as_large || seems_whole(&self.most_partitions, table, largest) && shares()
     }
 
     /// `largest` has, for each of its tables, the most partitions in it or an earlier snapshot.
-    fn replace(&self, one: &Candidate<'a>, largest: &[usize], releases: bool) -> Result<BTreeSet<usize>, Reason> {
+    fn replace(&self, one: &Candidate<'a>, largest: &[usize], policy: &Policy) -> Result<Replaced, Reason> {
+        let mut replaced = Replaced::default();
         if one.tables.is_empty() || self.tables.is_empty() {
-            return self.without_tables.filter(|_| one.tables.is_empty()).map(|at| [at].into()).ok_or(Reason::Newest);
+            replaced.by.insert(self.without_tables.filter(|_| one.tables.is_empty()).ok_or(Reason::Newest)?);
         }
-        let mut by = BTreeSet::new();
+        let is_old = |seen_ms: u64| {
+            policy.release_after_ms.is_some_and(|age_ms| policy.now_ms.saturating_sub(seen_ms) >= age_ms)
+        };
         for (table, largest) in one.tables.iter().zip(largest) {
-            by.insert(*self.tables.get(&*table.name).ok_or_else(|| Reason::Table(table.name.clone()))?);
-            let looks_dropped = seems_whole(&self.most_partitions, table, *largest);
+            replaced.by.insert(*self.tables.get(&*table.name).ok_or_else(|| Reason::Table(table.name.clone()))?);
+            let looks_dropped = self.shows_drops(table, *largest);
             for partition in table.partitions.iter().filter(|_| one.has_data) {
-                match self.partitions.get(&(&*table.name, &*partition.name)) {
-                    Some(at) => _ = by.insert(*at),
-                    None if releases && looks_dropped => {}
+                let key = (&*table.name, &*partition.name);
+                match self.partitions.get(&key) {
+                    Some(at) => _ = replaced.by.insert(*at),
+                    None if looks_dropped && is_old(self.seen_ms.get(&key).copied().unwrap_or(one.time_ms)) => {
+                        replaced.released.push(format!("{}.{}", table.name, partition.name));
+                    }
                     None => {
                         let (table, partition) = (table.name.clone(), partition.name.clone());
                         return Err(Reason::Partition { table, partition, looks_dropped });
@@ -159,7 +192,7 @@ impl<'a> Later<'a> {
                 }
             }
         }
-        Ok(by)
+        Ok(replaced)
     }
 }
 
@@ -190,20 +223,17 @@ pub(super) fn decide(series: &[Candidate<'_>], policy: &Policy) -> Vec<Decision>
     let (mut decisions, mut later) = (vec![Decision::Keep(Reason::InFuture); series.len()], Later::default());
     for at in order.into_iter().filter(|at| series[*at].time_ms <= policy.now_ms.saturating_add(MAX_SKEW_MS)) {
         let (one, mut kept_by) = (&series[at], None);
+        let counts = one.is_sound && one.has_data;
         for rule in &mut rules {
             let period = period_of(rule.period, one.time_ms, &policy.zone).unwrap_or(at as i64);
-            let keeps = rule.keeps(one, period, one.is_sound && one.has_data);
+            let keeps = rule.keeps(one, period, counts);
             kept_by = kept_by.or(keeps.then_some(rule.period));
         }
-        let releases =
-            policy.release_after_ms.is_some_and(|age_ms| policy.now_ms.saturating_sub(one.time_ms) >= age_ms);
         decisions[at] = match kept_by {
-            Some(period) => Decision::Keep(Reason::Rule(period)),
-            None => later.replace(one, &largest[at], releases).map_or_else(Decision::Keep, Decision::Replace),
+            Some(period) => Decision::Keep(if counts { Reason::Rule(period) } else { Reason::Recent }),
+            None => later.replace(one, &largest[at], policy).map_or_else(Decision::Keep, Decision::Replace),
         };
-        if one.is_sound {
-            later.add(at, one);
-        }
+        later.add(at, one);
     }
     decisions
 }
@@ -211,7 +241,7 @@ pub(super) fn decide(series: &[Candidate<'_>], policy: &Policy) -> Vec<Decision>
 /// The positions of the snapshots that replace those which `may_go`.
 pub(super) fn relied_on(decisions: &[Decision], may_go: impl Fn(usize) -> bool) -> BTreeSet<usize> {
     let replacing = decisions.iter().enumerate().filter_map(|(at, decision)| match decision {
-        Decision::Replace(by) if may_go(at) => Some(by),
+        Decision::Replace(replaced) if may_go(at) => Some(&replaced.by),
         _ => None,
     });
     replacing.flatten().copied().collect()

@@ -157,6 +157,21 @@ async fn a_deletion_that_the_storage_refuses_halfway_is_reported() {
     assert_eq!(safe.labels().await.unwrap(), ["snap_1", "snap_2"]);
 }
 
+#[tokio::test]
+async fn a_copy_of_a_label_under_another_name_replaces_nothing() {
+    let mut original = generate("doris-3", TINY).await;
+    let second = of_label(&original, "snap_2");
+    original.extend(second.iter().map(|(path, content)| (path.replace("snap_2", "snap_2_bak"), content.clone())));
+    let (source, safe) = (in_memory(&original).await, new_vault(&in_memory(&Files::new()).await).await);
+    let outcome = vault(&source, &safe, &options(Some(1), true)).await.unwrap();
+    assert!(
+        outcome.verdict == Verdict::Failed && outcome.text.contains("rename the folder to __ss_snap_2"),
+        "{}",
+        outcome.text
+    );
+    assert_eq!((of_label(&files(&*source).await, "snap_2"), restored(&safe, "snap_2").await), (second.clone(), second));
+}
+
 /// Changes the first byte of the stored copy of a segment that only `snap_2` has.
 async fn rot_newest_segment(storage: &dyn Store, original: &Files) {
     let first = of_label(original, "snap_1");

@@ -150,7 +150,7 @@ fn choose(mut names: Vec<String>, wanted: Option<&str>) -> Result<String> {
     match (wanted, names.len()) {
         (_, 0) => Err(Error::invalid(
             "there is no repository at the location. It is the folder that contains __coffer_repository_<name>, as in \
-             CREATE REPOSITORY; check that it is spelled right and mounted",
+             CREATE REPOSITORY; check that it is spelled right and mounted. For backups of Doris or StarRocks, use `cofferctl native`",
         )),
         (Some(wanted), _) if names.iter().any(|name| name == wanted) => Ok(wanted.to_owned()),
         (Some(wanted), _) => {

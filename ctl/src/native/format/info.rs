@@ -57,6 +57,8 @@ pub(crate) struct Tablet {
 #[derive(Debug)]
 pub(crate) struct Info {
     pub(crate) backup: Backup,
+    /// The label under which RESTORE looks for the files.
+    pub(crate) label: Option<String>,
     /// The tablets that must have a folder, sorted by path.
     pub(crate) tablets: Vec<Tablet>,
 }
@@ -73,6 +75,7 @@ impl FileList {
 
 #[derive(Deserialize)]
 struct RawInfo {
+    name: Option<String>,
     database: String,
     id: u64,
     backup_time: u64,
@@ -162,7 +165,7 @@ pub(crate) fn parse(bytes: &[u8], root: &str) -> Result<Info, String> {
         has_data,
         tables: Vec::new(),
     };
-    let mut info = Info { backup, tablets: Vec::new() };
+    let mut info = Info { backup, label: raw.name, tablets: Vec::new() };
     for (table_name, table) in raw.backup_objects.0 {
         info.add_table(&table_name, table)?;
     }

@@ -93,6 +93,13 @@ fn the_age_option_releases_dropped_partitions_but_no_table_and_no_base_of_partit
     assert_eq!(kept(&sliding, &policy(&[], Some(10))), [2]);
     let partial = [snapshot(0.0, "t:a,b,c"), snapshot(1.0, "t:d"), snapshot(2.0, "t:e")];
     assert_eq!(kept(&partial, &policy(&[], Some(1))), [0, 1, 2]);
+    let single = [snapshot(0.0, "t:a,b"), snapshot(1.0, "t:c"), snapshot(2.0, "t:d")];
+    assert_eq!(kept(&single, &policy(&[], Some(1))), [0, 1, 2]);
+    let damaged = Snapshot { is_sound: false, ..snapshot(90.0, "t:a,b,c,d") };
+    let after_damage = [snapshot(0.0, "t:a,b,c,d"), damaged, snapshot(97.0, "t:c,d")];
+    assert_eq!(kept(&after_damage, &policy(&[], Some(90))), [0, 1, 2]);
+    let released = Replaced { by: [2].into(), released: vec!["t.a".to_owned(), "t.b".to_owned()] };
+    assert_eq!(decisions(&after_damage, &policy(&[], Some(5)))[0], Decision::Replace(released));
     let other_table = [snapshot(0.0, "t:a u:a"), snapshot(1.0, "t:a")];
     assert_eq!(decisions(&other_table, &policy(&[], Some(1)))[0], Decision::Keep(Reason::Table("u".to_owned())));
 }
@@ -136,7 +143,11 @@ fn exactly_those_go_whose_every_table_and_partition_has_a_later_sound_snapshot()
             match replacing.filter(|_| !is_recent) {
                 Some(by) => {
                     assert!(by.iter().all(|other| matches!(decided[*other], Decision::Keep(_))), "seed {seed}, {at}");
-                    assert_eq!(decided[at], Decision::Replace(by), "seed {seed}, {at}");
+                    assert_eq!(
+                        decided[at],
+                        Decision::Replace(Replaced { by, released: Vec::new() }),
+                        "seed {seed}, {at}"
+                    );
                 }
                 None => assert!(matches!(decided[at], Decision::Keep(_)), "seed {seed}, {at}"),
             }

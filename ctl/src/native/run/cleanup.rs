@@ -44,13 +44,13 @@ impl Run<'_> {
             match self.items[at].copy {
                 Some(copy) => by_database.entry(self.catalog.stored[copy].database()).or_default().push((at, copy)),
                 None if !is_selected => {}
-                None if head.info.is_none() => self.finish_deletion(head).await?,
+                None if head.info.is_none() => self.finish_deletion(at).await?,
                 None if self.items[at].entry.status == Status::Unfinished => {}
                 None => self.note_fate(head, Some("the vault does not hold it as it is now".to_owned())),
             }
         }
-        for series in by_database.into_values() {
-            self.clean_database(&series, min_age_ms).await?;
+        for (database, series) in by_database {
+            self.clean_database(&database, &series, min_age_ms).await?;
         }
         Ok(())
     }
@@ -60,16 +60,25 @@ impl Run<'_> {
     }
 
     /// `series` has the positions of each item and of its copy.
-    async fn clean_database(&mut self, series: &[(usize, usize)], min_age_ms: u64) -> Result<()> {
+    async fn clean_database(
+        &mut self,
+        database: &(String, u64),
+        series: &[(usize, usize)],
+        min_age_ms: u64,
+    ) -> Result<()> {
         let (policy, mut confirmed) = (Policy { rules: Vec::new(), ..self.options.policy.clone() }, BTreeSet::new());
         let decisions = loop {
             let candidate = |&(at, copy): &(usize, usize)| Candidate {
                 is_sound: self.items[at].entry.status == Status::Ok,
                 ..self.catalog.stored[copy].candidate()
             };
-            let decisions = retention::decide(&Vec::from_iter(series.iter().map(candidate)), &policy);
-            let may_go =
-                |at: usize| self.items[series[at].0].is_selected && self.obstacle(series[at], min_age_ms).is_none();
+            let decisions =
+                retention::decide(&Vec::from_iter(series.iter().map(candidate).chain(self.unheld(database))), &policy);
+            let may_go = |at: usize| {
+                series
+                    .get(at)
+                    .is_some_and(|one| self.items[one.0].is_selected && self.obstacle(*one, min_age_ms).is_none())
+            };
             let next = retention::relied_on(&decisions, may_go).into_iter().find(|at| !confirmed.contains(at));
             let Some(next) = next.filter(|_| !self.options.dry_run) else { break decisions };
             confirmed.insert(next);
@@ -80,12 +89,12 @@ impl Run<'_> {
             if !self.items[at].is_selected || self.items[at].copy.is_none() {
                 continue;
             }
-            let kept_for = match (decision, self.obstacle((at, copy), min_age_ms)) {
+            let kept_for = match (&decision, self.obstacle((at, copy), min_age_ms)) {
                 (Decision::Keep(reason), _) => Some(reason.to_string()),
                 (Decision::Replace(_), Some(obstacle)) => Some(obstacle.to_owned()),
                 (Decision::Replace(_), None) => self.delete(head, copy).await?,
             };
-            self.note_fate(head, kept_for);
+            self.report.source.push(Fate::new(&head.label, Action::Deleted, kept_for).after(decision));
         }
         Ok(())
     }
@@ -105,14 +114,20 @@ impl Run<'_> {
     async fn verify_in_source(&mut self, at: usize) -> Result<()> {
         let head = self.items[at].head;
         match self.source.unless_deleted(head, self.source.check(head, true).await).await? {
-            Some(snapshot) => self.items[at].entry.found(snapshot.findings),
+            Some(snapshot) => {
+                let entry = &mut self.items[at].entry;
+                entry.found(snapshot.findings);
+                entry.reason =
+                    (entry.status != Status::Ok).then(|| "this concerns the source, not the vault's copy".to_owned());
+            }
             None => self.note_deletion(at),
         }
         Ok(())
     }
 
     /// Completes a deletion that was interrupted, if this unfinished label is one.
-    async fn finish_deletion(&mut self, head: &Head) -> Result<()> {
+    async fn finish_deletion(&mut self, item: usize) -> Result<()> {
+        let head = self.items[item].head;
         let listing = Listing::read(&*self.source.reader.store, &head.folder).await?;
         // A file that is newer than the marker belongs to a new backup.
         let markers = || listing.markers.iter().filter(|marker| marker.modified_ms >= listing.modified_ms);
@@ -123,6 +138,7 @@ impl Run<'_> {
         };
         if let Some(copy) = (0..self.catalog.stored.len()).find(is_marked) {
             self.awaited.insert(copy);
+            self.items[item].entry.reason = Some("an earlier run began to delete it".to_owned());
             let kept_for = self.delete(head, copy).await?;
             self.note_fate(head, kept_for);
         }

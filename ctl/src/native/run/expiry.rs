@@ -21,28 +21,30 @@ impl Run<'_> {
         }
         let others = self.catalog.stored.iter().filter(|one| !one.is_dropped).count() - own().count();
         self.report.warnings.extend((others > 0).then(|| {
-            format!("retention left {others} snapshots alone, because they came from another repository or an earlier one of this name")
+            format!(
+                "retention skipped the snapshots from other repositories, or from an earlier one of this name: {others}"
+            )
         }));
-        for series in all.into_values() {
-            self.expire_database(&series).await?;
+        for (database, series) in all {
+            self.expire_database(&database, &series).await?;
         }
         Ok(())
     }
 
     /// `series` has positions in the catalog.
-    async fn expire_database(&mut self, series: &[usize]) -> Result<()> {
+    async fn expire_database(&mut self, database: &(String, u64), series: &[usize]) -> Result<()> {
         let mut confirmed = BTreeSet::new();
         let decisions = loop {
             let stored = |at: usize| &self.catalog.stored[series[at]];
-            let candidates: Vec<_> = (0..series.len()).map(|at| stored(at).candidate()).collect();
+            let candidates: Vec<_> =
+                (0..series.len()).map(|at| stored(at).candidate()).chain(self.unheld(database)).collect();
             let decisions = retention::decide(&candidates, &self.options.policy);
-            let may_go =
-                |at: usize| matches!(decisions[at], Decision::Replace(_)) && self.protection(series[at]).is_none();
+            let may_go = |at: usize| series.get(at).is_some_and(|at| self.protection(*at).is_none());
             let next = retention::relied_on(&decisions, may_go).into_iter().find(|at| !confirmed.contains(at));
             let Some(next) = next.filter(|_| !self.options.dry_run) else { break decisions };
             // Damage to the files that they all share would be no reason to keep the older snapshots.
             let is_replaced =
-                |at: &usize| may_go(*at) && matches!(&decisions[*at], Decision::Replace(by) if by.contains(&next));
+                |at: &usize| may_go(*at) && matches!(&decisions[*at], Decision::Replace(one) if one.by.contains(&next));
             let replaced: Vec<_> = (0..series.len()).filter(is_replaced).map(stored).collect();
             let shared = common_blobs(self.vault, &replaced).await?;
             confirmed.insert(next);
@@ -51,13 +53,15 @@ impl Run<'_> {
         let mut decided: Vec<_> = series.iter().copied().zip(decisions).collect();
         decided.sort_by_key(|(at, _)| self.catalog.stored[*at].info.backup_time_ms);
         for (at, decision) in decided {
-            let kept_for = match (decision, self.protection(at)) {
+            let kept_for = match (&decision, self.protection(at)) {
                 _ if self.catalog.stored[at].is_dropped => continue,
                 (Decision::Keep(reason), _) => Some(reason.to_string()),
                 (Decision::Replace(_), Some(protection)) => Some(protection.to_owned()),
                 (Decision::Replace(_), None) => self.expire_one(at).await?,
             };
-            self.report.retention.push(Fate::new(self.catalog.stored[at].id.label(), Action::Expired, kept_for));
+            self.report
+                .retention
+                .push(Fate::new(self.catalog.stored[at].id.label(), Action::Expired, kept_for).after(decision));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ mod storing;
 
 pub(super) use state::Options;
 
-use crate::native::source::Source;
+use crate::native::source::{LOST_INFO, Source};
 use crate::native::vault::{Catalog, ReadBack, Stored};
 use crate::repository::Outcome;
 use coffer_repo::Repository;
@@ -25,6 +25,7 @@ pub(super) async fn run(source: &Source, vault: &Repository, options: &Options) 
         is_selected: options.labels.is_empty() || options.labels.contains(&head.label),
         entry: Entry::new(head),
         copy: None,
+        unheld: None,
         modified_ms: None,
     });
     let mut run = Run {
@@ -70,27 +71,33 @@ impl Run<'_> {
         if self.options.dry_run { Ok(()) } else { self.prune().await }
     }
 
-    /// What is wrong in the vault and has no intact copy there.
-    fn vault_damage(&self) -> Vec<String> {
+    /// Warns of what is wrong in the vault. A damaged copy beside an intact one leaves the exit code alone.
+    fn report_damage(&mut self) {
         let stored = || self.catalog.stored.iter().filter(|one| !one.is_dropped);
-        let is_replaced = |one: &Stored| {
-            let is_same =
-                |other: &Stored| (&other.native.label, &other.native.info) == (&one.native.label, &one.native.info);
-            stored().any(|other| other.is_intact() && is_same(other))
-        };
-        let damaged = stored().filter_map(|one| Some((one, one.damage.as_ref()?))).filter(|(one, _)| !is_replaced(one));
-        let damaged =
-            damaged.map(|(one, damage)| format!("snapshot {} is damaged in the vault: {damage}", one.id.label()));
-        damaged
-            .chain(self.catalog.unreadable.iter().map(|problem| format!("the vault cannot read {problem}")))
-            .collect()
+        let is_same = |a: &Stored, b: &Stored| (&a.native.label, &a.native.info) == (&b.native.label, &b.native.info);
+        for (one, damage) in stored().filter_map(|one| Some((one, one.damage.as_ref()?))) {
+            let (label, intact) = (one.id.label(), stored().find(|other| other.is_intact() && is_same(one, other)));
+            let advice = intact.map(|other| {
+                format!(
+                    ". It was stored again as {}; remove it with `cofferctl repository drop --snapshot {label}`",
+                    other.id.label()
+                )
+            });
+            self.report.is_vault_damaged |= intact.is_none();
+            self.report
+                .warnings
+                .push(format!("snapshot {label} is damaged in the vault: {damage}{}", advice.unwrap_or_default()));
+        }
+        for problem in self.catalog.unreadable.iter().chain(&self.read_back.other_damage) {
+            self.report.is_vault_damaged = true;
+            self.report.warnings.push(format!("the vault has a damaged object: {problem}"));
+        }
     }
 
     fn conclude(mut self) -> Report {
-        let mut damage = self.vault_damage();
-        damage.extend(self.read_back.other_damage.iter().map(|problem| format!("the vault has damage: {problem}")));
-        self.report.is_vault_damaged |= !damage.is_empty();
-        self.report.warnings.extend(damage);
+        self.report_damage();
+        let lost = self.items.iter().filter(|item| item.is_selected && item.head.may_have_lost_info);
+        self.report.warnings.extend(lost.map(|item| format!("{} was not stored: {LOST_INFO}", item.entry.snapshot)));
         let snapshots: Vec<Entry> =
             self.items.into_iter().filter(|item| item.is_selected).map(|item| item.entry).collect();
         Report {

@@ -2,6 +2,7 @@
 
 use crate::native::finding::{Findings, Status};
 use crate::native::format::info::printable;
+use crate::native::retention::{Decision, Replaced};
 use crate::native::source::Head;
 use crate::repository::{Outcome, Verdict, size};
 use serde::Serialize;
@@ -70,6 +71,20 @@ impl Fate {
             action: if kept_for.is_some() { Action::Kept } else { action },
             reason: kept_for,
         }
+    }
+
+    /// If the snapshot went, names the partitions that were taken for dropped.
+    pub(super) fn after(mut self, decision: Decision) -> Fate {
+        if let Decision::Replace(Replaced { released, .. }) = decision
+            && self.action != Action::Kept
+            && !released.is_empty()
+        {
+            self.reason = Some(format!(
+                "no later snapshot has these partitions, which count as dropped: {}",
+                released.join(", ")
+            ));
+        }
+        self
     }
 }
 
@@ -142,7 +157,7 @@ impl Report {
         let count = |action| self.snapshots.iter().filter(|entry| entry.action == action).count();
         lines.push(format!(
             "{}vault '{}': {} stored, {} already there, {} not stored; read {}, added {}, freed {}",
-            if self.dry_run { "dry run for " } else { "" },
+            if self.dry_run { "dry run, nothing was written. A real run would give " } else { "" },
             self.vault,
             count(Action::Stored),
             count(Action::Present),

@@ -1,7 +1,8 @@
 //! What the steps of one `native vault` run share.
 
 use super::report::{Entry, Report};
-use crate::native::retention::Policy;
+use crate::native::format::info::Backup;
+use crate::native::retention::{Candidate, Policy};
 use crate::native::source::{Head, Source};
 use crate::native::vault::{Catalog, Packs, ReadBack};
 use coffer_repo::log::Note;
@@ -27,6 +28,8 @@ pub(super) struct Item<'a> {
     pub(super) entry: Entry,
     /// The position in the catalog of a copy with exactly its files.
     pub(super) copy: Option<usize>,
+    /// What it is a backup of, if that was read and the vault does not hold it.
+    pub(super) unheld: Option<Backup>,
     /// When its newest file was written, once it has been listed.
     pub(super) modified_ms: Option<u64>,
 }
@@ -80,6 +83,14 @@ impl Run<'_> {
             series.sort_by_key(|at| std::cmp::Reverse(self.catalog.stored[*at].rank()));
         }
         all
+    }
+
+    /// The snapshots of a database that the vault does not hold. They replace nothing, but show which partitions exist.
+    pub(super) fn unheld(&self, database: &(String, u64)) -> impl Iterator<Item = Candidate<'_>> {
+        let backups = self.items.iter().filter_map(|item| item.unheld.as_ref());
+        backups.filter(move |backup| backup.database == database.0 && backup.database_id == database.1).map(|backup| {
+            Candidate { time_ms: backup.time_ms, is_sound: false, has_data: backup.has_data, tables: &backup.tables }
+        })
     }
 
     pub(super) async fn log(&mut self, note: Note) {

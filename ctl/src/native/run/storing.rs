@@ -152,6 +152,7 @@ impl Run<'_> {
             snapshot.report(Fault::Unknown, "", ".", "it lacks a file that it had when it was stored");
         }
         item.entry.found(snapshot.findings);
+        item.unheld = Some(snapshot.backup);
         item.entry.reason = Some("its files have changed since, and the vault keeps them as they were".to_owned());
         Ok(false)
     }
@@ -216,6 +217,8 @@ impl Run<'_> {
             if done.is_ok() || snapshot.findings.worst().is_some() {
                 self.items[at].entry.found(std::mem::take(&mut snapshot.findings));
             }
+            self.items[at].unheld =
+                (!done.as_ref().is_ok_and(|done| done.stored.is_some())).then(|| snapshot.backup.clone());
             return self.note_stored(at, &snapshot, done?, counted).await;
         }
     }

@@ -12,7 +12,7 @@ mod snapshot;
 pub(super) use contents::{Footers, Segments};
 pub(super) use listing::{Digest, Listing};
 pub(super) use reading::{Hashes, Memory, Reader};
-pub(super) use repository::{Head, Source, check_outside_repository, roots_at};
+pub(super) use repository::{Head, LOST_INFO, Source, check_outside_repository, roots_at};
 pub(super) use snapshot::{Proof, Snapshot, unrecognised};
 
 use crate::native::finding::Status;

@@ -18,6 +18,10 @@ use std::sync::Arc;
 /// Maximum entries directly in a location, a repository or a label.
 const MAX_ENTRIES: usize = 1_000_000;
 const CONCURRENT_LISTINGS: usize = 16;
+/// The info follows the meta within moments. A label that has had only its meta for this long is no running backup.
+const LOST_INFO_MS: u64 = 86_400_000;
+pub(crate) const LOST_INFO: &str =
+    "the backup failed at its very end, or has lost its info; delete its folder if you do not need it";
 
 /// A native repository.
 #[derive(Debug)]
@@ -43,6 +47,7 @@ pub(crate) struct Head {
     pub(crate) folder: String,
     /// The newest info; `None` if the backup is running or has failed.
     pub(crate) info: Option<ObjectInfo>,
+    pub(crate) may_have_lost_info: bool,
 }
 
 impl Head {
@@ -155,13 +160,16 @@ impl Source {
     /// Looks at a label as it is now.
     pub(crate) async fn head(&self, label: String) -> Result<Head> {
         let folder = path::join(&self.root, &format!("{LABEL_PREFIX}{label}"));
-        let info = |child| match child {
-            Child::Object(object) => layout::info_timestamp(below(&folder, &object.path)).is_some().then_some(object),
-            Child::Folder(_) => None,
-        };
-        let infos = bounded(&folder, self.reader.store.children(&folder)).await?.into_iter().filter_map(info);
-        let info = infos.max_by(|a, b| a.path.cmp(&b.path));
-        Ok(Head { label, folder, info })
+        let children = bounded(&folder, self.reader.store.children(&folder)).await?;
+        let files =
+            || children.iter().filter_map(|child| if let Child::Object(file) = child { Some(file) } else { None });
+        let infos = files().filter(|file| layout::info_timestamp(below(&folder, &file.path)).is_some());
+        let info = infos.max_by_key(|file| &file.path).cloned();
+        let is_old = |file: &ObjectInfo| coffer_stdx::time::now_ms().saturating_sub(file.modified_ms) > LOST_INFO_MS;
+        let may_have_lost_info = info.is_none()
+            && files().any(|file| layout::is_meta(below(&folder, &file.path)) && is_old(file))
+            && children.iter().all(|child| below(&folder, child.path()) != layout::DELETING);
+        Ok(Head { label, folder, info, may_have_lost_info })
     }
 
     /// Whether the label has lost the info that it had in `head`. Whatever a check then found is no damage.

@@ -53,9 +53,9 @@ impl Source {
         let parsed = read_info(&self.reader, info, &self.root).await?;
         let listing = Arc::new(Listing::read(&*self.reader.store, &head.folder).await?);
         let (mut findings, is_understood) = (Findings::default(), parsed.is_ok());
-        let Info { backup, tablets } = parsed.unwrap_or_else(|finding| {
+        let Info { backup, label, tablets } = parsed.unwrap_or_else(|finding| {
             findings.add(finding);
-            Info { backup: unknown_backup(&self.root, info.modified_ms), tablets: Vec::new() }
+            Info { backup: unknown_backup(&self.root, info.modified_ms), label: None, tablets: Vec::new() }
         });
         let mut snapshot = Snapshot {
             head: head.clone(),
@@ -67,6 +67,12 @@ impl Source {
             tablets,
             has_list: Vec::new(),
         };
+        // Other letters may not survive the charset of the info.
+        if let Some(label) = label.filter(|label| *label != head.label && head.label.is_ascii()) {
+            let problem =
+                format!("RESTORE looks for this backup under its own label; rename the folder to __ss_{label}");
+            snapshot.report(Fault::Unknown, "", head.info_name().unwrap_or_default(), &problem);
+        }
         snapshot.check_names();
         snapshot.compare_with_info();
         Ok(snapshot)
