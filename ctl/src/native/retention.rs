@@ -93,8 +93,8 @@ impl fmt::Display for Reason {
             Reason::Partition { table, partition, looks_dropped } => {
                 write!(f, "no later sound snapshot has partition {partition} of table {table}; ")?;
                 f.write_str(match looks_dropped {
-                    true => "if that was dropped, see --release-dropped-after",
-                    false => "later ones are smaller and may be partial. If the table has shrunk, remove its large snapshots yourself",
+                    true => "if that was dropped, --release-dropped-after limits how long this stays",
+                    false => "later ones are smaller, so they may be backups of single partitions",
                 })
             }
         }
@@ -178,9 +178,13 @@ impl<'a> Later<'a> {
         for (table, largest) in one.tables.iter().zip(largest) {
             replaced.by.insert(*self.tables.get(&*table.name).ok_or_else(|| Reason::Table(table.name.clone()))?);
             let looks_dropped = self.shows_drops(table, *largest);
-            for partition in table.partitions.iter().filter(|_| one.has_data) {
+            for partition in &table.partitions {
                 let key = (&*table.name, &*partition.name);
+                // A snapshot without rows stays while it is the proof that a partition existed recently.
+                let is_proof =
+                    policy.release_after_ms.is_some() && !is_old(one.time_ms) && !self.seen_ms.contains_key(&key);
                 match self.partitions.get(&key) {
+                    found if !one.has_data && (found.is_some() || !is_proof) => {}
                     Some(at) => _ = replaced.by.insert(*at),
                     None if looks_dropped && is_old(self.seen_ms.get(&key).copied().unwrap_or(one.time_ms)) => {
                         replaced.released.push(format!("{}.{}", table.name, partition.name));

@@ -172,6 +172,37 @@ async fn a_copy_of_a_label_under_another_name_replaces_nothing() {
     assert_eq!((of_label(&files(&*source).await, "snap_2"), restored(&safe, "snap_2").await), (second.clone(), second));
 }
 
+#[tokio::test]
+async fn a_damaged_snapshot_stays_refused_after_a_later_one_with_the_same_file_is_stored() {
+    let mut original = generate("doris-3", TINY).await;
+    let (_, segment) =
+        original.iter_mut().find(|(path, _)| path.contains("/__ss_snap_1/") && path.contains(".dat.")).unwrap();
+    *segment = vec![0; segment.len()].into();
+    let (source, safe) = (in_memory(&original).await, new_vault(&in_memory(&Files::new()).await).await);
+    for _ in 0..2 {
+        assert_eq!(vault(&source, &safe, &options(None, true)).await.unwrap().verdict, Verdict::Damaged);
+        assert_eq!(
+            (safe.labels().await.unwrap(), files(&*source).await),
+            (vec!["snap_2".to_owned()], original.clone())
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_gains_a_file_is_stored_again_and_replaces_its_copy() {
+    let source = in_memory(&generate("starrocks-3.3", TINY).await).await;
+    let safe = new_vault(&in_memory(&Files::new()).await).await;
+    vault(&source, &safe, &options(Some(1), false)).await.unwrap();
+    let segment = of_label(&files(&*source).await, "snap_2").into_keys().find(|path| path.contains(".dat.")).unwrap();
+    let index = format!("{}_5.vi.{:032x}", segment.split(".dat.").next().unwrap(), layout::EMPTY_MD5);
+    source.put(&index, from_bytes(""), PutOptions::default()).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(vault(&source, &safe, &options(Some(1), false)).await.unwrap().verdict, Verdict::Done);
+        assert_eq!(restored(&safe, "snap_2").await, of_label(&files(&*source).await, "snap_2"));
+        assert_eq!(safe.labels().await.unwrap().len(), 1);
+    }
+}
+
 /// Changes the first byte of the stored copy of a segment that only `snap_2` has.
 async fn rot_newest_segment(storage: &dyn Store, original: &Files) {
     let first = of_label(original, "snap_1");

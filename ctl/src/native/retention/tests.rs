@@ -100,6 +100,10 @@ fn the_age_option_releases_dropped_partitions_but_no_table_and_no_base_of_partit
     assert_eq!(kept(&after_damage, &policy(&[], Some(90))), [0, 1, 2]);
     let released = Replaced { by: [2].into(), released: vec!["t.a".to_owned(), "t.b".to_owned()] };
     assert_eq!(decisions(&after_damage, &policy(&[], Some(5)))[0], Decision::Replace(released));
+    let definitions = Snapshot { has_data: false, ..snapshot(95.0, "t:a,b,c,d") };
+    let after_definitions = [snapshot(0.0, "t:a,b,c,d"), definitions, snapshot(99.0, "t:b,c,d")];
+    assert_eq!(kept(&after_definitions, &policy(&[], Some(90))), [0, 1, 2]);
+    assert_eq!(kept(&after_definitions, &policy(&[], Some(3))), [2]);
     let other_table = [snapshot(0.0, "t:a u:a"), snapshot(1.0, "t:a")];
     assert_eq!(decisions(&other_table, &policy(&[], Some(1)))[0], Decision::Keep(Reason::Table("u".to_owned())));
 }

@@ -106,7 +106,7 @@ impl Run<'_> {
         match self.items[at].entry.status {
             Status::Ok if coffer_stdx::time::now_ms().saturating_sub(written_ms) >= min_age_ms => None,
             Status::Ok => Some("it is younger than --min-age"),
-            _ => Some("it is not sound, so only you may delete it"),
+            _ => Some("it is not sound"),
         }
     }
 

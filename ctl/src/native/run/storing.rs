@@ -163,7 +163,13 @@ impl Run<'_> {
         if self.options.policy.rules.is_empty() || self.options.delete_after_ms.is_some() {
             return Ok(backups);
         }
-        for (at, info) in pending.iter().filter_map(|at| Some((*at, self.items[*at].head.info.as_ref()?))) {
+        // One that is better than its copy is stored in any case, and then takes that copy's place.
+        let is_new = |at: &&usize| {
+            self.catalog.copies_of(self.items[**at].head).all(|copy| !self.catalog.stored[copy].is_intact())
+        };
+        for (at, info) in
+            pending.iter().filter(is_new).filter_map(|at| Some((*at, self.items[*at].head.info.as_ref()?)))
+        {
             match self.source.backup_of(info).await {
                 Err(error) if error.kind().is_transient() => return Err(error),
                 read => backups.extend(read.ok().flatten().map(|backup| (at, backup))),

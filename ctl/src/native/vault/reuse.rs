@@ -1,7 +1,8 @@
 //! Finds which files of a native snapshot the vault already has.
 //!
-//! A file with the name, MD5 and size of a stored one is not read. One with only the same MD5 and size is a *twin*, as
-//! after a clone or a restore, which renames rowsets. It is read, and shares the stored bytes if their BLAKE3 is equal.
+//! A file that an earlier snapshot has with the same name, MD5 and size is not read. Any other with a stored file's MD5 and
+//! size is a *twin*, as after a clone, which renames rowsets. It is read, and shares the stored bytes if their BLAKE3 is equal.
+//! A later snapshot offers only twins, so that one which was refused as damaged does not pass once the next one is stored.
 
 use super::catalog::{Catalog, Stored};
 use crate::native::finding::Status;
@@ -37,11 +38,12 @@ pub(super) struct Reuse {
     pub(super) segments: Segments,
 }
 
-/// The stored snapshots that most likely share files with `new`: those nearest in time that have any further partition of it.
+/// The stored snapshots that most likely share files with `new`: those nearest in time, earlier ones first, that have any further partition of it.
 pub(super) fn bases<'a>(catalog: &'a Catalog, new: &Snapshot) -> Vec<&'a Stored> {
     let mut nearest: Vec<&Stored> = catalog.stored.iter().filter(|one| one.info.totals.files > 0).collect();
     nearest.sort_by_key(|one| {
-        (one.info.database != new.backup.database, one.info.backup_time_ms.abs_diff(new.backup.time_ms))
+        let (time_ms, is_other) = (one.info.backup_time_ms, one.info.database != new.backup.database);
+        (is_other, time_ms > new.backup.time_ms, time_ms.abs_diff(new.backup.time_ms))
     });
     let partitions = |tables: &'_ [coffer_repo::TableSummary]| -> HashSet<(String, String)> {
         tables
@@ -67,6 +69,7 @@ pub(super) fn bases<'a>(catalog: &'a Catalog, new: &Snapshot) -> Vec<&'a Stored>
 
 struct Search<'a> {
     listing: &'a Listing,
+    time_ms: u64,
     /// The files that have an MD5, sorted by MD5, size and name.
     wanted: Vec<(Md5, u64, usize)>,
     /// By the position in `wanted` of the first file with some MD5 and size: a stored file with both.
@@ -76,10 +79,10 @@ struct Search<'a> {
 
 impl Reuse {
     /// Searches the manifests of `bases`. With `repacks`, packs that are mostly unused are left to expire.
-    pub(super) async fn find(vault: &Repository, listing: &Listing, bases: &[&Stored], repacks: bool) -> Result<Reuse> {
+    pub(super) async fn find(vault: &Repository, new: &Snapshot, bases: &[&Stored], repacks: bool) -> Result<Reuse> {
         let index = vault.index_bases(&Vec::from_iter(bases.iter().map(|base| base.info.clone()))).await?;
         let avoided = if repacks { &index.unusable | &index.sparse } else { index.unusable };
-        let mut search = Search::new(listing);
+        let mut search = Search::new(&new.listing, new.backup.time_ms);
         for part in &index.parts {
             let Some(base) = bases.iter().find(|base| base.id == part.snapshot) else { continue };
             match base.records(vault, &part.name).await {
@@ -93,13 +96,13 @@ impl Reuse {
 }
 
 impl<'a> Search<'a> {
-    fn new(listing: &'a Listing) -> Search<'a> {
+    fn new(listing: &'a Listing, time_ms: u64) -> Search<'a> {
         let files = &listing.files;
         let mut wanted: Vec<_> =
             (0..files.len()).filter_map(|at| Some((files[at].md5()?, files[at].bytes, at))).collect();
         wanted.sort_unstable_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| files[a.2].name.cmp(&files[b.2].name)));
         let reuse = Reuse { places: vec![None; files.len()], ..Reuse::default() };
-        Search { listing, wanted, alike: HashMap::new(), reuse }
+        Search { listing, time_ms, wanted, alike: HashMap::new(), reuse }
     }
 
     fn offer(&mut self, record: &TabletRecord, base: &Stored, avoided: &BTreeSet<PackId>) -> Result<()> {
@@ -108,24 +111,25 @@ impl<'a> Search<'a> {
             folder.add(&file.name, file.length);
             let place = Place { checksum: file.checksum()?, pack: file.pack_id()?, offset: file.offset };
             if !avoided.contains(&place.pack) {
-                self.offer_file(file, place, base.native.footers);
+                self.offer_file(file, place, base);
             }
         }
-        if base.native.status == Status::Ok && record.tablet_id != 0 {
+        if base.native.status == Status::Ok && base.info.backup_time_ms <= self.time_ms && record.tablet_id != 0 {
             self.reuse.proven.insert(folder);
         }
         Ok(())
     }
 
-    fn offer_file(&mut self, file: &FileRecord, place: Place, footers: Footers) {
+    fn offer_file(&mut self, file: &FileRecord, place: Place, base: &Stored) {
         let (name, files) = (layout::split_folder(&file.name).1, &self.listing.files);
         let Some((stem, md5)) = layout::split_md5(name) else { return };
         let start = self.wanted.partition_point(|(other, bytes, _)| (*other, *bytes) < (md5, file.length));
         let rest = &self.wanted[start..];
         let alike = &rest[..rest.partition_point(|(other, bytes, _)| (*other, *bytes) == (md5, file.length))];
         let from_name = &alike[alike.partition_point(|(.., at)| *files[*at].name < *name)..];
-        let is_segment = stem.ends_with(".dat");
+        let (is_segment, footers) = (stem.ends_with(".dat"), base.native.footers);
         let named = match footers {
+            _ if base.info.backup_time_ms > self.time_ms => &[],
             // The vault does not know which segment lacked its footer, so all are read again.
             Footers::Some if is_segment => &[],
             _ => &from_name[..from_name.partition_point(|(.., at)| *files[*at].name == *name)],
@@ -144,7 +148,7 @@ impl<'a> Search<'a> {
     }
 
     fn finish(self) -> Reuse {
-        let (Search { listing, wanted, alike, mut reuse }, mut start) = (self, 0);
+        let (Search { listing, wanted, alike, mut reuse, .. }, mut start) = (self, 0);
         for group in wanted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
             let (stored, mut first) = (alike.get(&start), None);
             for &(.., at) in group {

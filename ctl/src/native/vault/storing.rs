@@ -79,7 +79,7 @@ impl Job<'_> {
     /// Finds the reusable files, and checks the headers of the tablets that have changed.
     async fn check(&mut self, bases: &[&Stored]) -> Result<Reuse> {
         let listing = Arc::clone(&self.snapshot.listing);
-        let mut reuse = Reuse::find(self.vault, &listing, bases, self.repacks).await?;
+        let mut reuse = Reuse::find(self.vault, self.snapshot, bases, self.repacks).await?;
         let proven = std::mem::take(&mut reuse.proven);
         let is_proven = |folder: &_| !proven.is_empty() && proven.contains(&listing.digest_of(folder));
         self.snapshot.check_headers(&self.source.reader, is_proven).await?;
