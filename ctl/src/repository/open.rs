@@ -8,7 +8,7 @@ use coffer_repo::places::misplaced;
 use coffer_repo::{Credential, ObjectLock, Repository, probe_object_lock, repositories_at};
 use coffer_stdx::{Error, Result};
 use coffer_store::memory::MemoryStore;
-use coffer_store::{Budget, Entry, LocalAccess, Store};
+use coffer_store::{Entry, LocalAccess, Store};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,6 @@ use std::sync::Arc;
 const PASSPHRASE: &str = "encryption.passphrase";
 const KEY_FILE: &str = "encryption.key_file";
 const PASSPHRASE_VARIABLE: &str = "COFFER_PASSPHRASE";
-/// The memory for upload parts. It lets each of several packs fill one part while others are being sent.
-const UPLOAD_BYTES: u64 = 128 << 20;
 
 /// How to create a target that does not exist yet.
 #[derive(Debug)]
@@ -40,7 +38,7 @@ async fn store(args: &LocationArgs, properties: BTreeMap<String, String>) -> Res
     let spec = StorageSpec { location: args.location.clone(), properties, ..StorageSpec::default() };
     // Allow every local path: `local_roots` only confines SQL users, and here the caller's file permissions apply.
     let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
-    coffer_store::open_nonblocking_with_budget(&spec, &access, &Budget::new(UPLOAD_BYTES)).await
+    coffer_store::open_nonblocking(&spec, &access).await
 }
 
 /// Opens a location that holds no Coffer repository, and returns its properties too. `advice` says where a passphrase belongs.
