@@ -39,4 +39,6 @@ def keep_highest(tables: list[Table]) -> None:
         tables.append(Table(FIGURES))
     mib, process, during = max(peaks)
     value = f"{mib:.0f} MiB, {process}" + (f" ({during})" if during else "")
-    tables[-1].rows.append(Row(["highest peak memory", value], f"under {MEMORY_LIMIT_MIB} MiB", mib >= MEMORY_LIMIT_MIB))
+    # The page states the target once, so only a miss repeats it.
+    is_missed = mib >= MEMORY_LIMIT_MIB
+    tables[-1].rows.append(Row(["peak memory", value], f"under {MEMORY_LIMIT_MIB} MiB" if is_missed else "", is_missed))

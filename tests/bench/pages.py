@@ -5,12 +5,15 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+import layout
 import memory
 import tables
 from headlines import HEADLINES
 from sections import Section
 
 SUMMARY, DETAILS = "benchmarks.md", "benchmark-details.md"
+# The details page names one machine in this sentence. Blocks name theirs only if it is another.
+USUAL_MACHINE = "The machine has {}, unless a block names another."
 PLACES = {"": "", "local": " on a local directory", "s3": " on S3", "hdfs": " on HDFS"}
 
 
@@ -58,9 +61,10 @@ def write(docs: Path, section: Section, result: Result, output: str) -> None:
     judge(section, found)
     if section.name in HEADLINES:
         write_headline(docs, section.name, result, found)
-    build = f"{result.commit}, {result.profile} build, {result.hardware}"
+    is_usual_machine = USUAL_MACHINE.format(result.hardware) in (docs / DETAILS).read_text()
+    build = f"{result.commit}, {result.profile}" + ("" if is_usual_machine else f", {result.hardware}")
     anchor = f'<a id="bench-{section.name}"></a>' if section.name in HEADLINES else ""
     source = f"{anchor}`{result.command}`{PLACES[section.storage]}{' failed' if result.error else ''} ({build})"
     start, end = f"<!-- bench:{section.name} -->", "<!-- /bench -->"
-    block = "\n\n".join(filter(None, [f"{start}\n{source}", tables.markdown(found), end]))
+    block = "\n\n".join(filter(None, [f"{start}\n{source}", tables.markdown(layout.shorten(found)), end]))
     replace(docs / DETAILS, rf"{start}(?s:.*?){end}", block)

@@ -26,6 +26,10 @@ class Row:
     def shown_target(self) -> str:
         return ", ".join(filter(None, [self.target, "**missed**" if self.is_missed else ""]))
 
+    def list_item(self) -> str:
+        name, value = self.cells
+        return f"- {name}: {value}" + (f" (target: {target})" if (target := self.shown_target()) else "")
+
 
 @dataclass
 class Table:
@@ -34,11 +38,15 @@ class Table:
     caption: str = ""
 
     def markdown(self) -> str:
+        """Names with one value each become a list."""
+        caption = f"{self.caption}\n\n" if self.caption else ""
+        if len(self.header) == len(FIGURES):
+            return caption + "\n".join(row.list_item() for row in self.rows)
         rows = [self.header, *(row.cells for row in self.rows)]
         if any(targets := [row.shown_target() for row in self.rows]):
             rows = [[*cells, target] for cells, target in zip(rows, ["target", *targets])]
         header, *lines = map(markdown_row, rows)
-        return (f"{self.caption}\n\n" if self.caption else "") + "\n".join([header, "|---" * len(rows[0]) + "|", *lines])
+        return caption + "\n".join([header, "|---" * len(rows[0]) + "|", *lines])
 
 
 def markdown_row(cells: list[str]) -> str:

@@ -11,10 +11,12 @@ import unittest
 from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
+import layout
 import memory
 import pages
 import tables
 from headlines import HEADLINES
+from scenarios.report import MEMORY_LIMIT_MIB
 from scenarios.s3.api import texts
 from scenarios.s3.bucket import Object
 from scenarios.s3.log import Log
@@ -40,7 +42,7 @@ s5cmd down (the fastest) / RESTORE of big tablets  0.07  at least 1.1  MISSED
 def convert(output: str, only_tables: bool) -> str:
     found = tables.parse(output, only_tables)
     memory.keep_highest(found)
-    return tables.markdown(found)
+    return tables.markdown(layout.shorten(found))
 
 
 class Pages(unittest.TestCase):
@@ -68,15 +70,24 @@ class Pages(unittest.TestCase):
         self.assertEqual(self.run_stub("--commit=b", "--profile=debug", "console"), 0)
         changed = {name: block for name, block in self.blocks().items() if block != before[name]}
         self.assertEqual(changed.keys(), {"ddl", "tablets", "catalog", "console"})
-        self.assertIn("failed (a, release build, ", changed["ddl"])
-        self.assertIn("failed (a, release build, ", changed["tablets"])
-        self.assertIn("| size | --tablets 7 | at most 2, **missed** |", changed["catalog"])
-        self.assertIn("(b, debug build, ", changed["console"])
+        self.assertIn("failed (a, release", changed["ddl"])
+        self.assertIn("failed (a, release", changed["tablets"])
+        self.assertIn("- size: --tablets 7 (target: at most 2, **missed**)", changed["catalog"])
+        self.assertIn("(b, debug", changed["console"])
         self.assertEqual(self.summary.read_text(), (DOCS / pages.SUMMARY).read_text())
 
         shutil.copy(DOCS / pages.DETAILS, self.work)
         self.assertEqual(self.run_stub("--commit=b", "--profile=debug", "--only-page"), 0)
         self.assertEqual(self.blocks(), before | {"console": changed["console"]})
+
+    def test_the_page_states_the_usual_machine_and_the_memory_target(self) -> None:
+        self.assertRegex(self.details.read_text(), pages.USUAL_MACHINE.format(".+"))
+        self.assertIn(f"under {MEMORY_LIMIT_MIB} MiB", self.details.read_text().split("<!--")[0])
+        self.write("ddl", "time: 1 s")
+        self.assertIn("(abc, debug, a machine)", self.blocks()["ddl"])
+        self.details.write_text(pages.USUAL_MACHINE.format("a machine") + self.details.read_text())
+        self.write("ddl", "time: 1 s")
+        self.assertIn("(abc, debug)", self.blocks()["ddl"])
 
     def test_prebuilt_programs_need_a_profile(self) -> None:
         self.assertEqual(self.run_stub("--commit=a", "console"), 2)
@@ -112,14 +123,27 @@ class Tables(unittest.TestCase):
 
     def test_memory_is_the_highest_of_all_rounds_and_nodes(self) -> None:
         output = "process  during        peak\nbe-1     BACKUP big_1  100 MiB\nfe-1     BACKUP big_2  99 MiB\n"
-        expected = "| highest peak memory | 100 MiB, coffer-be (BACKUP) | under 256 MiB |"
-        self.assertEqual(convert(output, True).splitlines()[2:], [expected])
+        expected = "- peak memory: 100 MiB, coffer-be (BACKUP)"
+        self.assertEqual(convert(output, True), expected)
         output = "time: 1 s\npeak memory of coffer-be: 9 MiB\npeak memory of coffer-fe (a, b): 256 MiB, target under 256 MiB: MISSED"
-        expected = "| highest peak memory | 256 MiB, coffer-fe (a, b) | under 256 MiB, **missed** |"
-        self.assertEqual(convert(output, False).splitlines()[2:], ["| time | 1 s |  |", expected])
+        expected = "- peak memory: 256 MiB, coffer-fe (a, b) (target: under 256 MiB, **missed**)"
+        self.assertEqual(convert(output, False).splitlines(), ["- time: 1 s", expected])
+
+    def test_checks_are_left_out_unless_they_have_a_target(self) -> None:
+        output = "rows checked: 5\nsnapshots retained: 8, target at most 7: MISSED\n"
+        self.assertEqual(convert(output, False), "- snapshots retained: 8 (target: at most 7, **missed**)")
+
+    def test_a_shared_size_becomes_the_caption(self) -> None:
+        output = "what  size  seconds\na     1 MB  2\nb     1 MB  3\n"
+        self.assertEqual(convert(output, True), "1 MB:\n\n- a: 2\n- b: 3")
+
+    def test_workloads_share_one_table(self) -> None:
+        output = "".join(f"{name}\nwho  seconds  rate\na    {time}        9\nb    3        8\n\n" for time, name in enumerate(["up", "down"]))
+        expected = ["| seconds | a | b |", "|---|---|---|", "| Up | 0 | 3 |", "| Down | 1 | 3 |"]
+        self.assertEqual(convert(output, True).splitlines(), expected)
 
     def test_the_output_of_a_test_program_is_read(self) -> None:
-        expected = "| measure | result |\n|---|---|\n| time | 3 s |"
+        expected = "- time: 3 s"
         self.assertEqual(convert("running 1 test\n| time | 3 s |\ntest result: ok. 1 passed\n", False), expected)
         self.assertEqual(convert("     Running unittests a\n\nrunning 1 test\ntest a::b ... time: 3 s\nok\n", False), expected)
         self.assertEqual(convert("running 0 tests\n\ntest result: ok. 0 passed\n", False), "")
