@@ -5,8 +5,8 @@ use crate::{secret, tls};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, CONNECTION, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coffer_stdx::net::Listener;
@@ -20,6 +20,8 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
+/// What the Doris Kafka connector puts between the parts of a label.
+const KAFKA_LABEL_MARK: &[u8] = b"__KC_";
 /// Maximum number of headers per request.
 const MAX_HEADERS: usize = 100;
 /// Maximum number of headers that are parsed. Beyond it, the HTTP library answers 431 itself, without a body.
@@ -95,6 +97,14 @@ pub async fn need_metrics_token(public: bool, request: Request, next: Next) -> R
     let text =
         "the metrics token of the cluster is needed: `cofferctl secret metrics-token`, or option metrics_public\n";
     (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer realm=\"coffer\"")], text).into_response()
+}
+
+/// The status for a stream load that is denied with `usual`. The Doris Kafka connector takes any status but 200 for success
+/// and drops its batch, so it gets the denial in the body alone. So does a request with the header `denial_status:200`.
+pub fn load_denial_status(request: &HeaderMap, usual: StatusCode) -> StatusCode {
+    let header = |name: &str| request.get(name).map_or(&[][..], |value| value.as_bytes().trim_ascii());
+    let is_kafka = header("label").windows(KAFKA_LABEL_MARK.len()).any(|part| part == KAFKA_LABEL_MARK);
+    if is_kafka || header("denial_status") == b"200" { StatusCode::OK } else { usual }
 }
 
 #[cfg(test)]

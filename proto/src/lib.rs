@@ -16,6 +16,7 @@ pub mod scan;
 pub mod secret;
 pub mod status;
 pub mod tls;
+pub mod trust;
 
 pub use compat::*;
 

@@ -14,13 +14,13 @@ mod settings;
 mod tests;
 mod upload;
 
-use crate::batch;
 use crate::lock::Retention;
 use crate::s3::{MAX_CONCURRENT_DELETES, RETRY_DEADLINE, S3Store, Scale};
 use crate::{
     Budget, ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, entry,
     path,
 };
+use crate::{batch, body, gateway};
 use async_trait::async_trait;
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, Result};
@@ -36,7 +36,7 @@ use settings::Settings;
 use std::fmt;
 use std::future::ready;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Entries per page of a listing.
 const PAGE_ENTRIES: usize = 1_000;
@@ -50,6 +50,8 @@ pub(crate) struct AzureStore {
     client: MicrosoftAzure,
     parts: Budget,
     scale: Scale,
+    /// Whether the account has a hierarchical namespace, once a delete has shown it.
+    has_directories: Arc<OnceLock<bool>>,
 }
 
 impl fmt::Debug for AzureStore {
@@ -63,7 +65,8 @@ impl AzureStore {
     pub(crate) fn open(spec: &StorageSpec, parts: &Budget, scale: Scale) -> Result<AzureStore> {
         let settings = Arc::new(Settings::parse(spec)?);
         let service = Service::new(Arc::clone(&settings), scale.stall);
-        Ok(AzureStore { client: service.client(HeaderMap::new())?, settings, service, parts: parts.clone(), scale })
+        let client = service.client(HeaderMap::new())?;
+        Ok(AzureStore { client, settings, service, parts: parts.clone(), scale, has_directories: Arc::default() })
     }
 
     fn blob(&self, path: &str) -> Result<Path> {
@@ -86,10 +89,35 @@ impl AzureStore {
     /// Deletes one blob. `object_store` deletes only in batches, and reports a missing container as a missing blob.
     async fn delete_one(&self, path: &str) -> Result<()> {
         let blob = self.blob(path)?;
+        let mut parents = Vec::new();
+        for (end, _) in path.rmatch_indices('/').filter(|_| self.has_directories.get() != Some(&false)) {
+            parents.push(self.blob(&path[..end])?);
+        }
+        // Ask before the delete, while the blob keeps its directory from being removed.
+        let in_directory = match (self.has_directories.get(), parents.first()) {
+            (None, Some(parent)) => self.service.is_directory(parent).await.ok(),
+            (known, _) => known.copied(),
+        };
         match self.service.delete(&blob).await {
             // With a hierarchical namespace, `path` may name a folder, which is not an object.
-            Err(failure) if matches!(failure.code(), "BlobNotFound" | "DirectoryIsNotEmpty") => Ok(()),
-            other => other.map_err(|failure| self.error("delete", &blob, failure)),
+            Err(failure) if matches!(failure.code(), "BlobNotFound" | "DirectoryIsNotEmpty") => return Ok(()),
+            other => other.map_err(|failure| self.error("delete", &blob, failure))?,
+        }
+        if in_directory.is_some_and(|found| *self.has_directories.get_or_init(|| found)) {
+            self.remove_while_empty(&parents).await;
+        }
+        Ok(())
+    }
+
+    /// Removes emptied directories, innermost first, each of which would cost later listings a request.
+    async fn remove_while_empty(&self, directories: &[Path]) {
+        for directory in directories {
+            // Check each: tools put markers with these headers into flat accounts too, where a blob may have a folder's name.
+            if !self.service.is_directory(directory).await.unwrap_or(false)
+                || self.service.delete(directory).await.is_err()
+            {
+                return;
+            }
         }
     }
 
@@ -170,13 +198,19 @@ impl Store for AzureStore {
             }
             Err(error) => Failure::from(error),
         };
+        let (Some(range), Failure::Rejected { status: 416, .. } | Failure::Malformed(_)) = (range, &failure) else {
+            return Err(self.error("get", &blob, failure));
+        };
         // For a range that starts at the end, Azure answers 416 and Azurite sends an invalid Content-Range.
-        if let (Some(range), Failure::Rejected { status: 416, .. } | Failure::Malformed(_)) = (range, &failure)
-            && range.start >= self.head(&blob).await?.meta.size
-        {
-            return Ok(stream::empty().boxed());
+        let wanted = body::clamp(Some(range), self.head(&blob).await?.meta.size);
+        match failure {
+            _ if wanted.is_empty() => Ok(stream::empty().boxed()),
+            // A gateway has ignored or changed the range.
+            Failure::Malformed(_) => {
+                Ok(gateway::slice(self.get(path, None).await?, 0, wanted, self.error("get", &blob, failure)))
+            }
+            _ => Err(self.error("get", &blob, failure)),
         }
-        Err(self.error("get", &blob, failure))
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {

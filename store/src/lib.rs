@@ -7,10 +7,12 @@
 //! - when `put` returns, the object survives a crash of this process and of the machine that stores it;
 //! - an error in the body aborts the put and leaves neither a new object nor temporary data (a crash may leave
 //!   temporary data, which `list` never shows);
+//! - a read is `NotFound` only if the storage itself says so, and yields the bytes that were asked for or an error. Callers
+//!   take `NotFound` and bytes that fail their check for damage, and every other error for an outage;
 //! - memory use is bounded, regardless of object size and listing length.
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
-//! `path`, `entry`, `batch`, `body`, `buffers`, `digest`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` |
+//! `path`, `entry`, `batch`, `body`, `buffers`, `digest`, `gateway`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` |
 //! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `faulty`, `simulated` | `open` | `suite`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
@@ -36,6 +38,7 @@ pub mod digest;
 mod entry;
 #[cfg(feature = "testing")]
 pub mod faulty;
+mod gateway;
 #[expect(clippy::disallowed_methods, reason = "simulations replace this store")]
 pub mod hdfs;
 pub mod keyed;

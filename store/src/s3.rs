@@ -10,8 +10,8 @@
 //! `upload`. An unresponsive service fails a call in under 20 s; a slow transfer continues as long as it makes progress
 //! (`progress`).
 //!
-//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `splitter`,
-//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `sweep`, `unbuffered`, `upload`.
+//! Modules, bottom to top: `names`, `schemes`, `self_signed` | `transport` | `settings`, `failure`, `parts` | `splitter`,
+//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `read`, `sweep`, `unbuffered`, `upload`.
 
 mod client;
 mod copy;
@@ -22,8 +22,10 @@ mod locks;
 mod names;
 pub(crate) mod parts;
 pub(crate) mod progress;
+mod read;
 mod renewal;
 mod schemes;
+mod self_signed;
 mod settings;
 pub(crate) mod splitter;
 mod sweep;
@@ -39,7 +41,6 @@ use async_trait::async_trait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
-use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::{Delete, ObjectIdentifier, StorageClass};
@@ -151,10 +152,11 @@ impl S3Store {
         if !options.create_new {
             return Ok(());
         }
-        match self.inner.stat_with_retries(path).await {
-            Ok(_) => Err(Error::already_exists(format!("object '{path}' exists already"))),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error),
+        // The put's condition covers a wrong 404.
+        let key = self.inner.key(path)?;
+        match S3Store::RETRY.run_within(RETRY_DEADLINE, || self.inner.head_if_seen(&key)).await? {
+            Some(_) => Err(Error::already_exists(format!("object '{path}' exists already"))),
+            None => Ok(()),
         }
     }
 }
@@ -191,18 +193,6 @@ impl Inner {
         put.set_ssekms_key_id(self.settings.kms_key.clone()).set_storage_class(class)
     }
 
-    async fn head(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
-        self.client.send(|| self.head_once(key)).await
-    }
-
-    async fn head_once(&self, key: &str) -> Result<HeadObjectOutput, Failure> {
-        let sent = self.client().await.head_object().bucket(&self.settings.bucket).key(key).send();
-        match await_response(&self.request("look at", key), RESPONSE_TIMEOUT, sent).await {
-            Err(failure) if failure.lacks_reason => Err(self.rejection_reason(key).await.unwrap_or(failure)),
-            other => other,
-        }
-    }
-
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
         let head = self.head(&self.key(path)?).await?;
         let bytes = head.content_length().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
@@ -214,32 +204,26 @@ impl Inner {
         S3Store::RETRY.run_within(RETRY_DEADLINE, || self.stat(path)).await
     }
 
-    /// Finds out why a HEAD was rejected by sending a one-byte GET, whose errors have a body. `None` if the GET is
-    /// allowed.
-    async fn rejection_reason(&self, key: &str) -> Option<Failure> {
-        let get = self.client().await.get_object().bucket(&self.settings.bucket).key(key).range("bytes=0-0");
-        let failure = await_response(&self.request("look at", key), RESPONSE_TIMEOUT, get.send()).await.err()?;
-        // `InvalidRange` means that the GET was allowed, but the object is empty.
-        (failure.code != "InvalidRange").then_some(failure)
-    }
-
     async fn delete_one(&self, path: &str) -> Result<()> {
         let key = self.key(path)?;
         let send = || async {
             let sent = self.client().await.delete_object().bucket(&self.settings.bucket).key(&key).send();
             await_response(&self.request("delete", &key), RESPONSE_TIMEOUT, sent).await
         };
-        match self.client.send(send).await {
-            Err(failure) if failure.error.kind() == ErrorKind::NotFound && failure.code != "NoSuchBucket" => Ok(()),
-            other => Ok(other.map(|_| ())?),
+        let Err(failure) = self.client.send(send).await else { return Ok(()) };
+        match self.confirmed(&key, failure).await {
+            failure if failure.error.kind() == ErrorKind::NotFound && failure.code != "NoSuchBucket" => Ok(()),
+            failure => Err(failure.into()),
         }
     }
 
     async fn delete_many(&self, paths: &[String]) -> Result<()> {
         if paths.len() > 1 {
             match self.delete_batch(paths).await {
-                // Some services and proxies refuse batch delete, or the digest that the SDK sends with it.
-                Err(error) if !error.kind().is_transient() => tracing::debug!(%error, "objects are removed one by one"),
+                // Some services and proxies refuse batch delete with any status, or the digest that the SDK sends with it.
+                Err(error) if error.kind() != ErrorKind::Timeout => {
+                    tracing::debug!(%error, "objects are removed one by one")
+                }
                 other => return other,
             }
         }
@@ -261,7 +245,12 @@ impl Inner {
             await_response(&request, SLOW_REQUEST_TIMEOUT, sent.customize().mutate_request(dialect::add_md5).send())
                 .await
         };
-        let attempt = || async { Ok(self.client.send(&send).await?) };
+        let attempt = || async {
+            self.client.send(&send).await.map_err(|failure| match failure.is_bare_404() {
+                true => Error::not_supported(failure.error.message()),
+                false => failure.error,
+            })
+        };
         let answer = S3Store::UPLOAD_RETRY.run_within(SLOW_REQUEST_TIMEOUT, attempt).await?;
         match answer.errors().iter().find(|error| error.code() != Some("NoSuchKey")) {
             None => Ok(()),
@@ -320,34 +309,10 @@ impl Store for S3Store {
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
         let key = self.inner.key(path)?;
-        let header = match range {
-            None => None,
-            Some(range) if range.is_empty() => {
-                self.stat(path).await?;
-                return Ok(stream::empty().boxed());
-            }
-            Some(Range { start: 0, end: u64::MAX }) => None,
-            Some(Range { start, end: u64::MAX }) => Some(format!("bytes={start}-")),
-            Some(Range { start, end }) => Some(format!("bytes={start}-{}", end - 1)),
-        };
-        let request = self.inner.request("get", &key);
-        let send = || async {
-            let get = self.inner.client().await.get_object().bucket(&self.inner.settings.bucket).key(&key);
-            await_response(&request, RESPONSE_TIMEOUT, get.set_range(header.clone()).send()).await
-        };
-        let body = match self.inner.client.send(send).await {
-            Ok(answer) => answer.body,
-            // A range that starts at or past the end is empty.
-            Err(failure) if failure.code == "InvalidRange" => return Ok(stream::empty().boxed()),
-            Err(failure) => return Err(failure.into()),
-        };
-        let chunks = stream::try_unfold((body, request), |(mut body, request)| async move {
-            match body.try_next().await {
-                Ok(chunk) => Ok(chunk.map(|chunk| (chunk, (body, request)))),
-                Err(error) => Err(request.body_truncated(&error)),
-            }
-        });
-        Ok(chunks.boxed())
+        match range.unwrap_or(0..u64::MAX) {
+            range if range.is_empty() => self.stat(path).await.map(|_| stream::empty().boxed()),
+            range => self.inner.get(&key, range).await,
+        }
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {

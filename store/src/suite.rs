@@ -4,9 +4,10 @@
 //! name of its case. Cases that need extra setup (credentials without permissions, a faulty network) run only if the
 //! caller provides it.
 //!
-//! Modules, bottom to top: `place` | `objects`, `folders`, `load`, `wire` | `network`.
+//! Modules, bottom to top: `place` | `objects`, `folders`, `load`, `wire` | `gateway`, `network`.
 
 mod folders;
+mod gateway;
 mod load;
 mod network;
 mod objects;
@@ -38,6 +39,7 @@ pub struct Suite {
     wire: Option<Arc<Wire>>,
     reads_checked: bool,
     silence: bool,
+    is_http: bool,
     denied: Option<Denied>,
     only: Option<&'static str>,
 }
@@ -89,7 +91,17 @@ impl Suite {
     pub fn new(store: Arc<dyn Store>, folder: &str) -> Suite {
         let sizes = Sizes { names: NAMES, big: BIG, streams: STREAMS };
         let (wire, denied, only) = (None, None, None);
-        Suite { store, folder: folder.to_owned(), sizes, wire, reads_checked: false, silence: false, denied, only }
+        Suite {
+            store,
+            folder: folder.to_owned(),
+            sizes,
+            wire,
+            reads_checked: false,
+            silence: false,
+            is_http: false,
+            denied,
+            only,
+        }
     }
 
     /// Sets the size of the object that the `big` case writes.
@@ -109,6 +121,12 @@ impl Suite {
     pub fn wire(mut self, wire: Arc<Wire>, reads_checked: bool) -> Suite {
         self.wire = Some(wire);
         self.reads_checked = reads_checked;
+        self
+    }
+
+    /// Adds the cases of a gateway that answers itself, for a store that speaks plain HTTP through the wire.
+    pub fn http(mut self) -> Suite {
+        self.is_http = true;
         self
     }
 
@@ -148,6 +166,9 @@ impl Suite {
                 wire.heal();
                 tracing::debug!(case = name, ms = begun.elapsed().as_millis() as u64, "contract");
                 outcome.context(|| format!("case {name}"))?;
+            }
+            if self.is_http {
+                gateway::run(self.place("gateway"), wire).await.context(|| "case gateway")?;
             }
             if self.reads_checked {
                 let place = self.place("garbled_read");

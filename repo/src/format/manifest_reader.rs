@@ -167,7 +167,14 @@ impl ManifestReader {
             return Err(self.corrupt("has an invalid manifest header"));
         }
         let version = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
-        check_version(version, crate::FORMAT_VERSION, &format!("manifest '{}'", self.path))?;
+        if let Err(error) = check_version(version, crate::FORMAT_VERSION, &format!("manifest '{}'", self.path)) {
+            // Only the checksum tells a newer format from a damaged version number.
+            while self.fill(self.buffer.len() + 1).await? {
+                self.buffer.clear();
+            }
+            let is_intact = Checksum::finish(&self.hasher) == self.object.checksum;
+            return Err(if is_intact { error } else { self.corrupt("does not match the BLAKE3 in its name") });
+        }
         let RecordKind::Head(head) = self.record().await? else {
             return Err(self.corrupt("has no head"));
         };

@@ -14,6 +14,7 @@ pub(crate) mod parts;
 mod put;
 pub(crate) mod shelf;
 pub(crate) mod summary_cache;
+mod trial;
 
 use crate::crypto::unlock::{Unlocked, not_encrypted, read_key, read_keys, unlock};
 use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};

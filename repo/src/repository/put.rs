@@ -6,6 +6,9 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{ByteStream, PutOptions, digest, from_bytes};
 
+/// The size that S3 bills at least for an object in the storage classes for infrequent access.
+const MIN_BILLED_BYTES: u64 = 128 << 10;
+
 impl Repository {
     /// Writes or replaces a metadata object that fits in memory. Even a pack does not get the storage class of data.
     pub(crate) async fn put_small(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
@@ -26,7 +29,7 @@ impl Repository {
         self.put_as(path, body, options, self.layout.parse_pack(path).is_none(), failure).await
     }
 
-    /// Like [`Repository::put`]. Metadata does not get the storage class of data.
+    /// Like [`Repository::put`]. Metadata and the small packs of an archive do not get the storage class of data.
     pub(crate) async fn put_as(
         &self,
         path: &str,
@@ -35,8 +38,10 @@ impl Repository {
         is_metadata: bool,
         failure: impl FnOnce() -> Option<Error>,
     ) -> Result<()> {
+        let is_small = options.length_hint.is_some_and(|bytes| bytes < MIN_BILLED_BYTES);
+        let is_archived = || self.layout.parse_pack(path).is_some_and(|pack| pack.is_archived());
         let write = async {
-            let stored = match is_metadata {
+            let stored = match is_metadata || is_small && is_archived() {
                 false => self.store.put(path, body, options).await,
                 true => self.store.put_metadata(path, body, options).await,
             };

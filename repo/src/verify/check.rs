@@ -180,7 +180,9 @@ impl Repository {
 
 /// The footer at the end of `tail`, if it fits the pack's size and its referenced blobs.
 pub(super) fn footer_in(tail: &[u8], pack: &PackContents, path: &str) -> Result<Footer> {
-    let footer = pack::parse_footer(&tail[tail.len().saturating_sub(FOOTER_BYTES as usize)..], pack.bytes, path)?;
+    // A snapshot that we can read has no pack of a newer format, so such a version number is damaged too.
+    let footer = pack::parse_footer(&tail[tail.len().saturating_sub(FOOTER_BYTES as usize)..], pack.bytes, path)
+        .map_err(|error| Error::corrupt(error.message()))?;
     if footer.trailer_offset < pack.end() {
         return Err(Error::corrupt("the pack is shorter than the manifests say"));
     }

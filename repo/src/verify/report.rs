@@ -60,16 +60,14 @@ impl Finding {
     }
 }
 
-/// Separates damage, which is reported, from outages and denied access, which end the verification.
+/// Separates damage, which is reported, from errors that end the verification. An outage, denied access, an archived object
+/// or a newer format is no evidence of damage.
 pub(super) fn damage_of<T>(result: Result<T>) -> Result<std::result::Result<T, String>> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(error) => match error.kind() {
             ErrorKind::NotFound => Ok(Err(MISSING.to_owned())),
-            // Also count an archived object (`Invalid`) and a damaged version number (`NotSupported`) as damage.
-            ErrorKind::Corrupt | ErrorKind::Invalid | ErrorKind::NotSupported => {
-                Ok(Err(error.message().chars().take(MAX_PROBLEM_CHARS).collect()))
-            }
+            ErrorKind::Corrupt => Ok(Err(error.message().chars().take(MAX_PROBLEM_CHARS).collect())),
             _ => Err(error),
         },
     }

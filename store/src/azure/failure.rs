@@ -1,5 +1,7 @@
 //! Classifies and explains failed requests. No message holds a request's query, which may include a SAS token.
 
+use crate::gateway;
+use coffer_proto::trust::Refusal;
 use coffer_stdx::{Error, ErrorKind};
 use object_store::client::{HttpError, HttpErrorKind};
 use std::error::Error as StdError;
@@ -39,12 +41,15 @@ impl Failure {
     pub(super) fn explain(&self, doing: &str) -> Error {
         const UNREACHABLE: &str =
             "Azure Blob Storage is not available; check the endpoint, and that this host can reach it";
+        let advice = match self {
+            Failure::Rejected { status, code } if code.is_empty() => gateway::advice(*status),
+            Failure::Connection(cause) => {
+                Refusal::in_text(cause).map(Refusal::advice).or(gateway::connection_advice(cause))
+            }
+            _ => None,
+        };
         let (kind, lead) = match self {
             Failure::Rejected { status, code } => classify(*status, code),
-            Failure::Connection(cause) if cause.contains("certificate") => (
-                ErrorKind::Unavailable,
-                "The Azure endpoint's certificate is not trusted; install its CA or set SSL_CERT_FILE, and restart this process",
-            ),
             Failure::Connection(_) | Failure::Malformed(_) => (ErrorKind::Unavailable, UNREACHABLE),
             Failure::Stalled(_) => (ErrorKind::Timeout, UNREACHABLE),
             Failure::BadName(_) => {
@@ -52,7 +57,11 @@ impl Failure {
             }
         };
         let error = Error::new(kind, format!("{doing}: {self}"));
-        if lead.is_empty() { error } else { error.with_lead(lead) }
+        match advice {
+            Some(advice) => error.with_lead(format_args!("Azure Blob Storage is not available; {advice}")),
+            None if lead.is_empty() => error,
+            None => error.with_lead(lead),
+        }
     }
 }
 
@@ -80,12 +89,12 @@ fn classify(status: u16, code: &str) -> (ErrorKind, &'static str) {
         (400, "Md5Mismatch" | "InvalidOperation") => {
             (ErrorKind::Unavailable, "Azure refused a request that may have been damaged in transit; try again")
         }
-        (401 | 403, _) => (
+        (401 | 403 | 407, _) => (
             ErrorKind::Denied,
             "Azure Blob Storage denied access; check the account key or the SAS token's expiry and permissions, the \
              account's firewall, and this host's clock",
         ),
-        (408 | 429 | 500 | 502.., _) => {
+        (404, "") | (408 | 429 | 500 | 502.., _) => {
             (ErrorKind::Unavailable, "Azure Blob Storage is not available; try again later")
         }
         _ => (ErrorKind::Invalid, "Azure Blob Storage rejected the request; check the endpoint and the location"),

@@ -59,15 +59,31 @@ impl Service {
     }
 
     pub(super) async fn delete(&self, blob: &Path) -> Result<(), Failure> {
+        self.send_empty("DELETE", blob).await.map(drop)
+    }
+
+    /// Whether `blob` is a directory, which only an account with a hierarchical namespace has.
+    pub(super) async fn is_directory(&self, blob: &Path) -> Result<bool, Failure> {
+        match self.send_empty("HEAD", blob).await {
+            Err(failure) if failure.code() == "BlobNotFound" => Ok(false),
+            answer => {
+                let answer = answer?;
+                let says = |name: &str, value: &str| answer.headers().get(name).is_some_and(|found| found == value);
+                Ok(says("x-ms-resource-type", "directory") || says("x-ms-meta-hdi_isfolder", "true"))
+            }
+        }
+    }
+
+    async fn send_empty(&self, method: &str, blob: &Path) -> Result<HttpResponse, Failure> {
         let mut url = Url::parse(&self.settings.endpoint).map_err(Failure::malformed)?;
         url.path_segments_mut()
             .map_err(|()| Failure::malformed("the endpoint cannot have a path"))?
             .push(&self.settings.container)
             .extend(blob.parts());
         let mut request = HttpRequest::new(HttpRequestBody::empty());
-        *request.method_mut() = "DELETE".parse().map_err(Failure::malformed)?;
+        *request.method_mut() = method.parse().map_err(Failure::malformed)?;
         *request.uri_mut() = url.as_str().parse().map_err(Failure::malformed)?;
-        self.send(request).await.map(drop)
+        self.send(request).await
     }
 
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, Failure> {
@@ -91,6 +107,10 @@ impl Service {
         if !response.status().is_success() {
             let code = response.headers().get("x-ms-error-code").unwrap_or_default().to_owned();
             return Err(Failure::Rejected { status: response.status().as_u16(), code });
+        }
+        let is_page = response.headers().get("content-type").is_some_and(|kind| kind.starts_with("text/html"));
+        if is_page && response.headers().get("x-ms-request-id").is_none() {
+            return Err(Failure::malformed("a proxy or gateway sent a page of its own"));
         }
         let response = response.try_into_http1x().map_err(Failure::malformed)?;
         Ok(response.map(|body| HttpResponseBody::new(TimedBody { body, limit: self.stall, timer: None })))

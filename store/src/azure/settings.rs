@@ -43,7 +43,8 @@ impl Settings {
         if given.get(&Property::Provider).is_some_and(|provider| !provider.eq_ignore_ascii_case("azure")) {
             return Err(Error::invalid("provider must be AZURE with an Azure location or azure.* properties"));
         }
-        let urls = given.get(&Property::Endpoint).copied().into_iter().chain(host);
+        let signed = given.get(&Property::Sas).map(|sas| endpoint_of_sas(sas, container)).transpose()?.flatten();
+        let urls = given.get(&Property::Endpoint).copied().into_iter().chain(host).chain(signed);
         let urls: Vec<Url> = urls.map(endpoint).collect::<Result<_>>()?;
         let account = account(&given, &urls)?.to_owned();
         let endpoint = match urls.first() {
@@ -120,8 +121,21 @@ fn endpoint(given: &str) -> Result<Url> {
     url.ok().filter(is_valid).ok_or_else(|| {
         Error::invalid(
             "the Azure endpoint is invalid; write https://account.blob.core.windows.net or http://host:port/account, \
-             without a container, password or SAS token",
+             without a container or password, and give a SAS token or SAS URL as azure.sas_token",
         )
+    })
+}
+
+/// The account's URL, if `sas` is a whole SAS URL, as the Azure portal shows it for an account or a container.
+fn endpoint_of_sas<'a>(sas: &'a str, container: &str) -> Result<Option<&'a str>> {
+    let Some((url, _)) = sas.split_once('?').filter(|(url, _)| url.contains("://")) else { return Ok(None) };
+    let url = url.trim_end_matches('/');
+    let account = url.strip_suffix(container).and_then(|rest| rest.strip_suffix('/')).unwrap_or(url);
+    endpoint(account).map(|_| Some(account)).map_err(|_| {
+        Error::invalid(format!(
+            "azure.sas_token is a URL, but not that of the container '{container}' or of its account; give one of those, or \
+             only the part after the question mark"
+        ))
     })
 }
 
@@ -154,6 +168,7 @@ fn credential(given: &Given<'_>) -> Result<AzureCredential> {
             Error::invalid("azure.account_key (s3.secret_key) is not Base64; copy it from the account's access keys")
         }),
         (None, Some(token)) => {
+            let token = token.split_once('?').map_or(*token, |(_, query)| query);
             let pairs = split_sas(token).ok().filter(|pairs| pairs.iter().any(|(name, _)| name == "sig"));
             pairs.map(AzureCredential::SASToken).ok_or_else(|| {
                 Error::invalid("azure.sas_token is malformed; give the whole query string, as in sv=...&sig=...")

@@ -29,6 +29,8 @@ fn doris_and_starrocks_spellings_name_the_same_place_and_their_secrets_are_maske
         ("s3://box/p", "azure.account_name=acct azure.account_key=a2V5 azure.auth_type=SharedKey"),
         (WASBS, "azure.blob.storage_account=acct azure.blob.shared_key=a2V5"),
         (WASBS, "azure.blob.container=box azure.blob.sas_token=?sv=1&sig=a2V5"),
+        ("azblob://box/p", "azure.sas_token=https://acct.blob.core.windows.net/box?sv=1&sig=a2V5"),
+        (WASBS, "azure.sas_token=https://acct.blob.core.windows.net/?sv=1&sig=a2V5"),
         ("wasb://box@acct.blob.core.windows.net/p", "fs.azure.account.key.acct.blob.core.windows.net=a2V5"),
         ("abfss://box@acct.dfs.core.windows.net/p", "azure.adls2.shared_key=a2V5"),
         ("azblob://box/p", "azure.blob.endpoint=https://acct.blob.core.windows.net/ azure.blob.shared_key=a2V5"),
@@ -50,6 +52,12 @@ fn bad_settings_are_refused_without_repeating_secrets() {
         (WASBS, "azure.account_key=a2V5 azure.sas_token=sig=hunter2", "two Azure credentials"),
         (WASBS, "azure.account_key=hunter2!", "not Base64"),
         (WASBS, "azure.sas_token=hunter2", "malformed"),
+        (WASBS, "azure.sas_token=https://acct.blob.core.windows.net/other?sig=hunter2", "not that of the container"),
+        (
+            WASBS,
+            "azure.sas_token=https://else.blob.core.windows.net/box?sig=hunter2",
+            "different Azure storage accounts",
+        ),
         (WASBS, "azure.account_key=a2V5 s3.secret_key=hunter2", "another name"),
         (WASBS, "azure.blob.oauth2_use_managed_identity=true", "not supported"),
         (WASBS, "azure.auth_type=OAuth2", "not supported"),
@@ -100,7 +108,8 @@ async fn errors_are_classified_by_code_and_hold_no_token() {
     for (status, code, kind) in [
         (404, "BlobNotFound", ErrorKind::NotFound),
         (404, "ContainerNotFound", ErrorKind::Invalid),
-        (404, "", ErrorKind::Invalid),
+        (404, "", ErrorKind::Unavailable),
+        (407, "", ErrorKind::Denied),
         (409, "BlobArchived", ErrorKind::Invalid),
         (409, "BlobImmutableDueToPolicy", ErrorKind::Denied),
         (403, "AuthenticationFailed", ErrorKind::Denied),
@@ -114,6 +123,19 @@ async fn errors_are_classified_by_code_and_hold_no_token() {
             "{error}"
         );
         assert_eq!(store.delete("a", false).await.is_ok(), kind == ErrorKind::NotFound, "{code}");
+    }
+}
+
+#[tokio::test]
+async fn emptied_directories_are_removed_and_a_flat_account_is_asked_once() {
+    let directory = || response(200, "", "").replace("etag", "x-ms-resource-type: directory\r\netag");
+    let (done, absent) = (|| response(202, "", ""), || response(404, "BlobNotFound", ""));
+    let not_empty = response(409, "DirectoryIsNotEmpty", "");
+    for script in [vec![directory(), done(), directory(), done(), directory(), not_empty], vec![absent(), done()]] {
+        // The next delete gets this answer only if the first has sent exactly the scripted requests.
+        let store = scripted([script, vec![response(409, "SnapshotsPresent", "")]].concat(), Scale::default()).await;
+        store.delete("a/b/c/d", false).await.unwrap();
+        assert_eq!(store.delete("a/e", false).await.unwrap_err().kind(), ErrorKind::Denied);
     }
 }
 

@@ -4,9 +4,11 @@
 //! failure" is useless on its own.
 
 use super::transport::proxy_variable;
+use crate::gateway;
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
+use coffer_proto::trust::Refusal;
 use coffer_stdx::{Error, ErrorKind};
 use std::error::Error as StdError;
 use std::time::{Duration, SystemTime};
@@ -23,6 +25,8 @@ const PERMANENT_CREDENTIAL_ERRORS: [&str; 6] = [
     "SignatureDoesNotMatch",
     "ValidationError",
 ];
+/// The [`Failure::code`] of a 404 without one. The SDK makes it up for an empty body.
+const BARE_404: &str = "NotFound";
 const NO_CREDENTIALS: &str =
     "There are no usable S3 credentials; set s3.access_key and s3.secret_key, or check the role or profile in use";
 
@@ -48,6 +52,13 @@ pub(super) struct Failure {
     pub(super) code: String,
     /// Whether the request was rejected without an error body, as is always the case for HEAD.
     pub(super) lacks_reason: bool,
+}
+
+impl Failure {
+    /// Whether the answer was a 404 that does not say what is missing, and so may be a proxy's.
+    pub(super) fn is_bare_404(&self) -> bool {
+        self.code == BARE_404
+    }
 }
 
 impl From<Failure> for Error {
@@ -79,10 +90,11 @@ impl Request {
     {
         let Some(raw) = error.raw_response() else { return self.unanswered(&error) };
         let status = raw.status().as_u16();
-        let code = error.code().unwrap_or_default().to_owned();
+        let code = error.code().unwrap_or(if status == 404 { BARE_404 } else { "" }).to_owned();
         let said = error.message().unwrap_or_default();
-        let kind = kind(&code, status);
+        let kind = if is_storage_cap(said) { ErrorKind::NoSpace } else { kind(&code, status) };
         let cause = match (code.as_str(), said) {
+            (BARE_404, "") => "no S3 error code".to_owned(),
             ("", "") if status == 200 => format!("an answer that is not understood: {}", root_cause(&error)),
             ("", "") => status_text(status).to_owned(),
             (code, "") => code.to_owned(),
@@ -130,14 +142,19 @@ impl Request {
             _ => (ErrorKind::Unavailable, "it cannot be reached"),
         };
         let lower = chain.to_ascii_lowercase();
+        let refusal = Refusal::in_text(&chain);
+        let known =
+            refusal.map(Refusal::advice).or(gateway::connection_advice(&lower)).map(|known| format!("; {known}"));
         let advice = if lacks_credentials {
             ""
         } else if self.bucket_in_host && lower.contains("lookup address") {
             "; the request used a virtual-hosted bucket name (bucket.host): for a server without those, such as MinIO \
              or Ceph, set use_path_style = true"
-        } else if lower.contains("certificate") {
-            "; add its CA certificate to this host's trust store (package ca-certificates), or name the file in the \
-             variable SSL_CERT_FILE of this process; then restart the process, which loads certificates only once"
+        } else if self.bucket_in_host && refusal == Some(Refusal::Name) {
+            "; the server's certificate does not cover the virtual-hosted name (bucket.host): set use_path_style = true, or \
+             use a name that it covers in s3.endpoint"
+        } else if let Some(known) = &known {
+            known
         } else if lower.contains("invalidcontenttype") || lower.contains("corrupt message") {
             "; it does not speak https: write s3.endpoint as http://host:port"
         } else if self.endpoint.starts_with("https://") {
@@ -165,6 +182,18 @@ impl Request {
         Failure { error: explained(kind, message, ""), code: code.to_owned(), lacks_reason: false }
     }
 
+    /// The failure for an object that a listing does not show.
+    pub(super) fn not_listed(&self) -> Failure {
+        let message = format!("{}: endpoint {} answered 404, and does not list the object", self.doing, self.endpoint);
+        Failure { error: Error::not_found(message), code: "NoSuchKey".to_owned(), lacks_reason: false }
+    }
+
+    /// The error for a successful answer that has `what` instead of the bytes that were asked for.
+    pub(super) fn foreign_answer(&self, what: &str) -> Error {
+        let details = format!("{}: endpoint {} sent {what}", self.doing, self.endpoint);
+        explained(ErrorKind::Unavailable, details, "; check s3.endpoint, and any proxy or gateway in front of it")
+    }
+
     /// The error for a truncated response body.
     pub(super) fn body_truncated(&self, error: &(dyn StdError + 'static)) -> Error {
         let cause = root_cause(error);
@@ -173,7 +202,15 @@ impl Request {
 
     fn advice(&self, kind: ErrorKind, code: &str, told: &ResponseDetails<'_>) -> String {
         let bucket = &self.bucket;
+        if let Some(advice) = gateway::advice(told.status).filter(|_| told.status != 404 || code == BARE_404) {
+            return format!("; {advice}");
+        }
         match (kind, code) {
+            (ErrorKind::Denied, code) if code.starts_with("KMS.") => {
+                "; the KMS key of the objects cannot be used: enable it, or cancel its deletion, and allow kms:Decrypt and \
+                 kms:GenerateDataKey on it"
+                    .to_owned()
+            }
             (_, "NoSuchBucket") => format!(
                 "; create the bucket '{bucket}' first, or correct the location; if it exists, the service mistook \
                  part of the host name for the bucket: set s3.endpoint to the service's configured host name or its \
@@ -293,7 +330,11 @@ fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
 /// unusual status.
 fn kind(code: &str, status: u16) -> ErrorKind {
     match code {
-        "NoSuchKey" | "NoSuchBucket" | "NoSuchUpload" | "NotFound" => ErrorKind::NotFound,
+        "NoSuchKey" | "NoSuchBucket" | "NoSuchUpload" => ErrorKind::NotFound,
+        BARE_404 | "KMS.ThrottlingException" | "KMS.KMSInternalException" | "KMS.DependencyTimeoutException" => {
+            ErrorKind::Unavailable
+        }
+        _ if code.starts_with("KMS.") => ErrorKind::Denied,
         "AccessDenied"
         | "SignatureDoesNotMatch"
         | "InvalidAccessKeyId"
@@ -318,9 +359,11 @@ fn kind(code: &str, status: u16) -> ErrorKind {
         | "RequestLimitExceeded"
         | "ConditionalRequestConflict"
         | "OperationAborted" => ErrorKind::Unavailable,
-        "QuotaExceeded" | "InsufficientStorage" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded" => {
-            ErrorKind::NoSpace
-        }
+        "QuotaExceeded"
+        | "InsufficientStorage"
+        | "InsufficientStorageSpace"
+        | "XMinioStorageFull"
+        | "XMinioAdminBucketQuotaExceeded" => ErrorKind::NoSpace,
         "BadDigest" | "InvalidDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch" => {
             ErrorKind::Corrupt
         }
@@ -329,9 +372,14 @@ fn kind(code: &str, status: u16) -> ErrorKind {
     }
 }
 
+/// Backblaze B2 reports a full account as `AccessDenied`. It also has caps on downloads and on requests.
+fn is_storage_cap(said: &str) -> bool {
+    said.to_ascii_lowercase().contains("storage cap exceeded")
+}
+
 fn kind_of_status(status: u16) -> ErrorKind {
     match status {
-        401 | 403 => ErrorKind::Denied,
+        401 | 403 | 407 => ErrorKind::Denied,
         404 => ErrorKind::NotFound,
         405 | 501 => ErrorKind::NotSupported,
         409 | 429 => ErrorKind::Unavailable,
@@ -346,8 +394,9 @@ fn kind_of_status(status: u16) -> ErrorKind {
 fn status_text(status: u16) -> &'static str {
     match status {
         401 | 403 => "access denied",
-        404 => "the object, or the bucket, does not exist",
+        407 => "proxy authentication required",
         412 => "the object exists already",
+        413 => "the request is too large",
         500..=599 => "the server failed",
         _ => "no reason given",
     }
@@ -396,7 +445,7 @@ mod tests {
     fn error_codes_take_precedence_over_statuses() {
         for (code, status, wanted) in [
             ("NoSuchKey", 404, ErrorKind::NotFound),
-            ("", 404, ErrorKind::NotFound),
+            (BARE_404, 404, ErrorKind::Unavailable),
             ("SignatureDoesNotMatch", 403, ErrorKind::Denied),
             ("InvalidAccessKeyId", 400, ErrorKind::Denied),
             ("SlowDown", 503, ErrorKind::Unavailable),

@@ -1,5 +1,6 @@
 //! HTTP connections to S3 and to credential services: TLS, name resolution and proxies.
 
+use super::self_signed::{Pools, is_loopback_name};
 use aws_smithy_http_client::Connector;
 use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::Provider;
@@ -15,7 +16,8 @@ use std::time::Duration;
 /// A connection pool that follows `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 pub(crate) fn pool(connect_timeout: Duration) -> SharedHttpConnector {
     let settings = HttpConnectorSettings::builder().connect_timeout(connect_timeout).build();
-    SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()))
+    let sdk = SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()));
+    SharedHttpConnector::new(Pools::new(sdk, connect_timeout))
 }
 
 /// A client with one [`pool`].
@@ -64,7 +66,7 @@ struct Resolver;
 
 impl ResolveDns for Resolver {
     fn resolve_dns<'a>(&'a self, name: &'a str) -> DnsFuture<'a> {
-        if name.to_ascii_lowercase().ends_with(".localhost") {
+        if is_loopback_name(name) {
             return DnsFuture::ready(Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]));
         }
         DnsFuture::new(async move {

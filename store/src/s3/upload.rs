@@ -323,11 +323,10 @@ impl Upload {
 
     /// Succeeds if an earlier attempt, whose response was lost, stored the object. Otherwise returns `failure`.
     async fn check_already_stored(&self, failure: Failure) -> Result<()> {
-        let look = || async { Ok(self.inner.head(&self.key).await?) };
-        match S3Store::RETRY.run_within(RETRY_DEADLINE, look).await {
-            Ok(found) if found.metadata().and_then(|known| known.get(PUT_ID_KEY)) == Some(&self.put_id) => Ok(()),
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(_) | Err(_) => Err(failure.into()),
+        let found = S3Store::RETRY.run_within(RETRY_DEADLINE, || self.inner.head_if_seen(&self.key)).await?;
+        match found.as_ref().and_then(|found| found.metadata()?.get(PUT_ID_KEY)) == Some(&self.put_id) {
+            true => Ok(()),
+            false => Err(failure.into()),
         }
     }
 }

@@ -4,8 +4,8 @@
 //! one direction across all connections. It cuts the connection, stalls it, corrupts one byte, or takes the proxy down
 //! until it is healed.
 
+use coffer_stdx::Result;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -50,6 +50,15 @@ struct State {
     armed: Option<Armed>,
     faults_fired: u64,
     is_down: bool,
+    impostor: Option<Impostor>,
+}
+
+/// Answers HTTP requests in place of the server.
+#[derive(Debug)]
+struct Impostor {
+    /// Selects requests by their head.
+    selects: fn(&str) -> bool,
+    response: String,
 }
 
 #[derive(Debug)]
@@ -101,6 +110,12 @@ impl Wire {
         state.faults_fired = 0;
     }
 
+    /// Until healed, answers the HTTP requests whose head `selects` accepts with `response`, as a gateway would.
+    pub(super) fn impersonate(&self, selects: fn(&str) -> bool, response: String) {
+        let mut state = self.shared.state();
+        (state.impostor, state.faults_fired) = (Some(Impostor { selects, response }), 0);
+    }
+
     /// Whether the armed fault has fired.
     pub fn has_harmed(&self) -> bool {
         self.shared.state().faults_fired > 0
@@ -111,6 +126,7 @@ impl Wire {
         let mut state = self.shared.state();
         state.armed = None;
         state.is_down = false;
+        state.impostor = None;
     }
 }
 
@@ -125,6 +141,15 @@ impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // No code panics while holding the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The impostor's response, if it selects the request that `bytes` begin.
+    fn own_response(&self, bytes: &[u8]) -> Option<String> {
+        let mut state = self.state();
+        let impostor = state.impostor.as_ref().filter(|one| (one.selects)(&String::from_utf8_lossy(bytes)))?;
+        let response = impostor.response.clone();
+        state.faults_fired += 1;
+        Some(response)
     }
 
     /// Applies the armed fault to `bytes`. If the fault stops the stream, returns (length to forward first, fault).
@@ -159,34 +184,49 @@ async fn relay(client: TcpStream, target: String, shared: Arc<Shared>) -> Result
     for socket in [&client, &server] {
         socket.set_nodelay(true).context(|| "relay")?;
     }
-    let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+    let ((from_client, mut to_client), (from_server, mut to_server)) = (client.into_split(), server.into_split());
     let both = async {
         tokio::try_join!(
-            pump(from_client, to_server, Way::Up, &shared),
-            pump(from_server, to_client, Way::Down, &shared),
+            pump(from_client, &mut to_server, Way::Up, &shared),
+            pump(from_server, &mut to_client, Way::Down, &shared),
         )
     };
-    tokio::select! {
-        // Dropping the sockets closes both sides, even mid-message.
-        outcome = both => outcome.map(|_| ()),
-        _ = broken.changed() => Ok(()),
+    // Dropping the sockets closes both sides, even mid-message.
+    let outcome = tokio::select! {
+        outcome = both => outcome,
+        _ = broken.changed() => return Ok(()),
+    };
+    match outcome {
+        Err(Some(response)) => to_client.write_all(response.as_bytes()).await.context(|| "relay"),
+        _ => Ok(()),
     }
 }
 
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way, shared: &Shared) -> Result<()> {
+/// Forwards one direction. An error ends the connection, after the impostor's response if it holds one.
+async fn pump(
+    mut from: OwnedReadHalf,
+    to: &mut OwnedWriteHalf,
+    way: Way,
+    shared: &Shared,
+) -> Result<(), Option<String>> {
     let mut buffer = vec![0; CHUNK];
     loop {
-        let read = from.read(&mut buffer).await.context(|| "relay")?;
+        let read = from.read(&mut buffer).await.map_err(|_| None)?;
         if read == 0 {
-            return to.shutdown().await.context(|| "relay");
+            return to.shutdown().await.map_err(|_| None);
+        }
+        if way == Way::Up
+            && let Some(response) = shared.own_response(&buffer[..read])
+        {
+            return Err(Some(response));
         }
         let harmed = shared.pass(way, &mut buffer[..read]);
-        to.write_all(&buffer[..harmed.map_or(read, |(passed, _)| passed)]).await.context(|| "relay")?;
+        to.write_all(&buffer[..harmed.map_or(read, |(passed, _)| passed)]).await.map_err(|_| None)?;
         match harmed {
             None => {}
             // Stall until the other direction ends.
             Some((_, Harm::Silence)) => std::future::pending().await,
-            Some(_) => return Err(Error::cancelled("the wire was cut")),
+            Some(_) => return Err(None),
         }
     }
 }

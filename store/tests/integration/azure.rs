@@ -65,7 +65,7 @@ async fn the_contract_holds_with_an_account_key() -> Result<()> {
 async fn the_contract_holds_on_a_bad_network() -> Result<()> {
     let Some(mut place) = Place::new("the_contract_holds_on_a_bad_network") else { return Ok(()) };
     let wire = place.wire().await?;
-    Suite::new(place.open()?, "suite").only("put_and_get").wire(wire, false).run().await
+    Suite::new(place.open()?, "suite").only("put_and_get").wire(wire, false).http().run().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

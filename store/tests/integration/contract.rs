@@ -69,5 +69,5 @@ async fn s3_on_a_real_server() -> Result<()> {
     let prefix = uuid::Uuid::new_v4().to_string();
     let store = s3(&format!("http://{}", wire.address()), "", &prefix)?;
     let stranger = s3(&endpoint, "STRANGER_", &prefix)?;
-    Suite::new(store, "suite").wire(wire, false).denied(stranger, true).run().await
+    Suite::new(store, "suite").wire(wire, false).http().denied(stranger, true).run().await
 }

@@ -205,6 +205,45 @@ async fn certificates_are_checked_and_an_authority_can_be_named() -> Result<()> 
 }
 
 #[tokio::test]
+async fn a_self_signed_certificate_is_trusted_once_it_is_named() -> Result<()> {
+    let Some(endpoint) = testing::server("COFFER_TEST_S3", "s3_server::a_self_signed_certificate") else {
+        return Ok(());
+    };
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let (key, file) = (rcgen::KeyPair::generate().unwrap(), tempfile::NamedTempFile::new()?);
+    let certificate = params.self_signed(&key).unwrap();
+    std::fs::write(&file, certificate.pem())?;
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = config.with_single_cert(vec![certificate.der().clone()], key.serialize_der().try_into().unwrap());
+    let (tls, listener) =
+        (tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap())), TcpListener::bind("127.0.0.1:0").await?);
+    let port = listener.local_addr()?.port();
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            let (accepted, server) = (tls.accept(socket), endpoint.trim_start_matches("http://").to_owned());
+            tokio::spawn(async move {
+                tokio::io::copy_bidirectional(&mut accepted.await?, &mut tokio::net::TcpStream::connect(server).await?)
+                    .await
+            });
+        }
+    });
+    let (named, others) = (file.path().to_str().unwrap(), variable("_CA"));
+    for (host, trusted, says) in [
+        ("localhost", named, "outcome: Ok(())"),
+        ("127.0.0.1", named, "for other names"),
+        ("localhost", &others, "is not trusted"),
+    ] {
+        let endpoint = format!("https://{host}:{port}");
+        let output = run_child("tls", &[("COFFER_TEST_S3_TLS", &endpoint), ("SSL_CERT_FILE", trusted)]).await?;
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains(says), "{host}: {said}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn abandoned_uploads_are_swept_and_others_left() -> Result<()> {
     let test = "s3_server::abandoned_uploads_are_swept_and_others_left";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };

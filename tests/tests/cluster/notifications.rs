@@ -142,6 +142,12 @@ async fn events_are_delivered_at_least_once_across_a_fail_over() -> Outcome {
     sql.run(&statement("moved", &moved, "'events' = 'finished'")).await?;
     sql.run("TEST NOTIFICATION ops").await?;
     ensure!(sql.error("TEST NOTIFICATION moved").await?.message.contains("redirects are not followed"));
+    sql.run(&statement("bot", &moved, "'format' = 'slack'")).await?;
+    moved.answer(200);
+    let refused = sql.error("TEST NOTIFICATION bot").await?.message;
+    ensure!(refused.contains("refused the message") && !refused.contains("Hidden-"), "{refused}");
+    sql.run("DROP NOTIFICATION bot").await?;
+    moved.answer(307);
 
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 1, 1)).await?;

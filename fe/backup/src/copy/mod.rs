@@ -7,7 +7,7 @@ pub(crate) mod runner;
 pub(crate) mod scheduled;
 
 use crate::context::Context;
-use crate::repository::check_copy_target;
+use crate::repository::{check_apart, check_copy_target};
 use crate::restore::submit::choose;
 use crate::submit::backup::properties::{lower_keys, none_left, timeout};
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -61,6 +61,7 @@ async fn prepare(context: &Context, statement: &CopySnapshots) -> Result<(CopySp
     let find = |name: &str| context.meta.view(|state| state.repository(name).cloned());
     let (source, target) = (find(&statement.source)?, find(&statement.target)?);
     check_copy_target(&source, &target)?;
+    check_apart(context, &source, &target).await?;
     let opened =
         [within("the source", context.open(&source)).await?, within("the target", context.open(&target)).await?];
     if let Some(label) = &statement.label {

@@ -1,24 +1,34 @@
 //! A notification's URL and signing key: validation, the host allow-list, and sealing. No error quotes either of them.
 
+use super::format::{self, Format};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::keyring::{Keyring, is_plain_secret};
+use coffer_stdx::secret::MASK;
 use coffer_stdx::{Error, Result};
+use percent_encoding::percent_decode_str;
 use ring::hmac;
 use std::collections::BTreeMap;
-use url::Url;
+use url::{Position, Url};
 
 /// The property with the signing secret, and its key among the sealed values.
 pub(super) const SECRET: &str = "secret";
 /// The URL's key among the sealed values. The keyring seals only what is named like a secret.
 const URL: &str = "secret_url";
+/// The property with the [`Format`], and its key among the sealed values.
+pub(super) const FORMAT: &str = "format";
+/// The URL's key if there is a format. An older leader then fails to deliver, instead of sending a body that is refused.
+const URL_WITH_FORMAT: &str = "secret_chat_url";
+/// Shorter parts of a URL are words such as `send`, not tokens.
+const MIN_TOKEN_BYTES: usize = 6;
 const MAX_URL_BYTES: usize = 4_096;
 const MAX_SECRET_BYTES: usize = 1_024;
 
 /// Where and how to deliver. It has no `Debug`, so that it cannot be logged.
 pub(super) struct Endpoint {
     pub(super) url: Url,
+    pub(super) format: Format,
     key: Option<hmac::Key>,
     plain: BTreeMap<String, String>,
 }
@@ -46,7 +56,38 @@ impl Endpoint {
         }
         let values = [(URL, Some(url.as_str())), (SECRET, secret)];
         let plain = values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect();
-        Ok(Endpoint { key: secret.map(signing_key).transpose()?, plain, url })
+        // Slack also takes the generic format, whose data a workflow may use.
+        let format = Format::of_host(&url).filter(|format| *format != Format::Slack).unwrap_or(Format::Generic);
+        Ok(Endpoint { key: secret.map(signing_key).transpose()?, format, plain, url })
+    }
+
+    /// Applies the property `format`, if it is set.
+    pub(super) fn with_format(mut self, name: Option<&str>) -> Result<Endpoint> {
+        let Some(name) = name else { return Ok(self) };
+        self.format = Format::named(name).ok_or_else(|| {
+            let known = format::NAMES.map(|(name, _)| name).join(", ");
+            Error::invalid(format!("the notification's {FORMAT} is unknown; use one of {known}"))
+        })?;
+        if self.format == Format::WeCom && self.key.is_some() {
+            return Err(Error::invalid(format!(
+                "a notification for WeCom cannot be signed, because its bots check only the key in the URL; omit {SECRET}"
+            )));
+        }
+        let url = self.plain.remove(URL).unwrap_or_default();
+        self.plain.extend([(URL_WITH_FORMAT.to_owned(), url), (FORMAT.to_owned(), name.to_owned())]);
+        Ok(self)
+    }
+
+    pub(super) fn secret(&self) -> Option<&str> {
+        self.plain.get(SECRET).map(String::as_str)
+    }
+
+    /// A receiver's `text` without the secret and the parts of the URL.
+    pub(super) fn redact(&self, text: &str) -> String {
+        let parts = self.url[Position::BeforeUsername..].split(['/', '?', '&', '=', ':', '@', '#']);
+        let parts = parts.flat_map(|part| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()]);
+        let hidden = parts.filter(|part| part.len() >= MIN_TOKEN_BYTES).chain(self.secret().map(str::to_owned));
+        hidden.fold(text.to_owned(), |text, hidden| text.replace(&hidden, MASK))
     }
 
     pub(super) fn open(sealed: &BTreeMap<String, String>, keyring: &Keyring, config: &Config) -> Result<Endpoint> {
@@ -58,7 +99,9 @@ impl Endpoint {
             );
             Error::new(error.kind(), message)
         })?;
-        Endpoint::new(plain.get(URL).map_or("", String::as_str), plain.get(SECRET).map(String::as_str), config)
+        let value = |name: &str| plain.get(name).map(String::as_str);
+        let url = value(URL).or(value(URL_WITH_FORMAT)).unwrap_or_default();
+        Endpoint::new(url, value(SECRET), config)?.with_format(value(FORMAT))
     }
 
     pub(super) fn seal(&self, keyring: &Keyring) -> Result<BTreeMap<String, String>> {

@@ -1,6 +1,6 @@
 //! CREATE, DROP and TEST NOTIFICATION.
 
-use super::endpoint::{Endpoint, SECRET};
+use super::endpoint::{Endpoint, FORMAT, SECRET};
 use super::http;
 use super::message::Message;
 use crate::context::Context;
@@ -17,9 +17,9 @@ const EVENTS: &str = "events";
 
 /// Creates a notification without calling its receiver.
 pub async fn create(context: &Context, name: &str, url: &Secret, properties: &Properties) -> Result<()> {
-    if let Some(unknown) = properties.keys().find(|key| ![EVENTS, SECRET].contains(&key.as_str())) {
+    if let Some(unknown) = properties.keys().find(|key| ![EVENTS, FORMAT, SECRET].contains(&key.as_str())) {
         return Err(Error::invalid(format!(
-            "Unknown property{}: a notification takes {EVENTS} and {SECRET}",
+            "Unknown property{}: a notification takes {EVENTS}, {FORMAT} and {SECRET}",
             quoted(unknown)
         )));
     }
@@ -30,6 +30,7 @@ pub async fn create(context: &Context, name: &str, url: &Secret, properties: &Pr
         events.extend(EventKind::all().filter(|kind| has_weakened || *kind != EventKind::Weakened));
     }
     let endpoint = Endpoint::new(url.reveal(), properties.get(SECRET).map(String::as_str), &context.config)?;
+    let endpoint = endpoint.with_format(properties.get(FORMAT).map(String::as_str))?;
     let (origin, secrets) = (endpoint.origin(), endpoint.seal(context.backends.keyring())?);
     let change =
         NotificationChange::Create { id: nonce(), name: name.to_owned(), origin, secrets, events, now_ms: now_ms() };

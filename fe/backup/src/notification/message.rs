@@ -6,6 +6,9 @@ use serde_json::json;
 pub(super) struct Message {
     /// The `webhook-id`, which is the same in every attempt to deliver an event.
     pub(super) id: String,
+    /// What happened, without escapes.
+    pub(super) text: String,
+    /// The body in the generic format.
     pub(super) body: String,
 }
 
@@ -19,13 +22,13 @@ impl Message {
         let mut body = body(event.kind.name(), event.at_ms, &text, &event.subject, cluster_id, hook);
         body["data"]["dropped_events"] = dropped.into();
         // The time keeps ids unique when a metadata recovery sets the sequence back.
-        Message { id: format!("msg_{}_{sequence}_{}", hook.id, event.at_ms), body: body.to_string() }
+        Message { id: format!("msg_{}_{sequence}_{}", hook.id, event.at_ms), text, body: body.to_string() }
     }
 
     pub(super) fn test(cluster_id: &str, hook: &Notification, nonce: &str, now_ms: u64) -> Message {
         let text = format!("This is a test of notification {}", hook.name);
         let body = body("test", now_ms, &text, &Subject::default(), cluster_id, hook);
-        Message { id: format!("msg_{nonce}"), body: body.to_string() }
+        Message { id: format!("msg_{nonce}"), text, body: body.to_string() }
     }
 }
 
@@ -47,7 +50,7 @@ fn body(
 }
 
 /// Escapes Slack's control characters, and breaks up mentions and Markdown links with a zero-width space.
-fn inert(text: &str) -> String {
+pub(super) fn inert(text: &str) -> String {
     let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     escaped.replace('@', "@\u{200b}").replace("](", "]\u{200b}(")
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod delivery;
 mod endpoint;
+mod format;
 mod http;
 pub mod manage;
 mod message;

@@ -88,6 +88,8 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
     if opened == Opened::Attached {
         warnings.extend(weakening::against_storage(&wanted, &open).await);
     }
+    let tried = within("it", async { Ok(open.try_storage(!wanted.read_only).await) }).await;
+    warnings.extend(tried.unwrap_or_else(|error: Error| vec![format!("The storage was not tried in full: {error}")]));
     let new = NewRepository {
         name: wanted.name.clone(),
         remote_name,
@@ -182,6 +184,12 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
         return Err(Error::invalid(
             "the location of a repository must not hold a password (scheme://user:password@...): locations are shown \
              unmasked; give credentials as properties",
+        ));
+    }
+    if location.split_once('?').is_some_and(|(_, query)| query.contains("sig=")) {
+        return Err(Error::invalid(
+            "the location of a repository must not hold a SAS token: locations are shown unmasked; write \
+             azblob://container/prefix, and give the whole SAS URL as the property azure.sas_token",
         ));
     }
     let scheme = location.split_once("://").map_or("file", |(scheme, _)| scheme);

@@ -5,7 +5,7 @@
 //! on one name would delete the other's snapshots.
 
 use super::properties::REMOTE_NAME;
-use super::{overlap, store};
+use super::{PROBE_TIMEOUT, overlap, store};
 use crate::context::Context;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, Result};
@@ -13,11 +13,7 @@ use coffer_stdx::per_process::PerProcess;
 use coffer_store::Store;
 use futures::future::join_all;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
-
-/// How long probing a registered repository may take before the two locations are compared as text instead.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Serializes CREATE REPOSITORY per location, so that a concurrent statement does not mistake a folder that is not yet
 /// in the catalog for another cluster's. The locks are striped so that an unreachable store rarely delays other

@@ -20,6 +20,7 @@ pub use protection::hide_master_key;
 use crate::context::Context;
 use coffer_fe_cluster::repositories::{Purpose, within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_repo::places::is_same_folder;
 use coffer_repo::view::Labels;
 use coffer_repo::{Listed, Stray};
 use coffer_stdx::{Error, Result};
@@ -27,6 +28,8 @@ use coffer_store::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How long a repository may take to show an object that was written through another.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Extra listing timeout per label. Each label needs two requests, but many labels are read concurrently.
 const PER_LABEL: Duration = Duration::from_millis(20);
 
@@ -42,15 +45,26 @@ pub(crate) fn check_writable(repository: &Repository) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless snapshots can be copied from `source` to `target`.
+/// Fails if the catalog shows that snapshots cannot be copied from `source` to `target`.
 pub(crate) fn check_copy_target(source: &Repository, target: &Repository) -> Result<()> {
-    if source.id == target.id || overlap::is_same(source, target) {
-        let (source, target) = (&source.name, &target.name);
-        return Err(Error::invalid(format!(
-            "Cannot copy from {source} to {target}: they are the same repository; choose another"
-        )));
+    if source.id == target.id { Err(same_repository(source, target)) } else { check_writable(target) }
+}
+
+/// Fails if two repositories with the same bucket and path are also on the same storage. Their endpoints cannot tell.
+pub(crate) async fn check_apart(context: &Context, source: &Repository, target: &Repository) -> Result<()> {
+    let probe = async {
+        let (reader, writer) = (store(context, source).await?, store(context, target).await?);
+        is_same_folder(&*writer, &*reader, &source.remote_name, PROBE_TIMEOUT).await
+    };
+    match overlap::is_same(source, target) && within("the repositories", probe).await? {
+        true => Err(same_repository(source, target)),
+        false => Ok(()),
     }
-    check_writable(target)
+}
+
+fn same_repository(source: &Repository, target: &Repository) -> Error {
+    let (source, target) = (&source.name, &target.name);
+    Error::invalid(format!("Cannot copy from {source} to {target}: they are the same repository; choose another"))
 }
 
 /// Lists all snapshots. The timeout grows with the number of labels, so an unresponsive repository still fails quickly.

@@ -26,7 +26,7 @@ pub(super) fn check<'a>(wanted: &Repository, known: impl IntoIterator<Item = &'a
     Ok(())
 }
 
-/// Whether two registered repositories use the same folder, regardless of their names.
+/// Whether two registered repositories may use the same folder, regardless of their names.
 pub(crate) fn is_same(one: &Repository, other: &Repository) -> bool {
     one.id == other.id || matches!((folder(one), folder(other)), (Ok(one), Ok(other)) if one == other)
 }

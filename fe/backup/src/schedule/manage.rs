@@ -3,7 +3,7 @@
 use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, retention_pass, timing};
 use crate::context::Context;
-use crate::repository::{check_copy_target, exposure};
+use crate::repository::{check_apart, check_copy_target, exposure};
 use crate::submit::backup::objects;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
@@ -40,7 +40,7 @@ pub async fn alter(
     }
     let has_former_copies = state.extensions().has_former_copies(&schedule.id);
     if properties.contains_key(COPY_TO) || !has_former_copies && spec.repository == schedule.spec.repository {
-        warnings.extend(check_copies(&state, &spec, &properties)?);
+        warnings.extend(check_copies(context, &state, &spec, &properties).await?);
     }
     let has_new_target =
         [COPY_TO, REPOSITORY].iter().any(|key| properties.get(*key).is_some_and(|name| !name.is_empty()));
@@ -59,7 +59,12 @@ pub async fn alter(
 }
 
 /// Checks the `given` properties that concern the second repository, and returns warnings about them.
-fn check_copies(state: &State, spec: &ScheduleSpec, given: &Properties) -> Result<Vec<String>> {
+async fn check_copies(
+    context: &Context,
+    state: &State,
+    spec: &ScheduleSpec,
+    given: &Properties,
+) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     let set = |key: &str| given.get(key).or(spec.properties.get(key)).filter(|value| !value.is_empty());
     if let Some(key) = given.keys().find(|key| key.starts_with(COPY_PREFIX) && set(key).is_some()) {
@@ -67,6 +72,7 @@ fn check_copies(state: &State, spec: &ScheduleSpec, given: &Properties) -> Resul
             set(COPY_TO).ok_or_else(|| Error::invalid(format!("{key} has no effect without {COPY_TO}; set both")))?;
         let (source, target) = (&state.repositories[&spec.repository], state.repository(target)?);
         check_copy_target(source, target)?;
+        check_apart(context, source, target).await?;
         if source.properties.contains_key(MASTER_KEY) && !target.properties.contains_key(MASTER_KEY) {
             warnings.push(format!("repository {} is not encrypted, so the copies are stored decrypted", target.name));
         }
@@ -94,7 +100,7 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
     warnings.extend(timing::warnings(Some(&timing), &properties));
     let (name, database) = (statement.name.clone(), statement.database.clone());
     let spec = ScheduleSpec { name, database, repository, selection, timing, properties };
-    warnings.extend(check_copies(&state, &spec, &spec.properties)?);
+    warnings.extend(check_copies(context, &state, &spec, &spec.properties).await?);
     let id = uuid::Uuid::new_v4().simple().to_string();
     let change = ScheduleChange::Create(Box::new(spec));
     context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;

@@ -4,5 +4,6 @@ pub(crate) mod copies;
 mod damage;
 pub(crate) mod fixture;
 pub(crate) mod layers;
+mod outages;
 mod results;
 mod strays;

@@ -2,6 +2,7 @@
 
 mod dialects;
 mod environment;
+mod gateways;
 mod listings;
 
 use coffer_proto::v1::StorageSpec;
