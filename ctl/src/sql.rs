@@ -275,7 +275,8 @@ fn classify(error: &mysql_async::Error, message: String) -> Error {
 
 fn kind_of(error: &mysql_async::Error) -> ErrorKind {
     match error {
-        mysql_async::Error::Server(server) if matches!(server.code, 1044 | 1045 | 1227) => ErrorKind::Denied,
+        // The last is StarRocks' number.
+        mysql_async::Error::Server(server) if matches!(server.code, 1044 | 1045 | 1227 | 5203) => ErrorKind::Denied,
         mysql_async::Error::Server(_) => ErrorKind::Conflict,
         _ => ErrorKind::Unavailable,
     }

@@ -2,10 +2,10 @@
 //!
 //! After the time, with or without a space: `Z`, `UTC`, `GMT`, an offset (`+02`, `+0200`, `+02:00`, `UTC+2`), or a zone
 //! name (`Europe/Berlin`). A label after an offset is ignored (`+0100 CET`, `+01:00[Europe/Berlin]`). Abbreviations
-//! alone, such as `CST`, are ambiguous and refused.
+//! alone, such as `CST`, are ambiguous and refused. The date may have an English month name, as in `14 Mar 2026`.
 
 use crate::calendar::{self, DAY_US, FIRST_DAY, LAST_DAY};
-use crate::zone;
+use crate::{month_name, zone};
 use arrow::array::timezone::Tz;
 
 const SECOND_US: i64 = 1_000_000;
@@ -14,6 +14,10 @@ const MAX_OFFSET_HOURS: i64 = 18;
 /// Like [`calendar::parse_datetime`], but a timestamp with a zone is converted to `target`, or rejected if that is
 /// `None`.
 pub fn parse_datetime(text: &[u8], scale: u8, target: Option<Tz>) -> Option<i64> {
+    datetime_in_digits(text, scale, target).or_else(|| datetime_in_digits(&month_name::to_digits(text)?, scale, target))
+}
+
+fn datetime_in_digits(text: &[u8], scale: u8, target: Option<Tz>) -> Option<i64> {
     calendar::parse_datetime(text, scale).or_else(|| {
         let (written, suffix) = split(text)?;
         convert(calendar::parse_datetime(written, scale)?, suffix, target?)
@@ -23,6 +27,10 @@ pub fn parse_datetime(text: &[u8], scale: u8, target: Option<Tz>) -> Option<i64>
 /// Like [`calendar::parse_date`], but a timestamp with a zone gives its date in `target`, or is rejected if that is
 /// `None`.
 pub fn parse_date(text: &[u8], target: Option<Tz>) -> Option<i32> {
+    date_in_digits(text, target).or_else(|| date_in_digits(&month_name::to_digits(text)?, target))
+}
+
+fn date_in_digits(text: &[u8], target: Option<Tz>) -> Option<i32> {
     calendar::parse_date(text).or_else(|| {
         let (written, suffix) = split(text)?;
         calendar::parse_date(written)?;

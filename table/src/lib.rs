@@ -14,6 +14,7 @@ pub mod layout;
 pub mod list;
 pub mod merge;
 pub mod model;
+mod month_name;
 pub mod name;
 pub mod nested;
 pub mod range;

@@ -8,6 +8,7 @@ use coffer_stdx::{Error, Result};
 use std::collections::BTreeSet;
 
 const DORIS_MAX_VARCHAR: u32 = 65_533;
+const AUTO_RANGE: &str = "AUTO PARTITION BY RANGE ( date_trunc ( _ , _ ) )";
 const MERGE_ON_WRITE: &str = "enable_unique_key_merge_on_write";
 const COMMON_PROPERTIES: [&str; 3] = [REPLICATION_NUM, "colocate_with", "bloom_filter_columns"];
 /// The `dynamic_partition.` properties that StarRocks has.
@@ -26,7 +27,23 @@ const STARROCKS_DYNAMIC: [&str; 10] = [
 
 pub(super) fn translate(table: &mut Table, target: Product) -> Result<()> {
     let mut definition = Definition::parse(&table.definition)?;
-    let mut translator = Translator { is_doris: target == Product::Doris, notes: BTreeSet::new() };
+    let mut translator =
+        Translator { is_doris: target == Product::Doris, nullable: Vec::new(), notes: BTreeSet::new() };
+    let has = |word: &str| tokens(&definition.head).iter().any(|token| token.is(word));
+    let (is_primary, is_automatic) = (has("PRIMARY"), has("AUTO") || has("time_slice"));
+    let nullable = |line: &&String| !tokens(line).windows(2).any(|pair| starts(pair, "NOT NULL"));
+    translator.nullable = definition
+        .columns
+        .iter()
+        .filter(nullable)
+        .filter_map(|line| Some(tokens(line).first()?.text.to_owned()))
+        .collect();
+    for clauses in [&mut definition.head, &mut definition.tail] {
+        *clauses = rewrite(clauses, |run| translator.clause(run));
+    }
+    // The key, partition and bucket columns.
+    let clauses = format!("{} {}", definition.head, definition.tail);
+    let is_key = |name: &str| tokens(&clauses).iter().any(|token| token.text.eq_ignore_ascii_case(name));
     for line in std::mem::take(&mut definition.columns) {
         match &tokens(&line)[..] {
             [name, kind, ..] if kind.is("varbinary") => {
@@ -36,13 +53,11 @@ pub(super) fn translate(table: &mut Table, target: Product) -> Result<()> {
                 )));
             }
             [keyword, ..] if keyword.is("INDEX") => translator.note(&format!("dropped: {line}")),
-            _ => definition.columns.push(rewrite(&line, |run| translator.column(run))),
+            words => {
+                let is_key = words.first().is_some_and(|name| is_key(name.text));
+                definition.columns.push(rewrite(&line, |run| translator.column(run, is_key)));
+            }
         }
-    }
-    let has = |word: &str| tokens(&definition.head).iter().any(|token| token.is(word));
-    let (is_primary, is_automatic) = (has("PRIMARY"), has("AUTO") || has("time_slice"));
-    for clauses in [&mut definition.head, &mut definition.tail] {
-        *clauses = rewrite(clauses, |run| translator.clause(run));
     }
     if !translator.is_doris {
         definition.partitions.take_if(|_| is_automatic);
@@ -71,6 +86,8 @@ fn starts(run: &[Token<'_>], pattern: &str) -> bool {
 
 struct Translator {
     is_doris: bool,
+    /// The quoted names of the columns that may be NULL.
+    nullable: Vec<String>,
     notes: BTreeSet<String>,
 }
 
@@ -88,13 +105,19 @@ impl Translator {
         Some((pattern.split(' ').count(), (*replacement).to_owned()))
     }
 
-    fn column(&mut self, run: &[Token<'_>]) -> Option<(usize, String)> {
+    fn column(&mut self, run: &[Token<'_>], is_key: bool) -> Option<(usize, String)> {
         if run[0].is("AUTO_INCREMENT") {
             self.note("the AUTO_INCREMENT counter is not copied; raise it above the largest id before you write");
         }
         if self.is_doris {
-            run.get(2)?.text.parse::<u32>().ok().filter(|length| *length > DORIS_MAX_VARCHAR)?;
-            return self.apply(run, &[["varchar ( _ )", "string", "VARCHAR above 65533 bytes becomes STRING"]]);
+            let is_long = run.get(2).and_then(|length| length.text.parse::<u32>().ok()) > Some(DORIS_MAX_VARCHAR);
+            let pattern = if is_long { "varchar ( _ )" } else { "string" };
+            let shorter = "STRING or a longer VARCHAR in a key, partition or bucket column becomes VARCHAR(65533)";
+            return match (is_key, is_long) {
+                (true, _) => self.apply(run, &[[pattern, "varchar(65533)", shorter]]),
+                (false, true) => self.apply(run, &[[pattern, "string", "VARCHAR above 65533 bytes becomes STRING"]]),
+                (false, false) => None,
+            };
         }
         let rules = [
             ["datetime ( _ )", "datetime", "DATETIME(n) becomes DATETIME"],
@@ -114,7 +137,7 @@ impl Translator {
         if !self.is_doris {
             let truncated = format!("PARTITION BY date_trunc({}, {})", word(9), word(7));
             let rules = [
-                ["AUTO PARTITION BY RANGE ( date_trunc ( _ , _ ) )", truncated.as_str(), ""],
+                [AUTO_RANGE, truncated.as_str(), ""],
                 ["AUTO PARTITION BY LIST", "PARTITION BY", ""],
                 ["BUCKETS AUTO", "", ""],
             ];
@@ -123,6 +146,11 @@ impl Translator {
         if starts(run, "ORDER BY") {
             self.note("ORDER BY is dropped");
             return Some((run.iter().position(|token| token.is(")"))? + 1, String::new()));
+        }
+        // Doris creates range partitions only for a column that is NOT NULL.
+        if self.nullable.iter().any(|name| name.eq_ignore_ascii_case(word(7))) && starts(run, AUTO_RANGE) {
+            let plain = format!("PARTITION BY RANGE({})", word(7));
+            return self.apply(run, &[[AUTO_RANGE, plain.as_str(), "loads no longer create partitions"]]);
         }
         let range = format!("RANGE({})", word(2));
         let rules = [
@@ -163,19 +191,26 @@ mod tests {
 
     #[test]
     fn each_target_gets_its_own_syntax() {
-        let definition = r#"(`d` datetime(3), `s` struct<`string`:varchar(70000)>, INDEX i (`d`)) PRIMARY KEY(`d`)
+        let definition = r#"(`d` datetime(3) NOT NULL, `s` struct<`string`:varchar(70000)>, INDEX i (`d`)) PRIMARY KEY(`d`)
             AUTO PARTITION BY RANGE (date_trunc(`d`, 'day')) () DISTRIBUTED BY HASH(`d`) BUCKETS AUTO ORDER BY (`d`)
             PROPERTIES ("replication_allocation" = "tag.location.default: 2", "history_retention" = "0")"#;
         assert_eq!(
             translated(definition, Product::Doris),
-            "( `d` datetime(3), `s` struct<`string`:string> ) UNIQUE KEY(`d`) AUTO PARTITION BY RANGE \
+            "( `d` datetime(3) NOT NULL, `s` struct<`string`:string> ) UNIQUE KEY(`d`) AUTO PARTITION BY RANGE \
              (date_trunc(`d`, 'day')) () DISTRIBUTED BY HASH(`d`) BUCKETS AUTO PROPERTIES (\"replication_num\" = \"2\", \
              \"enable_unique_key_merge_on_write\" = \"true\")"
         );
         assert_eq!(
             translated(definition, Product::StarRocks),
-            "( `d` datetime, `s` struct<`string` varchar(70000)> ) PRIMARY KEY(`d`) PARTITION BY date_trunc('day', `d`) \
+            "( `d` datetime NOT NULL, `s` struct<`string` varchar(70000)> ) PRIMARY KEY(`d`) PARTITION BY date_trunc('day', `d`) \
              DISTRIBUTED BY HASH(`d`) ORDER BY (`d`) PROPERTIES (\"replication_num\" = \"2\")"
+        );
+        let keyed = r#"(`k` string, `b` varchar(70000), `d` date NULL, `v` string) DUPLICATE KEY(`k`)
+            AUTO PARTITION BY RANGE (date_trunc(`d`, 'day')) () DISTRIBUTED BY HASH(`b`) ORDER BY (`v`)"#;
+        assert_eq!(
+            translated(keyed, Product::Doris),
+            "( `k` varchar(65533), `b` varchar(65533), `d` date NULL, `v` string ) DUPLICATE KEY(`k`) PARTITION BY \
+             RANGE(`d`) () DISTRIBUTED BY HASH(`b`)"
         );
         let list = r#"(`k` int) PARTITION BY LIST (`k`) (PARTITION `p` VALUES IN (("1"), ("2")))"#;
         assert!(translated(list, Product::StarRocks).ends_with(r#"IN ("1", "2"))"#));

@@ -80,7 +80,7 @@ impl Reader {
         values: impl Iterator<Item = Option<&'a [u8]>>,
     ) -> Result<()> {
         if target != Product::Coffer {
-            return json::write_row(out, &self.columns, values);
+            return json::write_row(out, &self.columns, target, values);
         }
         csv::write_row(out, values);
         Ok(())

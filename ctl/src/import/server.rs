@@ -127,7 +127,15 @@ pub(super) fn cell(row: &Row, at: usize) -> &str {
 }
 
 pub(super) async fn show_create(session: &mut Session, table: &str) -> Result<String> {
-    let rows = session.query(&format!("SHOW CREATE TABLE {table}")).await?;
+    let rows = match session.query(&format!("SHOW CREATE TABLE {table}")).await {
+        // Doris lists an asynchronous materialized view as a table.
+        Err(error) if error.message().contains("async materialized view") => {
+            return Err(Error::not_supported(
+                "it is a materialized view, not an ordinary table; copy the tables that it reads",
+            ));
+        }
+        rows => rows?,
+    };
     Ok(rows.first().map_or("", |row| cell(row, 1)).to_owned())
 }
 

@@ -2,6 +2,7 @@
 
 use super::server::Server;
 use super::stream_load::Client;
+use super::table::Product;
 use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -11,9 +12,14 @@ use std::time::{Duration, Instant};
 const LOAD_END_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
-/// Number of backends that can accept new replicas; `None` if the account may not list them.
+/// Number of backends that can accept new replicas; `None` if the account may not list them, or if there are only
+/// compute nodes, as in shared-data StarRocks.
 pub(super) async fn live_backends(target: &Server) -> Result<Option<u32>> {
+    let is_foreign = target.product != Product::Coffer;
     let backends = match target.session().query("SHOW BACKENDS").await {
+        Ok(listed) if is_foreign && listed.is_empty() => return Ok(None),
+        // Doris and StarRocks also refuse with their number for any error.
+        Err(error) if is_foreign && error.kind() == ErrorKind::Conflict => return Ok(None),
         Err(error) if error.kind() == ErrorKind::Denied => return Ok(None),
         listed => listed?,
     };

@@ -130,7 +130,8 @@ fn type_name(kind: ColumnType) -> &'static str {
         ColumnType::DateTime { .. } => "DATETIMEV2",
         ColumnType::Char { .. } => "CHAR",
         ColumnType::Varchar { .. } => "VARCHAR",
-        ColumnType::Binary { .. } => "VARBINARY",
+        // The Spark connector cannot open a table with a type name that it does not know.
+        ColumnType::Binary { .. } => "BINARY",
         ColumnType::Nested(nested) => match nested.container() {
             Container::Array(_) => "ARRAY",
             Container::Map { .. } => "MAP",

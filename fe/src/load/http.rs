@@ -132,6 +132,7 @@ fn header(headers: &HeaderMap, name: &str) -> String {
 
 /// A failed load's response, in the JSON format that clients expect.
 fn failed(code: StatusCode, request: &HeaderMap, error: &Error) -> Response {
+    let code = coffer_proto::http::load_denial_status(request, code);
     let mut body = serde_json::json!({ "Status": "Fail", "Message": error.message() });
     for (name, field) in [("label", "Label"), ("two_phase_commit", "TwoPhaseCommit")] {
         if request.contains_key(name) {

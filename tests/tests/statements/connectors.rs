@@ -164,6 +164,17 @@ async fn spark_kafka_and_datax_load_within_their_privileges() -> Outcome {
     ] {
         assert_eq!(get(&cluster, user, path).await?, status, "{user} {path}");
     }
+    // The Kafka connector reads only answers with status 200.
+    for (node, usual) in [(cluster.frontend(), 403), (cluster.of("be").next().context("a backend")?, 401)] {
+        for (header, value, status) in
+            [("label", "a", usual), ("label", "t__KC_0__KC_1", 200), ("denial_status", "200", 200)]
+        {
+            let put = client()?.put(format!("http://{}/api/d/log/_stream_load", node.http)).basic_auth("eve", Some(""));
+            let reply = put.header(header, value).body("1\t1\n").send().await?;
+            assert_eq!(reply.status().as_u16(), status, "{value}");
+            assert_eq!(reply.json::<Value>().await?["Status"], "Fail");
+        }
+    }
     let load = load(&cluster, "log", "refused").header("two_phase_commit", "true");
     for refused in [load.clone().as_user("eve", ""), load.clone().header("Content-Encoding", "br")] {
         let reply = refused.send("").await?;

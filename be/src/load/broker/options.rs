@@ -1,6 +1,6 @@
 //! Turns a DATA INFILE clause and the name of a file into stream load options. No I/O.
 
-use crate::load::stream::options::{Assigned, Format, Options, assigned};
+use crate::load::stream::options::{Assigned, Extras, Format, Options, assigned};
 use crate::load::stream::text::is_assignable;
 use coffer_proto::messages::SESSION_TIMEZONE;
 use coffer_proto::v1;
@@ -19,7 +19,7 @@ const FORMATS: [&str; 3] = ["parquet", "json", "orc"];
 pub(super) fn check(group: &v1::FileGroup, schema: &Schema) -> Result<()> {
     let constants: Vec<_> = group.path_columns.iter().map(|name| (name.clone(), None)).collect();
     for file in &group.files {
-        let Some(filter) = build(group, schema, &file.path, constants.clone())?.chosen else { continue };
+        let Some(filter) = build(group, schema, &file.path, constants.clone())?.0.chosen else { continue };
         if let Some(other) = filter.conditions.iter().find(|condition| schema.index_of(&condition.column).is_none()) {
             return Err(Error::not_supported(format!(
                 "WHERE on '{}' is not supported: it can only use columns of the table",
@@ -32,7 +32,7 @@ pub(super) fn check(group: &v1::FileGroup, schema: &Schema) -> Result<()> {
 }
 
 /// The options for one file of a clause.
-pub(super) fn of_file(group: &v1::FileGroup, schema: &Schema, file: &v1::SourceFile) -> Result<Options> {
+pub(super) fn of_file(group: &v1::FileGroup, schema: &Schema, file: &v1::SourceFile) -> Result<(Options, Extras)> {
     let path = format!("{}{}", file.location, file.path);
     let constants = group.path_columns.iter().map(|name| Ok((name.clone(), path_value(&path, name)?)));
     build(group, schema, &file.path, constants.collect::<Result<_>>()?)
@@ -43,9 +43,9 @@ fn build(
     schema: &Schema,
     path: &str,
     constants: Vec<(String, Option<String>)>,
-) -> Result<Options> {
+) -> Result<(Options, Extras)> {
     let (format, compression) = suffixes(path);
-    let mut options = Options::parse(|name| match (group.options.get(name), name) {
+    let (mut options, extras) = Extras::parse_with_options(|name| match (group.options.get(name), name) {
         (Some(given), _) => Some(given.as_bytes()),
         (None, "format") => format.map(str::as_bytes),
         (None, "compress_type") => compression.map(str::as_bytes),
@@ -81,7 +81,7 @@ fn build(
     let needs_list = !group.columns.is_empty() || (!constants.is_empty() && options.format != Format::Parquet);
     options.columns = needs_list.then_some(fields);
     options.constants = constants;
-    Ok(options)
+    Ok((options, extras))
 }
 
 fn refuse_duplicates<'a>(clause: &str, names: impl Iterator<Item = &'a String>) -> Result<()> {
@@ -119,6 +119,10 @@ mod tests {
     use crate::load::stream::options::Compression;
     use crate::tablet::testing::schema;
     use coffer_stdx::ErrorKind;
+
+    fn of_file(group: &v1::FileGroup, schema: &Schema, file: &v1::SourceFile) -> Result<Options> {
+        super::of_file(group, schema, file).map(|(options, _)| options)
+    }
 
     fn file(path: &str) -> v1::SourceFile {
         v1::SourceFile { location: "s3://b/".to_owned(), path: path.to_owned(), bytes: 1 }

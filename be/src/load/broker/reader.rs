@@ -68,10 +68,10 @@ impl Reader<'_> {
         group: &v1::FileGroup,
         file: &v1::SourceFile,
     ) -> Result<Counts> {
-        let options = options::of_file(group, coordinator.schema(), file)?;
+        let (options, extras) = options::of_file(group, coordinator.schema(), file)?;
         let stream = self.open(&file.location).await?.get(&file.path, None).await?;
         let mut body = Download { stream, listed: file.bytes, read: 0, progress: self.progress };
-        read_file(&self.deps.load, coordinator, &options, &mut body).await
+        read_file(&self.deps.load, coordinator, &options, extras, &mut body).await
     }
 
     async fn open(&mut self, location: &str) -> Result<Arc<dyn Store>> {

@@ -5,6 +5,8 @@
 //! delimiters inside are text, a doubled or escaped quote is literal, and text between the closing quote and the
 //! separator is kept. Such text after a multi-line field is an error: a stray quote has paired with the opening quote
 //! of a later row. An unquoted `\N` is NULL. Empty records and a leading byte order mark are skipped.
+//!
+//! If the header and the first row end with a separator, it ends a record instead of starting an empty field.
 
 use super::options::Shape;
 use super::preamble::Preamble;
@@ -32,6 +34,10 @@ pub struct Reader {
     /// Records found so far, including skipped and empty ones.
     records: u64,
     has_data: bool,
+    /// Whether spaces around fields are removed.
+    pub(super) trim_space: bool,
+    /// Whether records end with a separator. Known from the first row on.
+    ends_with_separator: bool,
     /// The fields of the current record that continue after their closing quote.
     overruns: Vec<TextAfterQuote>,
     fields: Vec<Field>,
@@ -73,6 +79,8 @@ pub struct Record<'a> {
     pub(super) header: &'a [String],
     /// An enclosed field contains a quote that is neither doubled nor escaped.
     pub(super) stray_quote: bool,
+    /// In a file whose records end with a separator: whether this one does.
+    pub(super) last_separator: Option<bool>,
 }
 
 impl Record<'_> {
@@ -92,6 +100,15 @@ impl Record<'_> {
                 text => Some(text),
             },
         }
+    }
+
+    /// Whether each separator is followed by a space or the end of the record; `None` if none is followed by anything.
+    pub(super) fn has_spaces_after_separators(&self) -> Option<bool> {
+        let last = self.fields.last().filter(|last| last.place == FieldKind::Plain && last.from == last.to);
+        let later = self.fields.get(1..self.fields.len() - usize::from(last.is_some()))?;
+        let is_spaced =
+            |field: &Field| field.place == FieldKind::Plain && self.buffer[field.from..field.to].starts_with(b" ");
+        (!later.is_empty()).then(|| later.iter().all(is_spaced))
     }
 }
 
@@ -113,6 +130,8 @@ impl Reader {
             preamble,
             records: 0,
             has_data: false,
+            trim_space: false,
+            ends_with_separator: false,
             overruns: Vec::new(),
             fields: Vec::new(),
             scratch: Vec::new(),
@@ -154,6 +173,9 @@ impl Reader {
             self.records += 1;
             self.check_quotes()?;
             self.check_line_ends(from, to)?;
+            if self.trim_space {
+                self.trim_plain_fields();
+            }
             if !self.preamble.is_complete() {
                 let fields = self.fields.iter().map(|field| match field.place {
                     FieldKind::Scratch => &self.scratch[field.from..field.to],
@@ -165,6 +187,16 @@ impl Reader {
                 break (from, to);
             }
         };
+        let is_blank = |field: &Field| {
+            field.place == FieldKind::Plain && self.buffer[field.from..field.to].trim_ascii().is_empty()
+        };
+        let has_separator = self.fields.len() > 1 && self.fields.last().is_some_and(is_blank);
+        if !self.has_data {
+            self.ends_with_separator = has_separator && self.preamble.width_with_separator() == Some(self.fields.len());
+        }
+        if self.ends_with_separator && has_separator {
+            self.fields.pop();
+        }
         self.has_data = true;
         Ok(Some(Record {
             line: &self.buffer[from..to],
@@ -173,8 +205,26 @@ impl Reader {
             fields: &self.fields,
             trim: self.shape.trim_double_quotes,
             header: self.preamble.names(),
+            last_separator: self.ends_with_separator.then_some(has_separator),
             stray_quote: self.shape.enclose.is_some_and(|quote| self.tails().any(|tail| tail.contains(&quote))),
         }))
+    }
+
+    fn trim_plain_fields(&mut self) {
+        for field in self.fields.iter_mut().filter(|field| field.place == FieldKind::Plain) {
+            field.from += count_spaces(self.buffer[field.from..field.to].iter());
+            field.to -= count_spaces(self.buffer[field.from..field.to].iter().rev());
+        }
+    }
+
+    /// The start of the field at `at`, after the spaces that `trim_space` removes.
+    fn after_spaces(&self, mut at: usize) -> usize {
+        let ends_field =
+            |rest: &[u8]| [&self.shape.separator, &self.shape.delimiter].iter().any(|end| rest.starts_with(end));
+        while self.trim_space && self.buffer.get(at) == Some(&b' ') && !ends_field(&self.buffer[at..]) {
+            at += 1;
+        }
+        at
     }
 
     /// The text after closing quotes in the current record.
@@ -280,14 +330,16 @@ impl Reader {
         self.overruns.clear();
         let mut at = self.start;
         loop {
+            at = self.after_spaces(at);
             let field = self.enclosed(at)?;
             let (begin, rest) = match field {
                 Some((field, after)) => (Some(field), after),
                 None => (None, at),
             };
             let (to, end) = self.field_end(rest)?;
+            let tail_end = if self.trim_space { to - count_spaces(self.buffer[rest..to].iter().rev()) } else { to };
             match begin {
-                Some(field) if rest == to => self.fields.push(field),
+                Some(field) if rest == tail_end => self.fields.push(field),
                 // Text follows the closing quote: the field is the quoted part plus that text.
                 Some(field) => {
                     self.overruns.push(TextAfterQuote { quoted: at..rest, tail: rest..to });
@@ -297,7 +349,7 @@ impl Reader {
                         FieldKind::Plain | FieldKind::Enclosed => self.buffer[field.from..field.to].to_vec(),
                     };
                     self.scratch.extend(inner);
-                    self.scratch.extend_from_slice(&self.buffer[rest..to]);
+                    self.scratch.extend_from_slice(&self.buffer[rest..tail_end]);
                     self.fields.push(Field { from, to: self.scratch.len(), place: FieldKind::Scratch });
                 }
                 None => self.fields.push(Field { from: at, to, place: FieldKind::Plain }),
@@ -380,6 +432,10 @@ impl Reader {
 enum End {
     Separator,
     Record(usize),
+}
+
+fn count_spaces<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {
+    bytes.take_while(|byte| **byte == b' ').count()
 }
 
 fn count_returns<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {

@@ -1,7 +1,7 @@
 //! `PUT /api/{db}/{table}/_stream_load`, `PUT /api/{db}[/{table}]/_stream_load_2pc` and `GET /api/_load_error_log`.
 
 use super::intake::Intake;
-use super::options::Options;
+use super::options::Extras;
 use super::reply::Reply;
 use super::run::{self, Credentials, Request};
 use super::{StreamDeps, frontend};
@@ -42,24 +42,24 @@ async fn stream_load(
         Ok(credentials) => credentials,
         Err(error) => {
             intake.drain().await;
-            return answer(&refusal(&headers, &error));
+            return answer(&headers, &refusal(&headers, &error));
         }
     };
-    let options = match Options::parse(|name| headers.get(name).map(|value| value.as_bytes())) {
+    let (options, extras) = match Extras::parse_with_options(|name| headers.get(name).map(|value| value.as_bytes())) {
         Ok(options) => options,
         Err(error) => {
             intake.drain().await;
-            return answer(&refusal(&headers, &error));
+            return answer(&headers, &refusal(&headers, &error));
         }
     };
     let request =
         Request { database, table, credentials, client: client.to_string(), options, base_url: base_url(&headers) };
     // Run in a separate task, so that a client disconnect cannot cancel the load between two steps.
     let shutdown = deps.shutdown.clone();
-    let load = shutdown.spawn(async move { run::run(&deps, request, &mut intake).await });
+    let load = shutdown.spawn(async move { run::run_with(&deps, request, extras, &mut intake).await });
     match load.await {
-        Ok(reply) => answer(&reply),
-        Err(_) => answer(&refusal(&headers, &Error::bug("the load panicked; see the log of this backend"))),
+        Ok(reply) => answer(&headers, &reply),
+        Err(_) => answer(&headers, &refusal(&headers, &Error::bug("the load panicked; see the log of this backend"))),
     }
 }
 
@@ -155,9 +155,9 @@ fn two_phase_response(done: &Result<u64>, deed: &str) -> Response {
     (StatusCode::OK, json, body).into_response()
 }
 
-fn answer(reply: &Reply) -> Response {
+fn answer(request: &HeaderMap, reply: &Reply) -> Response {
     let json = [(header::CONTENT_TYPE, "application/json")];
-    if reply.denied {
+    if reply.denied && coffer_proto::http::load_denial_status(request, StatusCode::UNAUTHORIZED) != StatusCode::OK {
         let realm = [(header::WWW_AUTHENTICATE, "Basic realm=\"coffer\"")];
         return (StatusCode::UNAUTHORIZED, realm, json, reply.json()).into_response();
     }

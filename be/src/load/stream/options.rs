@@ -45,6 +45,21 @@ pub struct Options {
     pub hidden_delete_sign: bool,
 }
 
+/// The headers for which [`Options`] has no field. It is a released type and cannot gain one.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Extras {
+    /// `trim_space`: spaces around CSV fields are removed, but not those inside quotes.
+    pub(super) trim_space: bool,
+}
+
+impl Extras {
+    /// Like [`Options::parse`], which refuses these headers.
+    pub(crate) fn parse_with_options<'a>(header: impl Fn(&str) -> Option<&'a [u8]>) -> Result<(Options, Extras)> {
+        let trim_space = flag(TRIM_SPACE, text_of(TRIM_SPACE, header(TRIM_SPACE))?)?.unwrap_or(false);
+        Ok((Options::parse(|name| header(name).filter(|_| name != TRIM_SPACE))?, Extras { trim_space }))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Format {
     Csv,
@@ -118,6 +133,7 @@ impl Default for Shape {
 
 /// The field with which Doris marks a row as a delete.
 pub(super) const DELETE_SIGN: &str = "__DORIS_DELETE_SIGN__";
+const TRIM_SPACE: &str = "trim_space";
 const MAX_TIMEOUT_S: u32 = 259_200;
 /// Unsupported headers. Each is accepted only if it is empty or has one of the listed values, which change nothing.
 const UNSUPPORTED: &[(&str, &[&str])] = &[
@@ -132,7 +148,7 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("empty_field_as_null", &["false"]),
     ("partial_update", &["false"]),
     ("merge_condition", &[]),
-    ("trim_space", &["false"]),
+    (TRIM_SPACE, &["false"]),
     ("envelope", &[]),
 ];
 /// Header names and their StarRocks aliases.

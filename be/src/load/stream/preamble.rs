@@ -20,6 +20,8 @@ pub(super) struct Preamble {
     implausible: bool,
     /// The fields of the header's first line.
     names: Vec<String>,
+    /// The last line so far has one field per column, and then a separator.
+    ends_with_separator: bool,
 }
 
 impl Preamble {
@@ -37,6 +39,11 @@ impl Preamble {
         &self.names
     }
 
+    /// If the last line before the data ends with a separator: its number of fields, with the empty one.
+    pub(super) fn width_with_separator(&self) -> Option<usize> {
+        self.ends_with_separator.then_some(self.columns.len() + 1)
+    }
+
     /// Whether the next line is data.
     pub(super) fn is_complete(&self) -> bool {
         self.to_skip == 0 && self.header_seen == self.header_lines
@@ -45,6 +52,12 @@ impl Preamble {
     /// Consume the next line. A blank one counts for `skip_lines`, but is never a header.
     pub(super) fn consume(&mut self, fields: &[&[u8]]) -> Result<()> {
         let blank = matches!(fields, [only] if only.trim_ascii().is_empty());
+        let columns =
+            fields.split_last().filter(|(last, rest)| last.trim_ascii().is_empty() && rest.len() == self.columns.len());
+        if !blank {
+            self.ends_with_separator = columns.is_some();
+        }
+        let fields = columns.filter(|_| !blank).map_or(fields, |(_, columns)| columns);
         self.implausible |= fields.iter().any(|field| std::str::from_utf8(field).is_err());
         if self.to_skip > 0 {
             self.to_skip -= 1;

@@ -4,7 +4,7 @@
 //! file size and the slowest stage sets the pace.
 
 use super::json::rows::JsonParser;
-use super::options::{Compression, Format, Options};
+use super::options::{Compression, Extras, Format, Options};
 use super::row_filter::RowFilter;
 use super::row_group::{Resources, temporary_file};
 use super::text::TextParser;
@@ -48,6 +48,7 @@ pub(crate) async fn read_file(
     deps: &LoadDeps,
     coordinator: &mut Coordinator,
     options: &Options,
+    extras: Extras,
     body: &mut impl Body,
 ) -> Result<Counts> {
     let schema = coordinator.schema().clone();
@@ -56,7 +57,7 @@ pub(crate) async fn read_file(
     let parsing = async {
         match options.format {
             Format::Csv => {
-                let parser = TextParser::new(schema.clone(), options)?;
+                let parser = TextParser::new(schema.clone(), options)?.with_extras(extras);
                 parse(parser, options.compression, body, batches).await
             }
             Format::Json(_) => {

@@ -4,7 +4,7 @@
 //! during a load, the leader aborts the transaction when it times out and discards the staged rows.
 
 use super::intake::Intake;
-use super::options::Options;
+use super::options::{Extras, Options};
 use super::read::read_file;
 use super::reply::{Outcome, Reply};
 use super::{StreamDeps, frontend};
@@ -35,11 +35,15 @@ pub struct Credentials {
 }
 
 pub async fn run(deps: &StreamDeps, request: Request, intake: &mut Intake) -> Reply {
+    run_with(deps, request, Extras::default(), intake).await
+}
+
+pub(super) async fn run_with(deps: &StreamDeps, request: Request, extras: Extras, intake: &mut Intake) -> Reply {
     let began = Instant::now();
     let label = request.options.label.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
     let mut reply = Reply::new(&label, &request.options.comment);
     reply.two_phase_commit = if request.options.two_phase { "true" } else { "false" };
-    let mut ended = attempt(deps, &request, &label, intake, &mut reply).await;
+    let mut ended = attempt(deps, &request, extras, &label, intake, &mut reply).await;
     if ended.status != Outcome::Success && ended.status != Outcome::PublishTimeout {
         intake.drain().await;
     }
@@ -69,7 +73,14 @@ fn millis(time: Duration) -> u64 {
     time.as_millis() as u64
 }
 
-async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut Intake, reply: &mut Reply) -> Reply {
+async fn attempt(
+    deps: &StreamDeps,
+    request: &Request,
+    extras: Extras,
+    label: &str,
+    intake: &mut Intake,
+    reply: &mut Reply,
+) -> Reply {
     let since = Instant::now();
     let begin = v1::BeginLoadRequest {
         user: request.credentials.user.clone(),
@@ -107,7 +118,7 @@ async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut
     };
     let since = Instant::now();
     let limit = Duration::from_secs(u64::from(plan.timeout_s));
-    let loaded = tokio::time::timeout(limit, load(deps, request, plan, intake, reply)).await;
+    let loaded = tokio::time::timeout(limit, load(deps, request, extras, plan, intake, reply)).await;
     reply.write_data_time_ms = millis(since.elapsed());
     let late = |_| {
         let source =
@@ -158,12 +169,13 @@ async fn commit(deps: &StreamDeps, transaction_id: u64, two_phase: bool, written
 async fn load(
     deps: &StreamDeps,
     request: &Request,
+    extras: Extras,
     plan: v1::LoadPlan,
     intake: &mut Intake,
     reply: &mut Reply,
 ) -> Result<Written> {
     let mut coordinator = Coordinator::new(&deps.load, plan, &request.options.partitions)?;
-    let counts = read_file(&deps.load, &mut coordinator, &request.options, intake).await?;
+    let counts = read_file(&deps.load, &mut coordinator, &request.options, extras, intake).await?;
     let filtered = counts.rejects.count();
     (reply.number_total_rows, reply.number_filtered_rows) = (counts.total, filtered);
     reply.number_unselected_rows = counts.unselected;

@@ -5,7 +5,7 @@ use super::delete_sign::{self, Need, Signs};
 use super::expression::{Clock, Expression, Problem};
 use super::first_lines::{check_first_row, check_header, check_not_json, is_names, is_quoted, is_reordered};
 use super::hints;
-use super::options::{Assigned, Options, Shape};
+use super::options::{Assigned, Extras, Options, Shape};
 use super::sniff::{self, Sample};
 use crate::limits::{PARSE_BYTES, PARSE_ROWS};
 use crate::load::rejects::{Rejects, with_line};
@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 const ONLY_SEPARATORS: &str = "a line of only separators was loaded as a row of NULLs and empty strings; remove such \
                                lines, or exclude them with where";
+const SPACES: &str = "every separator is followed by a space, which was loaded as part of the next field; set \
+                      trim_space:true to remove such spaces";
 const OTHER_ORDER: &str = "the header has the columns in another order than the table, but fields were loaded by \
                            position; list the file's order in columns";
 
@@ -154,6 +156,8 @@ pub struct TextParser {
     names_are_explicit: bool,
     /// The header's names are quoted, but no option says to remove quotes.
     undeclared_quotes: bool,
+    /// Whether every separator so far is followed by a space; `None` before the first.
+    is_spaced: Option<bool>,
     schema: Arc<Schema>,
     builder: BatchBuilder,
     signs: Signs,
@@ -170,6 +174,7 @@ impl TextParser {
             shape: options.shape.clone(),
             sample: Sample::new(),
             undeclared_quotes: false,
+            is_spaced: None,
             builder: BatchBuilder::new(&schema).in_zone(options.clock()?.zone()),
             rules: Rules::new(&schema, options, &file_columns)?,
             names_are_explicit: options.columns.is_some(),
@@ -179,6 +184,11 @@ impl TextParser {
             total: 0,
             rejects: Rejects::default(),
         })
+    }
+
+    pub(super) fn with_extras(mut self, extras: Extras) -> TextParser {
+        self.reader.trim_space = extras.trim_space;
+        self
     }
 
     /// Parse the next chunk of the file; full batches go to `emit`.
@@ -193,6 +203,9 @@ impl TextParser {
         self.drain(&mut emit)?;
         if self.total == 0 {
             check_header(self.reader.header(), &self.names, &self.schema)?;
+        }
+        if self.is_spaced == Some(true) {
+            self.rejects.warn(SPACES);
         }
         if self.builder.rows() > 0 {
             emit(self.signs.attach(self.builder.finish()?)?)?;
@@ -220,10 +233,14 @@ impl TextParser {
                 self.undeclared_quotes = !declared && record.header.iter().all(|name| is_quoted(name.as_bytes()));
             }
             self.total += 1;
+            if self.is_spaced != Some(false) {
+                self.is_spaced = record.has_spaces_after_separators().or(self.is_spaced);
+            }
             match row(&mut self.builder, &record, &self.rules, self.undeclared_quotes) {
                 Ok(is_delete) => {
                     self.signs.end_row(&mut self.builder, is_delete);
-                    if record.line.len() == (record.width() - 1) * self.shape.separator.len() {
+                    let separators = record.width() - usize::from(record.last_separator.is_none());
+                    if record.line.len() == separators * self.shape.separator.len() {
                         self.rejects.warn(ONLY_SEPARATORS);
                     }
                 }
@@ -276,6 +293,7 @@ pub(super) enum Refusal {
     InvalidSign,
     SignComputation(Problem),
     StrayQuote,
+    NoLastSeparator,
     UndeclaredQuotes,
     Width { found: usize, wanted: usize },
     Field { column: usize, source: Option<usize>, misfit: Misfit },
@@ -314,6 +332,9 @@ impl Refusal {
             Refusal::SignComputation(Problem(why)) => format!("the delete sign: {why}"),
             Refusal::InvalidSign => "__op and __DORIS_DELETE_SIGN__ must be 0 (upsert) or 1 (delete)".to_owned(),
             Refusal::StrayQuote => "an enclosed field contains a quote that is neither doubled nor escaped".to_owned(),
+            Refusal::NoLastSeparator => {
+                "the header and the first row end with a separator, but this row does not".to_owned()
+            }
             Refusal::UndeclaredQuotes => {
                 "the header and this row are quoted, and the quotes would be stored; set enclose:\"".to_owned()
             }
@@ -340,6 +361,9 @@ fn row(
 ) -> Result<bool, Refusal> {
     if record.stray_quote {
         return Err(Refusal::StrayQuote);
+    }
+    if record.last_separator == Some(false) {
+        return Err(Refusal::NoLastSeparator);
     }
     if record.width() != rules.width {
         return Err(Refusal::Width { found: record.width(), wanted: rules.width });
@@ -419,11 +443,12 @@ mod tests {
     use arrow::util::pretty::pretty_format_batches;
 
     fn parse(headers: &[(&str, &str)], text: &str) -> Result<(u64, Rejects, String)> {
-        let options =
-            Options::parse(|name| headers.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_bytes()))?;
+        let (options, extras) = Extras::parse_with_options(|name| {
+            headers.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_bytes())
+        })?;
         let mut schema = schema();
         schema.columns[1].default = Some("none".to_owned());
-        let mut parser = TextParser::new(Arc::new(schema), &options)?;
+        let mut parser = TextParser::new(Arc::new(schema), &options)?.with_extras(extras);
         let mut batches = Vec::new();
         let mut emit = |batch| {
             batches.push(batch);
@@ -432,6 +457,28 @@ mod tests {
         parser.feed(text.as_bytes(), &mut emit)?;
         let (total, rejects) = parser.finish(&mut emit)?;
         Ok((total, rejects, pretty_format_batches(&batches).unwrap().to_string()))
+    }
+
+    #[test]
+    fn typed_spaces_and_last_separators_are_understood_or_reported() {
+        let (trim, quote, names) = (("trim_space", "true"), ("enclose", "\""), ("format", "csv_with_names"));
+        // The file's headers and text; then the text of an equivalent plain file, the rejected rows and the warning.
+        for (headers, text, same, rejected, warns) in [
+            (vec![], "1, a\n2,\n", "1\t a\n2\t\n", 0, true),
+            (vec![], "1, a\n2,b\n", "1\t a\n2\tb\n", 0, false),
+            (vec![trim], " 1 , a b \n2, \\N\n", "1\ta b\n2\t\\N\n", 0, false),
+            (vec![trim, quote], "1, \" a,b \" \n2,  c\n", "1\t a,b \n2\tc\n", 0, false),
+            (vec![names], "id,name,\n1,a,\r\n2,,\n", "1\ta\n2\t\n", 0, false),
+            (vec![("skip_lines", "1"), quote], "id,name,\n1,\"a\",\n", "1\ta\n", 0, false),
+            (vec![names], "id,name,\n1,a,\n2,\n3,b\n4,c,d\n", "1\ta\n", 3, false),
+            (vec![names], "id,name,\n1,a\n2,\n", "1\ta\n2\t\n", 0, false),
+            (vec![names], "id,name\n1,a\n2,b,\n", "1\ta\n", 1, false),
+            (vec![], "1,a,\n2,b\n", "2\tb\n", 1, false),
+        ] {
+            let (_, rejects, rows) = parse(&[&[("column_separator", ",")], &headers[..]].concat(), text).unwrap();
+            let found = (rows, rejects.count(), rejects.warnings() == [SPACES]);
+            assert_eq!(found, (parse(&[], same).unwrap().2, rejected, warns), "{text:?}");
+        }
     }
 
     #[test]

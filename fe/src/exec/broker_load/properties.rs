@@ -19,7 +19,7 @@ const DEFAULT_READERS: usize = 2;
 const MAX_READERS: usize = 8;
 
 /// Reader options that a Broker Load may set, named like the stream load headers.
-const READER_OPTIONS: [&str; 16] = [
+const READER_OPTIONS: [&str; 17] = [
     "column_separator",
     "compress_type",
     "enclose",
@@ -36,6 +36,7 @@ const READER_OPTIONS: [&str; 16] = [
     "strip_outer_array",
     "timezone",
     "trim_double_quotes",
+    "trim_space",
 ];
 /// Properties that only tune Doris or StarRocks, and are ignored.
 const IGNORED: [&str; 7] = [
@@ -48,7 +49,7 @@ const IGNORED: [&str; 7] = [
     "use_new_load_scan_node",
 ];
 /// Properties that are accepted only with the value false.
-const MUST_BE_OFF: [&str; 3] = ["partial_columns", "partial_update", "trim_space"];
+const MUST_BE_OFF: [&str; 2] = ["partial_columns", "partial_update"];
 
 #[derive(Debug)]
 pub(super) struct JobProperties {
