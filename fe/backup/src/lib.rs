@@ -7,7 +7,7 @@
 //! made in, so a stale one is rejected.
 //!
 //! Modules, bottom to top: `job`, `prunes` | `context`, `backup` | `job_context`, `log`, `erasure` | `repository` |
-//! `submit` | `restore` | `global`, `lost` | `schedule`, `recover` | `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
+//! `submit` | `restore` | `global`, `lost` | `schedule`, `recover` | `past_rows`, `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
 //! `attachment` | `history` | `duties`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -30,6 +30,7 @@ pub mod log;
 pub mod lost;
 mod manifest_readers;
 pub mod notification;
+pub mod past_rows;
 mod prunes;
 mod recent_opens;
 pub mod recover;

@@ -61,6 +61,7 @@ pub const LIFE_CYCLE: u32 = 15;
 
 /// A schedule's copy follows the archive and is verified and drilled, and a schedule can be pointed at another repository.
 /// Lost tablets are recorded, left out of scheduled backups and restored. Repositories keep a log.
+/// The journal keeps the time at which a table was dropped.
 pub const LOSSES: u32 = 16;
 
 /// Refuses a command that needs a feature version above the active one.

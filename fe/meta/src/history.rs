@@ -2,7 +2,7 @@
 
 use crate::catalog::archive::Archive;
 use crate::catalog::database::Database;
-use crate::catalog::history::{Entry, Journal, Previous, retention_ms};
+use crate::catalog::history::{Entry, Journal, Previous, retention_ms, retention_or_default_ms};
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::schedule::Schedule;
 use crate::catalog::table::{FIRST_VERSION, Partition, Table};
@@ -100,12 +100,28 @@ impl State {
         self.history.clock.cutoff_ms(now_ms, retention_ms(database, table)).max(began_ms).max(start_ms)
     }
 
-    /// Whether neither time travel nor an archive needs the oldest entry of a journal.
+    /// Whether time travel, the archives and the list of recent statements can do without the oldest entry of a journal.
     pub(crate) fn is_oldest_expired(&self, db: DbId, journal: &Journal, now_ms: u64) -> bool {
         journal.entries_from(0).next().is_some_and(|(position, entry)| {
             position < journal.archived()
                 && entry.tables().into_iter().all(|table| entry.at_ms < self.window_start_ms(db, table, now_ms))
+                && !self.is_recent_drop(db, entry, now_ms)
         })
+    }
+
+    /// A dropped table has no history, but a restore to the moment before the DROP needs its time.
+    fn is_recent_drop(&self, db: DbId, entry: &Entry, now_ms: u64) -> bool {
+        let Some(database) = self.databases.get(&db).filter(|_| self.rules >= feature_version::LOSSES) else {
+            return false;
+        };
+        let is_gone = |previous: &Previous| match previous {
+            Previous::Table { table, definition: Some(_) } => !database.tables.contains_key(table),
+            _ => false,
+        };
+        let retention_ms = retention_or_default_ms(database, None);
+        retention_ms > 0
+            && entry.at_ms >= self.history.clock.cutoff_ms(now_ms, retention_ms)
+            && entry.previous.iter().any(is_gone)
     }
 
     /// Whether `UndoChange::Expire` would change anything.

@@ -173,15 +173,15 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
         ClusterStatement::ShowBackends => Ok(Answer::Rows(nodes::backends(context))),
         ClusterStatement::ShowBrokers => Ok(Answer::Rows(nodes::brokers(context))),
         ClusterStatement::ShowFrontendConfig { like } => settings::show(context, like.as_deref()).map(Answer::Rows),
-        ClusterStatement::ShowProc(path) if backup::coverage::is_path(&path) => {
-            backup::coverage::show(context, session).await
-        }
-        ClusterStatement::ShowProc(path) if cluster::recovery::is_path(&path) => cluster::recovery::show(context).await,
-        ClusterStatement::ShowProc(path) if show::storage::name_in(&path).is_some() => {
-            show::storage::show(context, session, &path).await
-        }
         ClusterStatement::ShowProc(path) => {
-            from_catalog(context, session, |state, _| show::proc_path(context, session, state, &path))
+            let trimmed = path.trim().trim_matches('/');
+            match trimmed.split_once('/').unwrap_or((trimmed, "")) {
+                ("protection", database) => backup::coverage::show(context, session, database).await,
+                ("recovery", "") => cluster::recovery::show(context).await,
+                ("repositories", rest) => Box::pin(show::storage::show(context, session, rest)).await,
+                ("history", rest) => Box::pin(show::statements::show(context, session, rest)).await.map(Answer::Rows),
+                _ => from_catalog(context, session, |state, _| show::proc_path(context, session, state, &path)),
+            }
         }
         ClusterStatement::ShowReplicaStatus { table, partitions, filter } => {
             from_catalog(context, session, |state, _| {

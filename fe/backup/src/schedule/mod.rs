@@ -11,7 +11,7 @@ pub mod retention;
 mod retention_choice;
 pub(crate) mod retention_pass;
 pub mod rotation;
-mod row_counts;
+pub(crate) mod row_counts;
 pub mod runner;
 pub mod statement;
 pub(crate) mod tally;

@@ -12,17 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The longest that counting delays a backup. It is shorter than the silence after which a job is stalled.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Partitions are counted in batches of about this many tablets. A timeout loses only the current batch.
 const BATCH_TABLETS: usize = 256;
 /// How many replicas of a tablet are asked.
 const ATTEMPTS: usize = 3;
 
 /// By partition id.
-pub(super) type Rows = BTreeMap<u64, u64>;
+pub(crate) type Rows = BTreeMap<u64, u64>;
 
-/// Counts the rows of `partitions` at their visible versions. Leaves out those that cannot be counted in time.
-pub(super) async fn count(context: &Context, mut partitions: Vec<Partition>) -> Rows {
+/// Counts the rows of `partitions` at their visible versions, the last ones first. Leaves out those that cannot be counted in time.
+pub(crate) async fn count(context: &Context, mut partitions: Vec<Partition>, limit: Duration) -> Rows {
     let mut rows = Rows::new();
     let counting = async {
         let mut failed = BTreeSet::new();
@@ -38,8 +38,8 @@ pub(super) async fn count(context: &Context, mut partitions: Vec<Partition>) -> 
             }
         }
     };
-    if tokio::time::timeout(COUNT_TIMEOUT, counting).await.is_err() {
-        tracing::warn!("counting the rows of a backup timed out; the next run continues");
+    if tokio::time::timeout(limit, counting).await.is_err() {
+        tracing::info!(?limit, "counting rows timed out; some partitions have no count");
     }
     rows
 }

@@ -85,7 +85,7 @@ pub(crate) async fn take(
         None => (search(&state, open, &run.name, job).await?, 0),
     };
     let mut rows = previous.as_ref().map(|one| one.unchanged(&state, job, &one.rows())).unwrap_or_default();
-    rows.extend(row_counts::count(context, uncounted(&state, job, &rows)).await);
+    rows.extend(row_counts::count(context, uncounted(&state, job, &rows), row_counts::COUNT_TIMEOUT).await);
     let mut tally = Tally::default();
     tally.rows = Vec::from_iter(
         snapshot::by_name(job)

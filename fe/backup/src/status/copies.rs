@@ -2,6 +2,7 @@
 
 use super::cause::Cause;
 use crate::schedule::timing;
+use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::copy::{ArchiveCopy, ScheduleCopies};
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::history::exact_time;
@@ -11,6 +12,38 @@ use coffer_proto::ids::DbId;
 /// A copy is overdue after one interval of its schedule, but no sooner and no later than this.
 const MIN_COPY_GRACE_MS: u64 = 60_000;
 const MAX_COPY_GRACE_MS: u64 = 86_400_000;
+
+/// Whether a database has a second copy, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum CopyStatus {
+    Ok,
+    /// No backup has been copied yet.
+    Waiting,
+    /// The copy is late, failing, gone or damaged.
+    Failing,
+}
+
+impl CopyStatus {
+    pub fn name(self) -> &'static str {
+        match self {
+            CopyStatus::Ok => "OK",
+            CopyStatus::Waiting => "WAITING",
+            CopyStatus::Failing => "FAILING",
+        }
+    }
+}
+
+/// The status of a schedule's copy of `db`, as far as the metadata shows it. `None` without `copy_to`.
+pub(super) fn status(state: &State, schedule: &Schedule, db: DbId, now_ms: u64) -> Option<CopyStatus> {
+    schedule.spec.properties.get(COPY_TO)?;
+    let copies = state.extensions().schedule_copies.get(&schedule.id);
+    Some(match copy_problem(state, schedule, Some(db), now_ms) {
+        Some(_) => CopyStatus::Failing,
+        None if copies.is_some_and(|copies| copies.newest.contains_key(&db)) => CopyStatus::Ok,
+        None => CopyStatus::Waiting,
+    })
+}
 
 /// How long the oldest backup or change of `db`, or of any database, has waited to be copied. `None` if there has been none.
 pub fn copy_lag_ms(state: &State, schedule: &Schedule, db: Option<DbId>, now_ms: u64) -> Option<u64> {

@@ -3,6 +3,7 @@
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
 use super::cause::Cause;
+use super::copies::CopyStatus;
 use super::{archive, copies, drills, global, lost, runs};
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
@@ -114,6 +115,8 @@ pub struct Health {
     /// Most urgent first. Empty if all is well.
     pub findings: Vec<Finding>,
     pub newest: Option<Newest>,
+    /// The worst of its schedules' copies; `None` if no schedule copies it.
+    pub copy: Option<CopyStatus>,
 }
 
 impl Health {
@@ -259,7 +262,9 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         }
     }
     findings.sort();
-    Health { findings, newest }
+    let is_copy_gone = copies(state, database).iter().any(|copy| gone.contains(copy));
+    let statuses = schedules(state, database).filter_map(|one| copies::status(state, one, database.id, now_ms));
+    Health { findings, newest, copy: statuses.chain(is_copy_gone.then_some(CopyStatus::Failing)).max() }
 }
 
 /// Findings for the recent steps of the leader's clock. Only a long one that has not been corrected is a warning.

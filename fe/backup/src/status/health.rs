@@ -57,6 +57,12 @@ impl Monitor {
         self.known(context, state)
     }
 
+    /// Like [`Monitor::fresh`], for one database.
+    pub async fn fresh_of(&self, context: &Context, state: &State, database: &Database) -> BTreeMap<DbId, Health> {
+        self.look_up(context, state, vec![database]).await;
+        self.known_of(context, state, std::iter::once(database))
+    }
+
     /// Like [`Monitor::fresh`], but reuses recent lookups. For callers that poll.
     pub async fn current(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
         let _reading = self.reading.lock().await;
@@ -132,6 +138,15 @@ impl Monitor {
     }
 
     fn known(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
+        self.known_of(context, state, state.databases.values())
+    }
+
+    fn known_of<'a>(
+        &self,
+        context: &Context,
+        state: &State,
+        databases: impl Iterator<Item = &'a Database>,
+    ) -> BTreeMap<DbId, Health> {
         let fault = |id: &RepositoryId| Some((*id, context.backends.repository_fault(*id)?.message));
         let faults: BTreeMap<RepositoryId, String> = state.repositories.keys().filter_map(fault).collect();
         let assess = |database: &Database| {
@@ -148,6 +163,6 @@ impl Monitor {
             let observed = Observed { newest, gone, lost_globals: &lost, faults: &faults, now_ms: now_ms() };
             (database.id, coverage::assess(state, database, observed))
         };
-        state.databases.values().filter(|database| !database.is_hidden()).map(assess).collect()
+        databases.filter(|database| !database.is_hidden()).map(assess).collect()
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod last_jobs;
 mod lost;
 mod newest;
 pub mod runs;
+pub mod unsaved;
 
 pub use crate::compat::in_status::*;
 pub use crate::job::progress;

@@ -19,7 +19,12 @@ pub(crate) const ENTRY_WEIGHT: u64 = 8;
 
 /// How long a table's history is kept. A standby has none, because each pass replaces its tables.
 pub(crate) fn retention_ms(database: &Database, table: &Table) -> u64 {
-    let given = table.properties.get(HISTORY_RETENTION).or_else(|| database.properties.get(HISTORY_RETENTION));
+    retention_or_default_ms(database, table.properties.get(HISTORY_RETENTION))
+}
+
+/// Like [`retention_ms`], given the value of a table's own property.
+pub(crate) fn retention_or_default_ms(database: &Database, own: Option<&String>) -> u64 {
+    let given = own.or_else(|| database.properties.get(HISTORY_RETENTION));
     let retention_ms = given.and_then(|value| duration_or_zero_ms(value).ok()).unwrap_or(DEFAULT_RETENTION_MS);
     if database.is_standby() { 0 } else { retention_ms }
 }

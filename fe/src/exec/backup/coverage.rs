@@ -8,14 +8,14 @@ use crate::exec::session::Session;
 use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
-use coffer_fe_backup::status::{copies, drills};
+use coffer_fe_backup::status::{copies, drills, unsaved};
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
 
-const COLUMNS: [&str; 19] = [
+const COLUMNS: [&str; 23] = [
     "DbName",
     "Status",
     "LastBackup",
@@ -35,17 +35,20 @@ const COLUMNS: [&str; 19] = [
     "LastDrill",
     "DrillStatus",
     "RecoverySeconds",
+    "LossSeconds",
+    "ArchiveRepository",
+    "CopyStatus",
+    "LastPassedDrill",
 ];
 
-pub(in crate::exec) fn is_path(path: &str) -> bool {
-    path.trim().trim_matches('/') == "protection"
-}
-
-/// One row per database, most urgent first.
-pub(in crate::exec) async fn show(context: &Context, session: &Session) -> Result<Answer> {
+/// One row per database, most urgent first, or only that of the database `name` if it is not empty.
+pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &str) -> Result<Answer> {
     privilege::need_admin(context, session)?;
-    let state = context.meta.view(State::clone);
-    let health = context.jobs.monitor().fresh(&context.backup(), &state).await;
+    let (state, monitor, backup) = (context.meta.view(State::clone), context.jobs.monitor(), context.backup());
+    let health = match name {
+        "" => monitor.fresh(&backup, &state).await,
+        _ => monitor.fresh_of(&backup, &state, state.database(name)?).await,
+    };
     let mut rows: Vec<_> =
         state.databases.values().filter_map(|db| Some(row(context, &state, db, health.get(&db.id)?))).collect();
     rows.sort();
@@ -65,6 +68,7 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
         Some((copies::copy_lag_ms(state, schedule, Some(database.id), now_ms)?, schedule.spec.properties.get(COPY_TO)?))
     });
     let (copy, drill) = (copy.max(), drills::last_drill(state, database.id));
+    let unsaved = unsaved::of(state, database, health, now_ms);
     let cells = vec![
         Some(database.name.clone()),
         Some(status.name().to_owned()),
@@ -85,6 +89,10 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
         drill.and_then(|drill| time(drill.error.as_ref().map_or(drill.passed_ms, |error| error.at_ms))),
         drill.map(|drill| if drill.error.is_some() { "FAILED" } else { "OK" }.to_owned()),
         drill.and_then(|drill| Some(drill.recovery_ms.filter(|_| drill.error.is_none())?.div_ceil(1_000).to_string())),
+        unsaved.map(|unsaved| unsaved.age_ms.div_ceil(1_000).to_string()),
+        unsaved.and_then(|unsaved| Some(state.repositories.get(&unsaved.archive?)?.name.clone())),
+        health.copy.map(|copy| copy.name().to_owned()),
+        drill.and_then(|drill| time(drill.passed_ms)),
     ];
     (status, cells)
 }

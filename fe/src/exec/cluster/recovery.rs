@@ -20,10 +20,6 @@ type Row = Vec<Option<String>>;
 /// For each partition id: its database name, its table name and the partition.
 type Names<'a> = BTreeMap<PartitionId, (&'a str, &'a str, &'a Partition)>;
 
-pub(in crate::exec) fn is_path(path: &str) -> bool {
-    path.trim().trim_matches('/') == "recovery"
-}
-
 pub(in crate::exec) async fn show(context: &Context) -> Result<Answer> {
     let (state, mut set) = (context.meta.view(State::clone), RowSet::new(COLUMNS));
     if state.recovery.epoch() == 0 {

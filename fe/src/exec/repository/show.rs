@@ -7,13 +7,14 @@ use crate::exec::session::Session;
 use coffer_fe_backup::repository::hide_master_key;
 use coffer_fe_backup::repository::properties::{REMOTE_NAME, limit_properties};
 use coffer_fe_backup::repository::removal::prune_progress;
+use coffer_fe_cluster::protection::{CIPHER, LOCK_RETENTION, object_lock};
 use coffer_fe_cluster::rate_hours;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{self, Result};
 use coffer_fe_schema::text;
 use coffer_stdx::secret::masked;
 
-const COLUMNS: [&str; 13] = [
+const COLUMNS: [&str; 15] = [
     "RepoId",
     "RepoName",
     "CreateTime",
@@ -27,6 +28,8 @@ const COLUMNS: [&str; 13] = [
     "MaxDownloadBytesPerSecond",
     "RateLimitHours",
     "PruneProgress",
+    "Encryption",
+    "ObjectLock",
 ];
 
 pub fn show(context: &Context) -> Answer {
@@ -55,6 +58,9 @@ fn row(repository: &Repository, fault: Option<String>, prune: Option<String>) ->
         Access::Local => ("-", "LOCAL"),
     };
     let limits = repository.limits.unwrap_or_default();
+    let property = |name: &str| repository.properties.get(name).map(String::as_str);
+    let lock = object_lock(&repository.properties).ok().flatten().zip(property(LOCK_RETENTION));
+    let lock = lock.map(|(lock, period)| format!("{period}, {}", format!("{:?}", lock.mode).to_lowercase()));
     vec![
         Some(repository.id.to_string()),
         Some(repository.name.clone()),
@@ -69,6 +75,8 @@ fn row(repository: &Repository, fault: Option<String>, prune: Option<String>) ->
         Some(limits.download.to_string()),
         Some(rate_hours::describe(repository).unwrap_or_default()),
         Some(prune.unwrap_or_default()),
+        Some(property(CIPHER).unwrap_or_default().to_owned()),
+        Some(lock.unwrap_or_default()),
     ]
 }
 

@@ -10,10 +10,12 @@ pub(super) mod nodes;
 mod proc;
 pub(super) mod server;
 pub(super) mod sizes;
+pub(super) mod statements;
 pub(super) mod storage;
 pub(super) mod tables;
 pub(super) mod tablets;
 pub(super) mod transactions;
+mod undo;
 
 pub use server::kill;
 
@@ -62,6 +64,10 @@ pub(in crate::exec) fn proc_path(context: &Context, session: &Session, state: &S
     let parts: Vec<&str> = path.split('/').map(str::trim).filter(|part| !part.is_empty()).collect();
     match parts.split_first() {
         Some((&"jobs", rest)) => jobs::show(context, session, state, rest).unwrap_or_else(|| Err(proc::no_path(path))),
+        Some((&"attachments", [])) => undo::attachments(context, session, state),
+        Some((&"recycle_bin", database @ ([] | [_]))) => {
+            undo::recycle_bin(context, session, state, database.first().copied())
+        }
         Some((&"cluster_balance", [])) => Ok(nodes::balance(context)),
         _ => proc::show(state, &context.backends, path),
     }

@@ -16,7 +16,8 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const ROOT_ENTRIES: [&str; 13] = [
+const ROOT_ENTRIES: [&str; 16] = [
+    "attachments",
     "backends",
     "brokers",
     "cluster_balance",
@@ -24,9 +25,11 @@ const ROOT_ENTRIES: [&str; 13] = [
     "colocation_group",
     "dbs",
     "frontends",
+    "history",
     "jobs",
     "protection",
     "recovery",
+    "recycle_bin",
     "repositories",
     "standbys",
     "statistic",

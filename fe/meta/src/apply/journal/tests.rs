@@ -146,6 +146,20 @@ fn history_lasts_an_hour_and_the_error_names_the_earliest_time() {
 }
 
 #[test]
+fn the_time_of_a_drop_is_kept_for_the_retention_of_its_database() {
+    let mut sample = started();
+    let drop = Command::DropTable { db: sample.db, table: sample.table };
+    sample.ok(&stamped(START + 10, drop));
+    let times = |sample: &Sample| {
+        Vec::from_iter(sample.state.history.journal(sample.db).unwrap().entries_from(0).map(|(_, entry)| entry.at_ms))
+    };
+    idle(&mut sample, START + HOUR);
+    assert_eq!(times(&sample), [START + 10]);
+    idle(&mut sample, START + 2 * HOUR);
+    assert!(times(&sample).is_empty());
+}
+
+#[test]
 fn history_ends_where_the_recycle_bin_has_lost_a_partition() {
     let mut sample = started();
     load(&mut sample, "p1", START + 10);

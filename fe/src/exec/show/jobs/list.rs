@@ -19,7 +19,7 @@ const KINDS: [&str; 6] = ["BACKUP", "RESTORE", "VERIFY", "REPAIR", "DRILL", "COP
 const ACTIVITIES: [&str; 8] = ["RUNNING", "PAUSED", "STALLED", "FINISHED", "DAMAGED", "FAILED", "CANCELLED", "YIELDED"];
 const OWN_COLUMNS: [&str; 8] = ["JobId", "Kind", "DbName", "Label", "Repository", "Schedule", "Activity", "Cause"];
 /// The columns that are copied from the job's row in SHOW BACKUP, SHOW RESTORE, SHOW VERIFY or SHOW COPY.
-const COPIED_COLUMNS: [&str; 16] = [
+const COPIED_COLUMNS: [&str; 23] = [
     "State",
     "Status",
     "CreateTime",
@@ -36,6 +36,13 @@ const COPIED_COLUMNS: [&str; 16] = [
     "Progress",
     "TaskErrMsg",
     "Warnings",
+    "Mode",
+    "RowsRestored",
+    "RowsCompared",
+    "Source",
+    "Copied",
+    "Unchanged",
+    "Failed",
 ];
 
 #[derive(Debug, Default)]

@@ -1,0 +1,87 @@
+//! SHOW PROC `/history`: a database's recent statements that removed or redefined something, and its rows before them.
+
+use crate::exec::answer::RowSet;
+use crate::exec::context::Context;
+use crate::exec::privilege;
+use crate::exec::session::Session;
+use coffer_fe_backup::past_rows;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::history::Previous;
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::history::exact_time;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::as_of;
+use coffer_proto::ids::TableId;
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_STATEMENTS: usize = 1_000;
+/// Changes that only add something. A busy database has too many of them to list.
+const ADDITIONS: [&str; 5] = ["INSERT", "STREAM LOAD", "BROKER LOAD", "ADD PARTITION", "CREATE TABLE"];
+
+/// `rest` is the path below `/history`.
+pub(in crate::exec) async fn show(context: &Context, session: &Session, rest: &str) -> Result<RowSet> {
+    privilege::need_admin(context, session)?;
+    let state = context.meta.view(State::clone);
+    match rest.split_once('/').unwrap_or((rest, "")) {
+        ("", _) => {
+            let mut set = RowSet::new(["DbName"]);
+            state.databases.values().filter(|one| !one.is_hidden()).for_each(|one| set.push([one.name.as_str()]));
+            Ok(set)
+        }
+        (name, "") => Ok(statements(&state, state.database(name)?)),
+        (name, time) => rows(context, &state, state.database(name)?, as_of::parse(time, "UTC")?).await,
+    }
+}
+
+/// Newest first. `Tables` has the names from before the statement, which a restore to that moment needs.
+fn statements(state: &State, database: &Database) -> RowSet {
+    let mut set = RowSet::new(["Time", "Kind", "Tables", "User", "Before"]);
+    let views = database.views.values().map(|view| (view.id, view.name.as_str()));
+    let mut names: BTreeMap<TableId, &str> =
+        database.tables.values().map(|table| (table.id, table.name.as_str())).chain(views).collect();
+    for (_, entry) in state.history.journal(database.id).into_iter().flat_map(|journal| journal.entries_from(0).rev()) {
+        let mut changed = BTreeSet::new();
+        for previous in &entry.previous {
+            match previous {
+                Previous::Table { table, definition: Some(old) } => drop(names.insert(*table, &old.name)),
+                Previous::View { view, definition: Some(old) } => drop(names.insert(*view, &old.name)),
+                _ => {}
+            }
+            if let Previous::Version { table: id, .. }
+            | Previous::Table { table: id, .. }
+            | Previous::Partition { table: id, .. }
+            | Previous::View { view: id, .. } = previous
+            {
+                changed.extend(names.get(id).copied());
+            }
+        }
+        if !ADDITIONS.contains(&entry.author.kind.as_str()) {
+            set.push([
+                exact_time(entry.at_ms),
+                entry.author.kind.clone(),
+                Vec::from_iter(changed).join(","),
+                entry.author.user.clone(),
+                exact_time(entry.at_ms.saturating_sub(1)),
+            ]);
+        }
+        if set.rows.len() == MAX_STATEMENTS {
+            break;
+        }
+    }
+    set
+}
+
+async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64) -> Result<RowSet> {
+    let mut set = RowSet::new(["Table", "Changed", "RowsThen", "RowsNow", "Message"]);
+    for one in past_rows::compare(&context.backup(), state, database, at_ms).await {
+        set.rows.push(vec![
+            Some(one.table),
+            one.has_changed.as_ref().ok().map(bool::to_string),
+            one.rows_then.map(|rows| rows.to_string()),
+            one.rows_now.map(|rows| rows.to_string()),
+            one.has_changed.err().map(|error| error.message().to_owned()),
+        ]);
+    }
+    set.rows.sort();
+    Ok(set)
+}
