@@ -18,6 +18,7 @@ from pathlib import Path
 import pymysql
 from selenium import webdriver
 from selenium.common.exceptions import (
+    JavascriptException,
     NoSuchElementException,
     StaleElementReferenceException,
 )
@@ -94,7 +95,7 @@ class Console(unittest.TestCase):
             return cursor.fetchall()
 
     def until(self, condition, what):
-        gone = (NoSuchElementException, StaleElementReferenceException)
+        gone = (JavascriptException, NoSuchElementException, StaleElementReferenceException)
         try:
             return WebDriverWait(self.browser, TIMEOUT_S, 0.1, gone).until(lambda _: condition())
         except Exception as error:
@@ -108,6 +109,12 @@ class Console(unittest.TestCase):
 
     def open(self, path):
         self.browser.get(f"http://{self.frontend['http']}{path}")
+        self.loaded()
+
+    def loaded(self):
+        """Wait for a new page that is not a placeholder."""
+        script = "return !window.old && document.readyState == 'complete' && !document.getElementById('pending')"
+        self.until(lambda: self.browser.execute_script(script), "a page")
 
     def keys(self, *keys):
         webdriver.ActionChains(self.browser).send_keys(*keys).perform()
@@ -126,7 +133,7 @@ class Console(unittest.TestCase):
         """Press Enter and wait for the next page."""
         self.browser.execute_script("window.old = true")
         self.keys(Keys.ENTER)
-        self.until(lambda: self.browser.execute_script("return !window.old && document.readyState == 'complete'"), "a page")
+        self.loaded()
 
     def press(self, name):
         self.tab_to(name)
@@ -169,6 +176,10 @@ class Console(unittest.TestCase):
         self.back_up()
         self.restore_a_dropped_table()
         self.schedules()
+        self.undo_from_history()
+        self.undo_from_the_archive()
+        self.recycle_bin_and_attachment()
+        self.drill_copy_log_and_notification()
         self.pause_a_slow_job()
         self.stall_and_cancel()
         self.leader_change()
@@ -231,6 +242,8 @@ class Console(unittest.TestCase):
         before = self.sql(checksum.format("sales"))
         self.sql("DROP TABLE shop.sales FORCE")
         self.press("Restore: shop")
+        self.see("Timeline of shop", "DROP sales")
+        self.press("monday")
         self.tab_to("Restore stock as")
         self.keys("stock_copy")
         self.look("snapshot")
@@ -270,6 +283,115 @@ class Console(unittest.TestCase):
         self.sql("ALTER BACKUP SCHEDULE hourly SET PROPERTIES ('continuous' = '')")
         self.press("Overview")
         self.look("overview")
+
+    def cell(self, row, heading):
+        """The text of a cell in the row whose first cell begins with the word `row`."""
+        path = f"//tr[starts-with(concat(normalize-space(td[1]//*[self::strong or self::label]), ' '), '{row} ')]"
+        return self.browser.find_element(By.XPATH, f"{path}/td[@data-label='{heading}']").text
+
+    def ids(self, table):
+        return [row[0] for row in self.sql(f"SELECT id FROM bank.{table} ORDER BY id")]
+
+    def name_the_copy(self, ending):
+        self.tab_to("Ending of new names")
+        self.keys(ending)
+        self.press("Review restore")
+        self.see("No existing data is replaced")
+
+    def undo_from_history(self):
+        self.sql("CREATE DATABASE bank")
+        self.sql("CREATE TABLE bank.loans (id INT, note STRING) UNIQUE KEY(id) DISTRIBUTED BY HASH(id) BUCKETS 1")
+        self.load("bank.loans", 50)
+        self.load("bank.loans", 100)
+        self.sql("DELETE FROM bank.loans WHERE id >= 10")
+        self.press("Overview")
+        self.assertIn("everything", self.cell("bank", "Would lose now"))
+        self.press("Timeline of bank")
+        self.press("Go back to just before: DELETE loans")
+        self.assertEqual([self.cell("loans", heading) for heading in ("Rows then", "Rows now")], ["100", "10"])
+        self.name_the_copy("_then")
+        self.see("CREATE TABLE `bank`.`loans_then` AS")
+        self.tab_to("Change the selection")
+        self.press("Restore")
+        self.assertEqual((self.ids("loans_then"), self.ids("loans")), (list(range(100)), list(range(10))))
+
+    def undo_from_the_archive(self):
+        self.sql(f"CREATE REPOSITORY spare WITH BROKER local_broker ON LOCATION 'file://{self.dir}/spare'")
+        self.sql(f"CREATE REPOSITORY vault WITH BROKER local_broker ON LOCATION 'file://{self.dir}/vault'")
+        self.sql(
+            "CREATE BACKUP SCHEDULE steady FOR DATABASE bank TO spare EVERY 1 DAY "
+            "PROPERTIES ('continuous' = '1 SECOND', 'copy_to' = 'vault')"
+        )
+        self.until(lambda: self.sql("SHOW PROC '/protection/bank'")[0][19:22] == ("0", "spare", "OK"), "the archive and its copy")
+        self.load("bank.loans", 30)
+        self.sql("DROP TABLE bank.loans FORCE")
+        self.press("Overview")
+        self.assertIn("yes", self.cell("bank", "Copy elsewhere"))
+        self.press("Restore: bank")
+        self.see("Any moment", "Copy in vault", "110")
+        self.look("timeline")
+        self.tab_to("Move the moment")
+        self.keys(Keys.HOME)
+        first = self.browser.find_element(By.CSS_SELECTOR, "#lanes .axis span").text
+        self.assertTrue(self.browser.find_element(By.ID, "time").get_attribute("value").startswith(first))
+        self.press("Go back to just before: DROP loans")
+        self.see("with the archived changes")
+        self.look("moment")
+        self.name_the_copy("_back")
+        self.look("moment-review")
+        self.tab_to("Change the selection")
+        self.press("Restore")
+        self.recent("into bank", "FINISHED")
+        self.assertEqual(self.ids("loans_back"), list(range(30)))
+
+    def recycle_bin_and_attachment(self):
+        self.sql("TRUNCATE TABLE bank.loans_back")
+        self.sql("DROP TABLE bank.loans_then")
+        self.press("Overview")
+        self.press("Timeline of bank")
+        self.press("Attach: steady")
+        self.tab_to("Name of")
+        self.keys("earlier")
+        self.submit()
+        self.assertEqual(self.sql("SELECT count(*) FROM earlier.loans"), ((10,),))
+        self.look("undo")
+        self.press("Detach: earlier")
+        self.assertNotIn(("earlier",), self.sql("SHOW DATABASES"))
+        self.press("Recover: bank.loans_then")
+        self.press("Recover: bank.loans_back")
+        self.see("Its current rows go to the recycle bin")
+        self.press("Recover and replace")
+        self.assertEqual((self.ids("loans_then"), self.ids("loans_back")), (list(range(100)), list(range(30))))
+
+    def drill_copy_log_and_notification(self):
+        self.press("Overview")
+        self.assertIn("never tested", self.cell("bank", "Restore last worked"))
+        self.press("Start a drill: bank")
+        self.recent("Restore drill of steady", "FINISHED")
+        self.press("Overview")
+        self.assertNotIn("never tested", self.cell("bank", "Restore last worked"))
+        self.sql("DROP BACKUP SCHEDULE steady")
+        self.open("/repository?name=spare")
+        self.press("Copy: spare")
+        self.tab_to("Target repository")
+        self.keys("vault")
+        self.press("Start the copy")
+        self.recent("Copy spare to vault", "FINISHED")
+        self.look("jobs")
+        self.press("Repositories")
+        self.assertEqual([self.cell(name, "Protection").splitlines()[0] for name in ("safe", "spare")], ["encrypted", "not encrypted"])
+        self.press("Log: spare")
+        self.see("DRILL", "PROTECTION REDUCED")
+        self.look("log")
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            self.sql(f"CREATE NOTIFICATION ops URL 'http://127.0.0.1:{closed.getsockname()[1]}/{PASSWORD}'")
+            self.press("Notifications")
+            self.press("Send a test: ops")
+            self.see("refused", "never")
+            self.look("notifications")
+        self.sql("DROP NOTIFICATION ops")
+        self.sql("DROP DATABASE bank FORCE")
 
     def pause_a_slow_job(self):
         self.press("Repositories")
@@ -358,11 +480,13 @@ class Console(unittest.TestCase):
         self.look("damage-found")
         self.assertEqual(self.status("shop"), "DAMAGED")
         self.look("damaged")
+        self.press("Timeline of shop")
+        self.assertTrue(self.browser.find_elements(By.CSS_SELECTOR, "#lanes rect.damaged"))
+        self.look("damaged-timeline")
         # This stores the waiting entries, which would otherwise change the repository's size below.
         self.sql("SHOW BACKUP LOG ON safe")
-        self.open("/repository?name=safe")
+        self.until(lambda: self.open("/repository?name=safe") or "estimated" not in self.text(), "the size")
         self.see("DAMAGED", "Timeline")
-        self.assertNotIn("estimated", self.text())
         files = [file for file in (self.dir / "repos/safe").rglob("*") if file.is_file()]
         self.assertEqual(int(self.sql("SHOW PROC '/repositories/safe'")[0][2]), sum(file.stat().st_size for file in files))
         self.look("repository")
@@ -393,14 +517,16 @@ class Console(unittest.TestCase):
         self.until(lambda: self.text().count("DOWN") == 2, "the dead backend")
         self.look("dead-backend")
         self.press("Overview")
-        self.see("Standbys that are behind: copy", "2024-01-01 00:00:00", "Backends that are down")
+        self.see("Standbys that are behind: copy", "2024-01-01 00:00:00", "Backends that are down", "tables that cannot be read")
         self.look("standby")
+        self.press("Restore lost tablets: shop")
+        self.see("may still return")
 
     def account_without_admin(self):
         self.sql(f"CREATE USER reader IDENTIFIED BY '{PASSWORD}'")
         self.press("Log out")
         self.log_in("reader", PASSWORD)
-        for path in ("/", "/jobs", "/repositories", "/repository?name=safe&page=1", "/schedules", "/nodes"):
+        for path in ("/", "/jobs", "/repositories", "/repository?name=safe&page=1", "/undo", "/schedules", "/nodes"):
             self.open(path)
             self.see("Access denied")
             self.assertNotIn("shop", self.text())

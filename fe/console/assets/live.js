@@ -1,4 +1,5 @@
-// Refreshes the page's content in place, and adds "Select all" to the restore form. Pages also work without it.
+// Refreshes the page's content in place, adds "Select all" to restore forms, and makes the timeline choose a moment.
+// Pages also work without it.
 // @ts-check
 "use strict";
 
@@ -89,4 +90,47 @@ if (all instanceof HTMLInputElement && all.parentElement) {
       }
     }
   });
+}
+
+/**
+ * Lets the slider and clicks on the lanes set the time, and shows that time on the lanes.
+ * @param {HTMLElement} lanes
+ * @param {HTMLInputElement} slider
+ * @param {HTMLInputElement} time
+ */
+function chooseMoments(lanes, slider, time) {
+  const [first, last, width] = [Number(lanes.dataset.first), Number(lanes.dataset.last), Number(slider.max)];
+  /** @param {number} ms */
+  const show = (ms) => {
+    slider.value = String(((ms - first) / (last - first)) * width);
+    slider.ariaValueText = time.value;
+    for (const cursor of lanes.querySelectorAll(".cursor")) {
+      cursor.setAttribute("x1", slider.value);
+      cursor.setAttribute("x2", slider.value);
+    }
+  };
+  /** @param {number} ms */
+  const choose = (ms) => {
+    time.value = new Date(Math.round(ms)).toISOString().replace("T", " ").replace("Z", "");
+    show(ms);
+  };
+  slider.hidden = false;
+  slider.addEventListener("input", () => choose(first + ((last - first) * slider.valueAsNumber) / width));
+  time.addEventListener("input", () => {
+    const ms = Date.parse(`${time.value.trim().replace(" ", "T")}Z`);
+    if (!Number.isNaN(ms)) {
+      show(ms);
+    }
+  });
+  for (const lane of lanes.querySelectorAll("svg")) {
+    lane.addEventListener("click", (event) => {
+      const [box, instant] = [lane.getBoundingClientRect(), event.target instanceof SVGElement && event.target.dataset.time];
+      choose(instant ? Number(instant) : first + ((last - first) * (event.clientX - box.left)) / box.width);
+    });
+  }
+}
+
+const [lanes, slider, time] = ["lanes", "slider", "time"].map((id) => document.getElementById(id));
+if (lanes && slider instanceof HTMLInputElement && time instanceof HTMLInputElement) {
+  chooseMoments(lanes, slider, time);
 }

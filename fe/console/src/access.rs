@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use coffer_stdx::{Error, ErrorKind};
 use maud::html;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -96,6 +96,7 @@ impl FromRequest<Arc<Console>> for Visit {
             .find(&token, Instant::now())
             .map(|session| (session.who.clone(), session.csrf.clone(), session.notice.take_if(|_| shows_notice)));
         let (who, csrf, notice) = found.ok_or_else(|| Redirect::to("/login").into_response())?;
+        let (path, began) = (request.uri().path().to_owned(), (!is_post).then(Instant::now));
         let fields = match is_post {
             true => Fields::parse(&Bytes::from_request(request, console).await.map_err(IntoResponse::into_response)?),
             false => Fields::parse(request.uri().query().unwrap_or_default().as_bytes()),
@@ -104,7 +105,17 @@ impl FromRequest<Arc<Console>> for Visit {
         if is_post && blake3::hash(fields.get("csrf").as_bytes()) != blake3::hash(csrf.as_bytes()) {
             return Err(refuse_form());
         }
-        Ok(Visit { console: Arc::clone(console), token, who, csrf, fields, notice })
+        Ok(Visit {
+            console: Arc::clone(console),
+            token,
+            who,
+            csrf,
+            fields,
+            notice,
+            path,
+            began,
+            oldest_read: Mutex::default(),
+        })
     }
 }
 

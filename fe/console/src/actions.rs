@@ -5,15 +5,19 @@ use crate::fields::url;
 use crate::sessions::Notice;
 use crate::sql;
 use axum::response::{IntoResponse, Redirect, Response};
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
 
 const MAX_SHOWN_CHARS: usize = 300;
 
 /// Runs the statement and redirects to `to`, which shows a confirmation. The caller must display any error.
 pub(crate) async fn submit(visit: &Visit, statement: Result<String>, to: &str) -> Result<Response> {
-    let statement = statement?;
-    let warnings = visit.execute(&statement).await?.warnings;
-    let mut text = format!("Submitted: {statement}");
+    run(visit, &[statement?], "Submitted", to).await
+}
+
+/// Like [`submit`] for statements that are run in order until one fails. `verb` begins the confirmation.
+pub(crate) async fn run(visit: &Visit, statements: &[String], verb: &str, to: &str) -> Result<Response> {
+    let warnings = visit.execute_all(statements).await?;
+    let mut text = format!("{verb}: {}", statements.join(";\n"));
     if let Some((end, _)) = text.char_indices().nth(MAX_SHOWN_CHARS) {
         text.replace_range(end.., "…");
     }
@@ -21,11 +25,19 @@ pub(crate) async fn submit(visit: &Visit, statement: Result<String>, to: &str) -
     Ok(Redirect::to(to).into_response())
 }
 
+/// Redirects to `to`, which shows the error.
+pub(crate) fn notify(visit: &Visit, error: &Error, to: &str) -> Response {
+    visit.leave_notice(Notice { failed: true, text: error.message().to_owned(), warnings: Vec::new() });
+    Redirect::to(to).into_response()
+}
+
 async fn submit_or_notify(visit: &Visit, statement: Result<String>, to: &str) -> Response {
-    submit(visit, statement, to).await.unwrap_or_else(|error| {
-        visit.leave_notice(Notice { failed: true, text: error.message().to_owned(), warnings: Vec::new() });
-        Redirect::to(to).into_response()
-    })
+    submit(visit, statement, to).await.unwrap_or_else(|error| notify(visit, &error, to))
+}
+
+pub(crate) async fn test_notification(visit: Visit) -> Response {
+    let test = async { run(&visit, &[sql::test_notification(&visit.fields)?], "Delivered", "/notifications").await };
+    test.await.unwrap_or_else(|error| notify(&visit, &error, "/notifications"))
 }
 
 pub(crate) async fn verify(visit: Visit) -> Response {

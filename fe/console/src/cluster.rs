@@ -24,7 +24,7 @@ pub struct Outcome {
 pub trait Cluster: Send + Sync + 'static {
     async fn log_in(&self, user: &str, password: &str, host: &str) -> Result<Identity>;
 
-    /// Runs a SHOW statement for a page. The statement is not audited, because pages refresh every few seconds.
+    /// Runs a SHOW or EXPLAIN statement for a page. The statement is not audited, because pages refresh every few seconds.
     async fn read(&self, who: &Identity, sql: &str) -> Result<Table>;
 
     /// Runs a statement that the operator asked for, and records it in the audit log.
@@ -45,6 +45,10 @@ impl Table {
 
     pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = Row<'_>> + ExactSizeIterator {
         self.rows.iter().map(|cells| Row { columns: &self.columns, cells })
+    }
+
+    pub(crate) fn cells(&self) -> usize {
+        self.rows.len() * self.columns.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

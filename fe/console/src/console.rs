@@ -2,20 +2,21 @@
 
 use crate::cluster::{Cluster, Identity, Outcome, Table};
 use crate::fields::Fields;
+use crate::reads::{Read, Reads};
 use crate::sessions::{Notice, Sessions};
-use crate::snapshots::{self, Snapshot};
-use crate::sql;
 use coffer_stdx::{Error, Result};
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum repositories whose snapshot listing is cached for paging.
-const MAX_LISTINGS: usize = 4;
-const LISTING_LIFETIME: Duration = Duration::from_secs(300);
-/// How long a page waits for a repository's size.
-const SIZE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The field of a request that may show the results of slow statements which an earlier request began.
+pub(crate) const REUSE: &str = "reuse";
+/// How long such a result is reused, also for paging.
+const REUSE_FOR: Duration = Duration::from_secs(300);
+/// How long a page that refreshes itself may show a result while the next one is being read.
+const STAND_IN_FOR: Duration = Duration::from_secs(60);
+/// How long a GET waits for slow statements.
+const PATIENCE: Duration = Duration::from_millis(600);
 
 /// How the frontend's HTTP listener is set up.
 #[derive(Debug, Clone, Copy)]
@@ -26,19 +27,11 @@ pub struct Options {
     pub https: bool,
 }
 
-pub(crate) struct Listing {
-    repository_id: String,
-    read: Instant,
-    pub(crate) snapshots: Vec<Snapshot>,
-    /// The size of all objects in the repository; `None` if they could not be listed in time.
-    pub(crate) stored_bytes: Option<u64>,
-}
-
 pub(crate) struct Console {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) options: Options,
     sessions: Mutex<Sessions>,
-    listings: Mutex<VecDeque<Arc<Listing>>>,
+    reads: Reads,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -47,7 +40,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Console {
     pub(crate) fn new(cluster: Arc<dyn Cluster>, options: Options) -> Console {
-        Console { cluster, options, sessions: Mutex::default(), listings: Mutex::default() }
+        Console { cluster, options, sessions: Mutex::default(), reads: Reads::default() }
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
@@ -64,9 +57,18 @@ pub(crate) struct Visit {
     /// The query of a GET, or the form of a POST.
     pub(crate) fields: Fields,
     pub(crate) notice: Option<Notice>,
+    pub(crate) path: String,
+    /// When a GET began. A POST has none, because it cannot be repeated later and so waits for every statement.
+    pub(crate) began: Option<Instant>,
+    /// When the oldest result that this request took from another one was read.
+    pub(crate) oldest_read: Mutex<Option<Instant>>,
 }
 
 impl Visit {
+    pub(crate) fn is_post(&self) -> bool {
+        self.began.is_none()
+    }
+
     pub(crate) async fn read(&self, sql: &str) -> Result<Table> {
         self.console.cluster.read(&self.who, sql).await
     }
@@ -78,32 +80,73 @@ impl Visit {
         ended.map_err(|error| Error::bug(format!("the statement ended early: {error}")))?
     }
 
+    /// Like [`Visit::execute`] for several statements, until one fails. Returns their warnings.
+    pub(crate) async fn execute_all(&self, statements: &[String]) -> Result<Vec<String>> {
+        let (cluster, who, statements) = (Arc::clone(&self.console.cluster), self.who.clone(), statements.to_vec());
+        let run = async move {
+            let mut warnings = Vec::new();
+            for (done, sql) in statements.iter().enumerate() {
+                let explain = |error: Error| {
+                    let (why, ran) = (error.message(), statements[..done].join(";\n"));
+                    let text = format!(
+                        "Only {done} of {} statements ran. The next one failed: {why} Details: These ran:\n{ran}",
+                        statements.len()
+                    );
+                    if done == 0 { error } else { Error::new(error.kind(), text) }
+                };
+                warnings.extend(cluster.execute(&who, sql).await.map_err(explain)?.warnings);
+            }
+            Ok(warnings)
+        };
+        tokio::spawn(run).await.map_err(|error| Error::bug(format!("the statements ended early: {error}")))?
+    }
+
     pub(crate) fn leave_notice(&self, notice: Notice) {
         if let Some(session) = self.console.sessions().find(&self.token, Instant::now()) {
             session.notice = Some(notice);
         }
     }
 
-    /// A repository's snapshots, cached if `reuse` is set, because a large repository is slow to list. The cache
-    /// bypasses no privilege check: `id` comes from SHOW REPOSITORIES, which needs the same privilege as SHOW SNAPSHOT.
-    pub(crate) async fn listing(&self, id: &str, name: &str, reuse: bool) -> Result<Arc<Listing>> {
-        let usable =
-            |listing: &&Arc<Listing>| reuse && listing.repository_id == id && listing.read.elapsed() < LISTING_LIFETIME;
-        if let Some(listing) = lock(&self.console.listings).iter().find(usable) {
-            return Ok(Arc::clone(listing));
-        }
-        let measure = async {
-            let size = tokio::time::timeout(SIZE_TIMEOUT, self.read(&sql::repository_size(name))).await;
-            Ok(size.ok().and_then(Result::ok).and_then(|table| table.rows().next()?.number("Bytes")))
+    /// Starts a statement that may be slow, or joins an earlier run. The caller has run a statement that needs the same
+    /// privilege, so that a result is not shown after a REVOKE.
+    pub(crate) fn start(&self, sql: &str) -> Result<Read> {
+        let may_reuse = [REUSE, "page"].iter().any(|field| !self.fields.get(field).is_empty());
+        let max_age = if may_reuse { REUSE_FOR } else { Duration::ZERO };
+        self.console.reads.get(&self.console.cluster, &self.who, sql, max_age)
+    }
+
+    /// Like [`Visit::start`], for a page that refreshes itself.
+    pub(crate) fn start_again(&self, sql: &str) -> Result<Read> {
+        self.console.reads.get(&self.console.cluster, &self.who, sql, Duration::ZERO)
+    }
+
+    /// `None` if the page cannot wait any longer.
+    pub(crate) async fn wait(&self, mut read: Read) -> Option<Result<Arc<Table>>> {
+        let result = match self.began {
+            Some(began) => tokio::time::timeout_at(began + PATIENCE, read.result()).await.ok()?,
+            None => read.result().await,
         };
-        let list = sql::snapshots(name);
-        let (table, stored_bytes) = tokio::try_join!(self.read(&list), measure)?;
-        let snapshots = snapshots::parse(&table);
-        let listing = Arc::new(Listing { repository_id: id.to_owned(), read: Instant::now(), snapshots, stored_bytes });
-        let mut listings = lock(&self.console.listings);
-        listings.retain(|listing| listing.repository_id != id);
-        listings.truncate(MAX_LISTINGS - 1);
-        listings.push_front(Arc::clone(&listing));
-        Ok(listing)
+        self.note_age(read.started);
+        Some(result)
+    }
+
+    /// Like [`Visit::wait`], but a recent result stands in for one that is not ready.
+    pub(crate) async fn wait_or_recent(&self, read: Read) -> Option<Result<Arc<Table>>> {
+        let earlier = read.earlier.clone().filter(|(started, _)| started.elapsed() < STAND_IN_FOR);
+        self.wait(read).await.or_else(|| {
+            let (started, result) = earlier?;
+            self.note_age(started);
+            Some(result)
+        })
+    }
+
+    fn note_age(&self, started: Instant) {
+        let mut oldest = lock(&self.oldest_read);
+        *oldest = Some(oldest.map_or(started, |oldest| oldest.min(started)));
+    }
+
+    /// The age of the oldest result on the page.
+    pub(crate) fn age(&self) -> Duration {
+        lock(&self.oldest_read).map(|started| started.elapsed()).unwrap_or_default()
     }
 }

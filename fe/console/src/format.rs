@@ -4,6 +4,9 @@ use chrono::{DateTime, NaiveDateTime};
 
 /// How SHOW SNAPSHOT prints a timestamp.
 const TIMESTAMP: &str = "%Y-%m-%d-%H-%M-%S";
+/// The end of the year 9999.
+const MAX_TIME_MS: i64 = 253_402_300_800_000;
+const MAX_NAME_CHARS: usize = 64;
 
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
@@ -59,6 +62,55 @@ pub(crate) fn time(seconds: i64) -> String {
     DateTime::from_timestamp(seconds, 0).map(|time| time.format("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
 }
 
+pub(crate) fn now_ms() -> i64 {
+    coffer_stdx::time::now_ms().cast_signed()
+}
+
+/// Parses a time in UTC, as SHOW prints it or as people type it, to milliseconds since the epoch. As in AS OF, a time
+/// without a fraction includes its whole second.
+pub(crate) fn parse_time_ms(text: &str) -> Option<i64> {
+    let text = text.trim().trim_end_matches("UTC").trim_end_matches(['Z', ' ']).replace('T', " ");
+    let parse = |layout| NaiveDateTime::parse_from_str(&text, layout).ok();
+    let time = parse("%Y-%m-%d %H:%M:%S%.f").or_else(|| parse("%Y-%m-%d %H:%M"))?;
+    let ms = time.and_utc().timestamp_millis() + if text.contains('.') { 0 } else { 999 };
+    (0..MAX_TIME_MS).contains(&ms).then_some(ms)
+}
+
+fn format_ms(ms: i64, layout: &str) -> String {
+    DateTime::from_timestamp_millis(ms).unwrap_or_default().format(layout).to_string()
+}
+
+/// A time with its milliseconds, without the zone.
+pub(crate) fn exact_time(ms: i64) -> String {
+    format_ms(ms, "%Y-%m-%d %H:%M:%S%.3f")
+}
+
+pub(crate) fn day(ms: i64) -> String {
+    format_ms(ms, "%Y-%m-%d")
+}
+
+/// The timestamp of a snapshot that was taken at this time.
+pub(crate) fn timestamp(ms: i64) -> String {
+    format_ms(ms, TIMESTAMP)
+}
+
+/// The ending that marks the name of a table or database as a state of this time.
+pub(crate) fn name_suffix(ms: i64) -> String {
+    format_ms(ms, "_%Y%m%d_%H%M%S")
+}
+
+/// `name` with `suffix`, shortened to the longest name that a table or database can have.
+pub(crate) fn suffixed(name: &str, suffix: &str) -> String {
+    name.chars().take(MAX_NAME_CHARS.saturating_sub(suffix.chars().count())).chain(suffix.chars()).collect()
+}
+
+/// A whole number with its thousands separated: `1,200,000`.
+pub(crate) fn number(value: u64) -> String {
+    let digits = value.to_string();
+    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
+    groups.join(",")
+}
+
 /// The default label of a manual backup, which includes its start time.
 pub(crate) fn default_label(now_ms: u64) -> String {
     let now = DateTime::from_timestamp_millis(now_ms.cast_signed()).unwrap_or_default();
@@ -76,5 +128,16 @@ mod tests {
         assert_eq!([0, 1_000, 1_536 << 10, 3 << 20, 1 << 40].map(rate_property), ["", "1000", "1536K", "3M", "1024G"]);
         assert_eq!(["0.000 ", "1.500 KB", "NULL"].map(parse_size), [Some(0), Some(1_536), None]);
         assert_eq!(parse_timestamp("2024-02-29-01-02-03").map(time).as_deref(), Some("2024-02-29 01:02:03"));
+        assert_eq!([0, 999, 1_000, 12_345_678].map(number), ["0", "999", "1,000", "12,345,678"]);
+    }
+
+    #[test]
+    fn a_time_is_read_in_utc_or_refused() {
+        let read = ["1970-01-01 00:01:02.030 UTC", " 1970-01-01T00:01:02Z", "1970-01-01 00:01"].map(parse_time_ms);
+        assert_eq!(read, [Some(62_030), Some(62_999), Some(60_999)]);
+        assert_eq!(
+            ["", "1970-01-01 00:01:02+08:00", "1970-02-30 00:00", "1969-01-01 00:00"].map(parse_time_ms),
+            [None; 4]
+        );
     }
 }

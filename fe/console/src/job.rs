@@ -15,6 +15,14 @@ const PAUSES: [(&str, &str); 4] =
     [("15", "Pause for 15 min"), ("60", "Pause for 1 h"), ("240", "Pause for 4 h"), ("1440", "Pause for 24 h")];
 /// The states in which a backup or restore has finished its transfer, and can no longer be paused.
 const AFTER_TRANSFER: [&str; 4] = ["SAVE_META", "UPLOAD_INFO", "COMMIT", "COMMITTING"];
+/// The results of drills and copies.
+const COUNTS: [(&str, &str); 5] = [
+    ("RowsRestored", "rows restored"),
+    ("RowsCompared", "rows compared"),
+    ("Copied", "snapshots copied"),
+    ("Unchanged", "snapshots already there"),
+    ("Failed", "snapshots not copied"),
+];
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Job<'a>(pub(crate) Row<'a>);
@@ -28,15 +36,22 @@ impl<'a> Job<'a> {
         UNFINISHED.split(',').any(|activity| activity == self.activity())
     }
 
+    fn is_drill(self) -> bool {
+        self.0.get("Mode") == "RESTORE"
+    }
+
     pub(crate) fn title(self) -> String {
         let (database, repository) = (self.0.get("DbName"), self.0.get("Repository"));
         match (self.0.get("Kind"), self.0.get("Label"), self.0.optional("Schedule")) {
             ("BACKUP", label, _) => format!("Back up {database} as {label}"),
             ("RESTORE", label, _) => format!("Restore {label} into {database}"),
             ("COPY", "", Some(schedule)) => format!("Copy the snapshots of schedule {schedule} to {repository}"),
-            ("COPY", "", None) => format!("Copy a repository to {repository}"),
+            ("COPY", "", None) => {
+                format!("Copy {} to {repository}", self.0.optional("Source").unwrap_or("a repository"))
+            }
             ("COPY", label, _) => format!("Copy {label} to {repository}"),
             ("REPAIR", label, _) => format!("Repair {label} in {repository}"),
+            (_, label, _) if self.is_drill() => format!("Restore drill of {label} in {repository}"),
             (_, "", Some(schedule)) => format!("Verify the snapshots of schedule {schedule}"),
             (_, "", None) => format!("Verify repository {repository}"),
             (_, label, _) => format!("Verify {label} in {repository}"),
@@ -99,6 +114,9 @@ impl<'a> Job<'a> {
                 @for (column, word) in parts {
                     @if let Some(bytes) = self.0.number(column).filter(|bytes| *bytes > 0) { small.figure { (format::bytes(bytes)) " " (word) } }
                 }
+            }
+            @for (column, words) in COUNTS {
+                @if let Some(count) = self.0.number(column).filter(|count| *count > 0) { small { (words) ": " (format::number(count)) } }
             }
         }
     }

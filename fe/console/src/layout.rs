@@ -1,9 +1,9 @@
 //! The frame of every page, and the elements that pages share.
 
-use crate::console::Visit;
+use crate::console::{REUSE, Visit};
 use crate::fields::url;
-use crate::text;
-use axum::http::StatusCode;
+use crate::{format, text};
+use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use coffer_stdx::{Error, ErrorKind, Result};
 use maud::{DOCTYPE, Markup, html};
@@ -11,21 +11,27 @@ use maud::{DOCTYPE, Markup, html};
 pub(crate) const PAGE_ROWS: usize = 50;
 /// The MySQL error number of a statement whose user has been dropped.
 const ACCOUNT_IS_GONE: u16 = 1045;
+/// A page says so if it shows something that was read at least this many seconds ago.
+const NOTABLE_AGE_S: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
     Overview,
+    Undo,
     Jobs,
     Repositories,
     Schedules,
+    Notifications,
     Nodes,
 }
 
-const NAVIGATION: [(Section, &str, &str); 5] = [
+const NAVIGATION: [(Section, &str, &str); 7] = [
     (Section::Overview, "/", "Overview"),
+    (Section::Undo, "/undo", "Undo"),
     (Section::Jobs, "/jobs", "Jobs"),
     (Section::Repositories, "/repositories", "Repositories"),
     (Section::Schedules, "/schedules", "Schedules"),
+    (Section::Notifications, "/notifications", "Notifications"),
     (Section::Nodes, "/nodes", "Nodes"),
 ];
 
@@ -50,6 +56,19 @@ impl Page<'_> {
     /// Like [`Page::render`], with a form above the content. Refreshes leave the form and its input alone.
     pub(crate) fn render_below(self, visit: &Visit, form: &Markup, content: Result<Markup>) -> Response {
         self.frame(visit, form, content, None)
+    }
+
+    /// Like [`Page::render_below`]. If the content is not ready, renders a placeholder that the browser reloads.
+    pub(crate) fn render_slow(self, visit: &Visit, form: &Markup, content: Result<Option<Markup>>) -> Response {
+        if let Some(content) = content.transpose() {
+            return self.frame(visit, form, content, None);
+        }
+        visit.notice.iter().for_each(|notice| visit.leave_notice(notice.clone()));
+        let reuse = self.refresh.is_none().then_some((REUSE, "true"));
+        let query: Vec<_> = visit.fields.iter().filter(|(key, _)| *key != REUSE).chain(reuse).collect();
+        let waiting = html! { p #pending.notice.busy role="status" { "Still reading. This page reloads by itself." } };
+        let page = Page { refresh: None, ..self }.frame(visit, &Markup::default(), Ok(waiting), None);
+        ([(header::REFRESH, format!("0; url={}", url(&visit.path, &query)))], page).into_response()
     }
 
     fn frame(self, visit: &Visit, fixed: &Markup, content: Result<Markup>, refusal: Option<&Error>) -> Response {
@@ -80,6 +99,7 @@ impl Page<'_> {
                 }
                 (fixed)
                 div #live data-refresh=[self.refresh] {
+                    (age_note(visit))
                     @if let Some(error) = error { (problem(error)) }
                     @if let Ok(content) = &content { (content) }
                 }
@@ -87,6 +107,16 @@ impl Page<'_> {
             footer { "Coffer " (env!("CARGO_PKG_VERSION")) ". Times are UTC." }
         };
         document(error.map_or(StatusCode::OK, status_of), self.title, &body)
+    }
+}
+
+fn age_note(visit: &Visit) -> Markup {
+    let (seconds, query) =
+        (visit.age().as_secs(), visit.fields.iter().filter(|(key, _)| ![REUSE, "page"].contains(key)));
+    html! {
+        @if seconds >= NOTABLE_AGE_S && !visit.is_post() {
+            p.muted { "As of " (format::duration(seconds)) " ago. " a href=(url(&visit.path, &Vec::from_iter(query))) { "Read again" } }
+        }
     }
 }
 
@@ -137,6 +167,20 @@ pub(crate) fn button(visit: &Visit, action: &str, hidden: &[(&str, &str)], text:
     form(visit, action, hidden, html! { button aria-label={ (text) ": " (subject) } { (text) } })
 }
 
+/// A link that looks like a [`button`].
+pub(crate) fn link_button(path: &str, query: &[(&str, &str)], text: &str, subject: &str) -> Markup {
+    html! { a.button href=(url(path, query)) aria-label={ (text) ": " (subject) } { (text) } }
+}
+
+/// A number of rows or other things.
+pub(crate) fn number(value: Option<u64>, absent: &str) -> Markup {
+    html! { @if let Some(value) = value { span.figure { (format::number(value)) } } @else { span.muted { (absent) } } }
+}
+
+pub(crate) fn bytes(count: u64) -> Markup {
+    html! { span.figure { (format::bytes(count)) } }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
     Good,
@@ -180,7 +224,7 @@ pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
     html! {
         @if let Some(cell) = cell {
             // A narrow column may wrap between the date and the time of day, but not at a hyphen.
-            @let (day, clock) = cell.split_once(' ').unwrap_or((cell, ""));
+            @let (day, clock) = cell.trim_end_matches(" UTC").split_once(' ').unwrap_or((cell, ""));
             time { span.figure { (day) } " " (clock) }
         } @else { span.muted { (absent) } }
     }

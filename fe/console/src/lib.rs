@@ -1,8 +1,8 @@
 //! The web console. It knows the cluster only through SQL, run as the logged-in account, so it can do nothing that the account
 //! could not do with a MySQL client. Pages are rendered on the server; a small script refreshes them.
 //!
-//! Modules, bottom to top: `cluster`, `fields`, `format`, `sessions`, `sql`, `text` | `damage`, `snapshots` | `console` |
-//! `layout`, `charts` | `access`, `job` | `actions` | `pages` | `routes`.
+//! Modules, bottom to top: `cluster`, `fields`, `format`, `sessions`, `text` | `damage`, `points`, `reads`, `snapshots`, `sql` |
+//! `console` | `layout` | `access`, `charts`, `job`, `review` | `actions` | `pages` | `routes`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod access;
@@ -16,6 +16,9 @@ mod format;
 mod job;
 mod layout;
 mod pages;
+mod points;
+mod reads;
+mod review;
 mod routes;
 mod sessions;
 mod snapshots;

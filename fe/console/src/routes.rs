@@ -2,7 +2,10 @@
 
 use crate::cluster::Cluster;
 use crate::console::{Console, Options};
-use crate::pages::{archive, backup, job, jobs, nodes, overview, rate, repositories, restore, schedules, snapshot};
+use crate::pages::{
+    archive, attach, backup, copy, job, jobs, log, lost, moment, nodes, notifications, overview, rate, repositories,
+    restore, schedules, snapshot, timeline, undo,
+};
 use crate::{access, actions};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -25,6 +28,17 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
         .route("/", get(overview::page))
         .route("/login", get(access::login_form).post(access::log_in).layer(DefaultBodyLimit::max(MAX_LOGIN_BYTES)))
         .route("/logout", post(access::log_out))
+        .route("/timeline", get(timeline::page))
+        .route("/moment", get(moment::page).post(moment::page))
+        .route("/moment/review", post(moment::confirm::review_or_submit))
+        .route("/undo", get(undo::page))
+        .route("/recover", post(undo::recover))
+        .route("/attach", get(attach::page).post(attach::submit))
+        .route("/detach", post(undo::detach))
+        .route("/lost", get(lost::page).post(lost::page))
+        .route("/copy", get(copy::page).post(copy::submit))
+        .route("/log", get(log::page))
+        .route("/notifications", get(notifications::page).post(actions::test_notification))
         .route("/jobs", get(jobs::page))
         .route("/job", get(job::page).post(actions::pause_or_resume))
         .route("/archive", get(archive::page))

@@ -12,33 +12,39 @@ const EXAMPLE: &str = "ALTER BACKUP SCHEDULE hourly SET PROPERTIES (\"continuous
 
 pub(crate) async fn page(visit: Visit) -> Response {
     let title = format!("Restorable times in {}", visit.fields.get("repository"));
-    Page { section: Section::Repositories, title: &title, refresh: None }.render(&visit, content(&visit).await)
+    Page { section: Section::Repositories, title: &title, refresh: None }.render_slow(
+        &visit,
+        &Markup::default(),
+        content(&visit).await,
+    )
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
-    let table = visit.read(&sql::archive(visit.fields.required("repository")?)).await?;
+async fn content(visit: &Visit) -> Result<Option<Markup>> {
+    let repository = visit.fields.required("repository")?;
+    super::find_repository(&visit.read("SHOW REPOSITORIES").await?, repository)?;
+    let Some(table) = visit.wait(visit.start(&sql::archive(repository))?).await.transpose()? else { return Ok(None) };
     if table.is_empty() {
-        return Ok(layout::empty(
+        return Ok(Some(layout::empty(
             "Only snapshots can be restored. To restore any time, make a schedule continuous:",
             EXAMPLE,
-        ));
+        )));
     }
     let rows: Vec<Row<'_>> = table.rows().collect();
     let (shown, pages) = layout::paged(visit, "/archive", &rows);
-    Ok(html! {
-        (layout::table(["Database", "From", "Until", "Lag", "State"], shown.iter().copied().map(cells)))
+    Ok(Some(html! {
+        (layout::table(["Database", "From", "Until", "Lag", "State"], shown.iter().map(|row| cells(repository, *row))))
         (pages)
-    })
+    }))
 }
 
-fn cells(row: Row<'_>) -> [Markup; 5] {
+fn cells(repository: &str, row: Row<'_>) -> [Markup; 5] {
     let tone = match row.get("State") {
         "RESTORABLE" => Tone::Good,
         "DAMAGED" => Tone::Bad,
         _ => Tone::Warning,
     };
     [
-        html! { strong { (text::wrap(row.get("Database"))) } small { "cluster " (text::wrap(row.get("ClusterId"))) } },
+        html! { strong { (super::timeline_link(repository, row.get("Database"))) } small { "cluster " (text::wrap(row.get("ClusterId"))) } },
         html! { (row.get("StartTime")) },
         html! { (row.get("EndTime")) },
         html! { (row.get("Lag").parse().map(format::duration).unwrap_or_default()) },

@@ -11,8 +11,14 @@ use maud::{Markup, html};
 
 /// The form fields, which are also the filters of `SHOW PROC '/jobs/list'`.
 const FILTERS: [&str; 5] = ["database", "kind", "activity", "repository", "label"];
-const KINDS: [(&str, &str); 5] =
-    [("BACKUP", "Backup"), ("RESTORE", "Restore"), ("VERIFY", "Verify"), ("REPAIR", "Repair"), ("COPY", "Copy")];
+const KINDS: [(&str, &str); 6] = [
+    ("BACKUP", "Backup"),
+    ("RESTORE", "Restore"),
+    ("VERIFY", "Verify or drill"),
+    ("DRILL", "Drill"),
+    ("REPAIR", "Repair"),
+    ("COPY", "Copy"),
+];
 const OUTCOMES: [(&str, &str); 8] = [
     (UNFINISHED, "Not ended"),
     ("STALLED", "Stalled"),

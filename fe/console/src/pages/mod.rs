@@ -1,16 +1,25 @@
 //! One module per page.
 
 pub(crate) mod archive;
+pub(crate) mod attach;
 pub(crate) mod backup;
+pub(crate) mod copy;
 pub(crate) mod job;
 pub(crate) mod jobs;
+pub(crate) mod log;
+pub(crate) mod lost;
+pub(crate) mod moment;
 pub(crate) mod nodes;
+pub(crate) mod notifications;
 pub(crate) mod overview;
+mod protection;
 pub(crate) mod rate;
 pub(crate) mod repositories;
 pub(crate) mod restore;
 pub(crate) mod schedules;
 pub(crate) mod snapshot;
+pub(crate) mod timeline;
+pub(crate) mod undo;
 
 use crate::cluster::{Row, Table};
 use crate::console::Visit;
@@ -30,6 +39,18 @@ fn find_repository<'a>(table: &'a Table, name: &str) -> Result<Row<'a>> {
 fn repair_button(visit: &Visit, repository: &str, label: &str, timestamp: &str) -> Markup {
     let snapshot = [("repository", repository), ("label", label), ("timestamp", timestamp)];
     crate::layout::button(visit, "/repair", &snapshot, "Repair", label)
+}
+
+/// `subject` tells the button from others on its page.
+fn drill_button(visit: &Visit, repository: &str, label: &str, timestamp: &str, subject: &str) -> Markup {
+    let drill = [("repository", repository), ("label", label), ("timestamp", timestamp), ("mode", "restore")];
+    crate::layout::button(visit, "/verify", &drill, "Start a drill", subject)
+}
+
+/// The database's name, as a link to its timeline in the repository.
+fn timeline_link(repository: &str, database: &str) -> Markup {
+    let timeline = crate::fields::url("/timeline", &[("database", database), ("repository", repository)]);
+    maud::html! { a href=(timeline) aria-label={ "Timeline of " (database) } { (crate::text::wrap(database)) } }
 }
 
 fn snapshot_url(repository: &str, label: &str, timestamp: &str) -> String {

@@ -1,12 +1,12 @@
 //! The list of repositories, and one repository with its snapshots.
 
-use super::{CREATE_REPOSITORY, find_repository, rate, repair_button, snapshot_url};
+use super::{CREATE_REPOSITORY, find_repository, rate, repair_button, snapshot_url, timeline_link};
 use crate::cluster::{Row, Table};
-use crate::console::{Listing, Visit};
+use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
 use crate::snapshots::{self, Snapshot};
-use crate::{charts, damage, format, text};
+use crate::{charts, damage, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
 use maud::{Markup, html};
@@ -35,38 +35,57 @@ fn all(table: &Table) -> Markup {
                 @if let Some(error) = row.optional("ErrMsg") { (layout::badge(Tone::Bad, "ERROR")) div.note { (text::message(error)) } }
                 @else { span.muted { "none" } }
             },
+            protection(row),
             rate::limits(row),
-            rate_link(name),
+            html! { div.buttons { (layout::link_button("/log", &[("repository", name)], "Log", name)) (rate_link(name)) } },
         ]
     };
-    layout::table(["Repository", "Location", "Access", "Last error", "Rate limit", "Actions"], table.rows().map(cells))
+    layout::table(
+        ["Repository", "Location", "Access", "Last error", "Protection", "Rate limit", "Actions"],
+        table.rows().map(cells),
+    )
+}
+
+fn protection(row: Row<'_>) -> Markup {
+    html! {
+        div { @if row.optional("Encryption").is_some() { "encrypted" } @else { span.muted { "not encrypted" } } }
+        div { @if let Some(lock) = row.optional("ObjectLock") { "Object Lock: " (lock) } @else { span.muted { "no Object Lock" } } }
+    }
 }
 
 fn rate_link(name: &str) -> Markup {
-    html! { a.button href=(url("/rate", &[("repository", name)])) aria-label={ "Limit rate: " (name) } { "Limit rate" } }
+    layout::link_button("/rate", &[("repository", name)], "Limit rate", name)
 }
 
 pub(crate) async fn one(visit: Visit) -> Response {
     let title = format!("Repository {}", visit.fields.get("name"));
-    Page { section: Section::Repositories, title: &title, refresh: None }.render(&visit, content(&visit).await)
+    Page { section: Section::Repositories, title: &title, refresh: None }.render_slow(
+        &visit,
+        &Markup::default(),
+        content(&visit).await,
+    )
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Option<Markup>> {
     let name = visit.fields.required("name")?;
     let repositories = visit.read("SHOW REPOSITORIES").await?;
     let found = find_repository(&repositories, name)?;
-    let listing = visit.listing(found.get("RepoId"), name, !visit.fields.get("page").is_empty()).await?;
-    Ok(html! {
-        p.muted { (text::wrap(found.get("Location"))) }
+    let (listing, size) = (visit.start(&sql::snapshots(name))?, visit.start(&sql::proc(&["repositories", name])?)?);
+    let Some(listing) = visit.wait(listing).await.transpose()? else { return Ok(None) };
+    let stored_bytes = visit.wait(size).await.and_then(|table| table.ok()?.rows().next()?.number("Bytes"));
+    let all = snapshots::parse(&listing);
+    Ok(Some(html! {
+        div.muted.spaced { (text::wrap(found.get("Location"))) (protection(found)) }
         @if let Some(error) = found.optional("ErrMsg") { div.notice.bad { (text::message(error)) } }
-        @if listing.snapshots.is_empty() {
-            div.empty { p { "It has no snapshots yet. Start a backup from the " a href="/" { "overview" } "." } }
-        } @else { (contents(visit, name, &listing)) }
-    })
+        @if all.is_empty() {
+            div.empty { p { "It has no snapshots. Start a backup from the " a href="/" { "overview" } "." } }
+        } @else { (contents(visit, name, &all, stored_bytes)) }
+    }))
 }
 
-fn contents(visit: &Visit, name: &str, listing: &Listing) -> Markup {
-    let (all, database) = (&listing.snapshots, visit.fields.get("database"));
+/// `stored_bytes` is the size of all objects in the repository, if they were listed in time.
+fn contents(visit: &Visit, name: &str, all: &[Snapshot], stored_bytes: Option<u64>) -> Markup {
+    let database = visit.fields.get("database");
     let only_damaged = visit.fields.get("status") == "damaged";
     let databases: BTreeSet<&str> =
         all.iter().map(|one| one.database.as_str()).filter(|name| !name.is_empty()).collect();
@@ -96,6 +115,8 @@ fn contents(visit: &Visit, name: &str, listing: &Listing) -> Markup {
             (layout::button(visit, "/verify", &[("repository", name), ("mode", "full")], "Verify every byte", name))
             (rate_link(name))
             a.button href=(url("/archive", &[("repository", name)])) { "Restorable times" }
+            (layout::link_button("/copy", &[("repository", name)], "Copy", name))
+            (layout::link_button("/log", &[("repository", name)], "Log", name))
         }
         dl.tiles {
             div { dt { "Snapshots" } dd { (complete.len()) } }
@@ -104,14 +125,14 @@ fn contents(visit: &Visit, name: &str, listing: &Listing) -> Markup {
             div {
                 dt { "Whole repository in storage" }
                 dd {
-                    @if let Some(bytes) = listing.stored_bytes { (format::bytes(bytes)) }
+                    @if let Some(bytes) = stored_bytes { (format::bytes(bytes)) }
                     @else { (format::bytes(snapshots::estimate_stored_bytes(all))) small { "estimated from the snapshots" } }
                 }
             }
         }
         div.card {
-            (charts::timeline(&complete, (coffer_stdx::time::now_ms() / 1_000).cast_signed()))
-            (charts::sizes(shown))
+            (charts::snapshots::timeline(&complete, (coffer_stdx::time::now_ms() / 1_000).cast_signed()))
+            (charts::snapshots::sizes(shown))
         }
         (layout::table(headings, shown.iter().map(|snapshot| cells(visit, name, snapshot))))
         (pages)
@@ -125,7 +146,7 @@ fn cells(visit: &Visit, repository: &str, snapshot: &Snapshot) -> [Markup; 7] {
             small { (snapshot.kind) @if snapshot.held { ", on hold" } }
         },
         layout::time(Some(&format::time(snapshot.time)), ""),
-        text::wrap(&snapshot.database),
+        html! { @if !snapshot.database.is_empty() { (timeline_link(repository, &snapshot.database)) } },
         html! {
             @if snapshot.is_incomplete() { (layout::badge(Tone::Neutral, "INCOMPLETE")) small { "running, interrupted or being deleted" } }
             @else if snapshot.is_damaged() {

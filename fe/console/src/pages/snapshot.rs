@@ -1,6 +1,6 @@
 //! One snapshot with its tables and partitions, and the form that starts a restore.
 
-use super::repair_button;
+use super::{drill_button, repair_button};
 use crate::cluster::Row;
 use crate::console::Visit;
 use crate::fields::url;
@@ -49,6 +49,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     let row = table.rows().next().ok_or_else(|| Error::not_found("The snapshot does not exist"))?;
     let repository = visit.fields.get("repository");
     let id = [("repository", repository), ("label", row.get("Snapshot")), ("timestamp", row.get("Timestamp"))];
+    let database = ("database", row.get("Database"));
     let details: Option<Details> = serde_json::from_str(row.get("Details")).ok();
     let (new, reused) = (row.number("NewBytes").unwrap_or(0), row.number("ReusedBytes").unwrap_or(0));
     let taken = format::parse_timestamp(row.get("Timestamp")).map(format::time);
@@ -75,6 +76,11 @@ async fn content(visit: &Visit) -> Result<Markup> {
         div.toolbar {
             @if state == State::Damaged { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
             (layout::button(visit, "/verify", &[id[0], id[1], id[2], ("mode", "full")], "Verify every byte", row.get("Snapshot")))
+            @if !matches!(row.get("Type"), "GLOBAL" | "NATIVE") {
+                (drill_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"), row.get("Snapshot")))
+                (layout::link_button("/attach", &[id[0], id[1], id[2], database], "Attach", row.get("Snapshot")))
+            }
+            (layout::link_button("/copy", &id[..2], "Copy", row.get("Snapshot")))
         }
         @if row.get("Type") == "GLOBAL" {
             p { "It holds accounts, schedules and repository definitions. Restore it with RESTORE GLOBAL SNAPSHOT in a MySQL client." }
@@ -82,6 +88,10 @@ async fn content(visit: &Visit) -> Result<Markup> {
             p { "It holds a backup of Doris or StarRocks. Write it back with " code { "cofferctl native restore" } "." }
         } @else if let Some(details) = details {
             h2 { "Restore" }
+            p {
+                "This restores the snapshot alone, without later changes from a continuous backup. For those, "
+                a href=(url("/timeline", &[database, id[0]])) { "choose a moment on the timeline" } "."
+            }
             @if details.content == "METADATA_ONLY" {
                 p.notice.warning { "This snapshot has table definitions but no rows. Restoring it over a table empties that table." }
             }
@@ -97,7 +107,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
 fn choices(visit: &Visit, row: Row<'_>, details: &Details, lost: Option<&BTreeSet<String>>) -> Markup {
     let fields = &visit.fields;
     let is_new = fields.get("csrf").is_empty();
-    let selected: HashSet<&str> = fields.iter().filter(|(key, _)| *key == "table").map(|(_, table)| table).collect();
+    let selected: HashSet<&str> = fields.all("table").collect();
     let given: HashMap<&str, &str> = fields.iter().collect();
     let cells = |object: &Object| {
         let (name, field) = (object.name.as_str(), format!("{}{}", sql::TARGET_PREFIX, object.name));

@@ -1,5 +1,8 @@
 //! Tests of the routes against a mock cluster with fixed result tables.
 
+mod going_back;
+mod slow;
+
 use crate::{Cluster, Identity, Options, Outcome, Table, router};
 use async_trait::async_trait;
 use axum::Router;
@@ -21,6 +24,10 @@ struct Fake {
     tables: Mutex<Vec<(&'static str, Table)>>,
     read: Mutex<Vec<String>>,
     executed: Mutex<Vec<String>>,
+    /// Statements that contain this text fail.
+    failing: Mutex<Option<&'static str>>,
+    /// Reads of statements that begin with this text take ten seconds.
+    slow: Mutex<Option<&'static str>>,
 }
 
 impl Fake {
@@ -37,6 +44,9 @@ impl Fake {
         if sql.contains("`missing`") {
             return Err(Error::not_found("Unknown database 'missing'"));
         }
+        if self.failing.lock().unwrap().is_some_and(|text| sql.contains(text)) {
+            return Err(Error::unavailable("It is broken"));
+        }
         let tables = self.tables.lock().unwrap();
         Ok(tables.iter().rfind(|(start, _)| sql.starts_with(start)).map(|(_, table)| table.clone()).unwrap_or_default())
     }
@@ -51,6 +61,9 @@ impl Cluster for Fake {
 
     async fn read(&self, who: &Identity, sql: &str) -> Result<Table> {
         self.read.lock().unwrap().push(sql.to_owned());
+        if self.slow.lock().unwrap().is_some_and(|start| sql.starts_with(start)) {
+            tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+        }
         self.table(who, sql)
     }
 
@@ -124,8 +137,17 @@ impl Browser {
     }
 }
 
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 19] = [
     "/",
+    "/timeline?database=d",
+    "/moment?database=d&repository=r&time=2026-01-01+00:00&before=%3Cscript%3Ex",
+    "/undo",
+    "/attach?repository=r&label=l",
+    "/copy?repository=r",
+    "/lost?repository=r&database=d",
+    "/log?repository=r",
+    "/archive?repository=r",
+    "/notifications",
     "/jobs",
     "/job?id=1",
     "/rate?repository=r",
@@ -136,8 +158,26 @@ const PAGES: [&str; 10] = [
     "/nodes",
     "/backup?database=d",
 ];
-const ACTIONS: [&str; 10] =
-    ["/job", "/rate", "/repair", "/logout", "/snapshot", "/schedules", "/backup", "/restore", "/verify", "/cancel"];
+const ACTIONS: [&str; 18] = [
+    "/moment",
+    "/moment/review",
+    "/recover",
+    "/attach",
+    "/detach",
+    "/lost",
+    "/copy",
+    "/notifications",
+    "/job",
+    "/rate",
+    "/repair",
+    "/logout",
+    "/snapshot",
+    "/schedules",
+    "/backup",
+    "/restore",
+    "/verify",
+    "/cancel",
+];
 
 #[tokio::test]
 async fn nothing_runs_without_a_session() {
@@ -185,9 +225,24 @@ async fn names_stay_text_in_pages_and_statements() {
     let cluster = &browser.cluster;
     cluster.answer(
         "SHOW",
-        ["DbName", "Name", "Host", "Snapshot", "Timestamp", "Status", "ErrMsg", "State", "Label", "Cause"],
-        vec![[h; 10]],
+        [
+            "DbName",
+            "Name",
+            "Host",
+            "Snapshot",
+            "Timestamp",
+            "Status",
+            "ErrMsg",
+            "State",
+            "Label",
+            "Cause",
+            "Database",
+            "Tables",
+            "Table",
+        ],
+        vec![[h; 13]],
     );
+    cluster.answer("EXPLAIN", ["Action", "Table", "Detail"], vec![[h; 3], ["WARNING", h, h]]);
     cluster.answer(
         "SHOW REPOSITORIES",
         ["RepoName", "Location", "RateLimitHours"],
@@ -285,12 +340,54 @@ async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
         ("SHOW BACKUP SCHEDULES", ["State", "LastError"], ["ACTIVE", "retention: denied"], "No. Something is stalled"),
         ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "Repositories with an error: r"),
         ("SHOW BACKENDS", ["Host", "Alive"], ["b", "false"], "Backends that are down: b"),
+        ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "FAILING"], "Notifications that do not arrive: n"),
     ] {
         let browser = Browser::logged_in("root").await;
         browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Status"], vec![["d", "OK"]]);
         browser.cluster.answer(statement, columns, vec![row]);
         let text = browser.get("/").await.text;
         assert!(text.contains(verdict) && text.contains("Yes.") == verdict.starts_with("Yes."), "{verdict}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn yes_needs_readable_tables_and_says_what_it_does_not_know() {
+    let browser = Browser::logged_in("root").await;
+    let columns = ["DbName", "Status", "Repository", "LastBackup", "LastVerified", "LastPassedDrill", "CopyRepository"];
+    let rows = vec![["a", "OK", "r", "1", "1", "1", "far"], ["b", "OK", "r", "1", "", "", ""]];
+    browser.cluster.answer("SHOW PROC '/protection'", columns, rows);
+    let text = browser.get("/").await.text;
+    for expected in ["Yes.", "never verified: b<", "never tested by a drill: b<", "second repository: b<"] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+    let rows = vec![["1", "a", "0"], ["2", "b", "3"], ["Total", "2", "3"]];
+    browser.cluster.answer("SHOW PROC '/cluster_health", ["DbId", "DbName", "UnrecoverableNum"], rows);
+    let text = browser.get("/").await.text;
+    assert!(text.contains("No. At risk: 1 of 2") && text.contains("cannot be read: b<"), "{text}");
+    assert!(text.contains("Restore lost tablets: b") && !text.contains("Restore lost tablets: a"));
+    *browser.cluster.failing.lock().unwrap() = Some("tablet_health");
+    let text = browser.get("/").await.text;
+    assert!(!text.contains("Yes.") && text.contains("cannot be read: unknown"), "{text}");
+}
+
+#[tokio::test]
+async fn nothing_would_be_lost_only_with_a_current_archive_of_everything() {
+    for (row, answer) in [
+        (["1", "0", "r", ""], "nothing"),
+        (["1", "0", "r", "INCOMPLETE"], "up to"),
+        (["1", "0", "", ""], "up to"),
+        (["1", "7", "r", ""], "up to <span class=\"figure\">7 s"),
+        (["1", "", "", "DAMAGED"], "unknown"),
+        (["", "", "", "UNPROTECTED"], "everything"),
+    ] {
+        let browser = Browser::logged_in("root").await;
+        browser.cluster.answer(
+            "SHOW PROC '/protection'",
+            ["LastBackup", "LossSeconds", "ArchiveRepository", "Cause"],
+            vec![row],
+        );
+        let text = browser.get("/").await.text;
+        assert!(text.contains(&format!("Would lose now\"><div><strong>{answer}")), "{row:?}: {text}");
     }
 }
 

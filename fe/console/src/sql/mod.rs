@@ -1,11 +1,16 @@
 //! Builds statements from form fields. Every value is quoted, and no form carries SQL.
 
+pub(crate) mod moment;
+pub(crate) mod undo;
+
 use crate::fields::Fields;
 use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
 
 const ALL_KINDS: &str = "BACKUP,RESTORE,VERIFY,REPAIR,COPY";
+/// The properties with which restored tables take the place of existing ones, whatever their columns.
+const REPLACE_WHOLE: &str = "'atomic_restore' = 'true', 'force_replace' = 'true'";
 
 /// Prefix of the form field that holds a table's target name. The table's name follows it.
 pub(crate) const TARGET_PREFIX: &str = "as:";
@@ -19,8 +24,44 @@ pub(crate) fn snapshot(fields: &Fields) -> Result<String> {
     Ok(format!("{} WHERE SNAPSHOT = {label} AND TIMESTAMP = {timestamp}", snapshots(fields.required("repository")?)))
 }
 
-pub(crate) fn repository_size(repository: &str) -> String {
-    format!("SHOW PROC {}", quote(&format!("/repositories/{repository}")))
+/// SHOW PROC for the path with these segments.
+pub(crate) fn proc(segments: &[&str]) -> Result<String> {
+    match segments.iter().find(|segment| segment.contains('/')) {
+        Some(segment) => Err(Error::invalid(format!("'{segment}' is not a name, because it contains '/'"))),
+        None => Ok(format!("SHOW PROC {}", quote(&format!("/{}", segments.join("/"))))),
+    }
+}
+
+pub(crate) fn recovery_points(repository: &str, database: &str) -> String {
+    format!("SHOW RECOVERY POINTS ON {} FOR DATABASE {}", name(repository), name(database))
+}
+
+/// The newest `limit` entries from the first to the last of `days`.
+pub(crate) fn log(repository: &str, days: [&str; 2], only_weakening: bool, limit: usize) -> String {
+    format!(
+        "SHOW BACKUP LOG ON {} WHERE Time >= {} AND Time <= {}{} ORDER BY Time DESC, EntryId DESC LIMIT {limit}",
+        name(repository),
+        quote(days[0]),
+        quote(&format!("{} 23:59:59", days[1])),
+        if only_weakening { " AND Weakens = 'true'" } else { "" },
+    )
+}
+
+pub(crate) fn copy(fields: &Fields) -> Result<String> {
+    let (source, target) = (name(fields.required("repository")?), name(fields.required("target")?));
+    Ok(match fields.get("label") {
+        "" => format!("COPY REPOSITORY {source} TO {target}"),
+        label => format!("COPY SNAPSHOT {} FROM {source} TO {target}", name(label)),
+    })
+}
+
+pub(crate) fn restore_lost_tablets(repository: &str, database: &str, allow_empty: bool) -> String {
+    let properties = if allow_empty { "\nPROPERTIES ('allow_empty' = 'true')" } else { "" };
+    format!("RESTORE LOST TABLETS FROM {} FOR DATABASE {}{properties}", name(repository), name(database))
+}
+
+pub(crate) fn test_notification(fields: &Fields) -> Result<String> {
+    Ok(format!("TEST NOTIFICATION {}", name(fields.required("name")?)))
 }
 
 pub(crate) fn verifications(repository: &str) -> String {
@@ -137,9 +178,8 @@ pub(crate) fn restore(fields: &Fields) -> Result<String> {
     let targets: HashMap<&str, &str> =
         fields.iter().filter_map(|(key, target)| Some((key.strip_prefix(TARGET_PREFIX)?, target.trim()))).collect();
     let tables: Vec<String> = fields
-        .iter()
-        .filter(|(key, _)| *key == "table")
-        .map(|(_, table)| match targets.get(table).filter(|target| !target.is_empty() && **target != table) {
+        .all("table")
+        .map(|table| match targets.get(table).filter(|target| !target.is_empty() && **target != table) {
             Some(target) => format!("{} AS {}", name(table), name(target)),
             None => name(table),
         })
@@ -149,7 +189,7 @@ pub(crate) fn restore(fields: &Fields) -> Result<String> {
     }
     let replace = match fields.get("replace") {
         "" => "",
-        _ => ", 'atomic_restore' = 'true', 'force_replace' = 'true'",
+        _ => &format!(", {REPLACE_WHOLE}"),
     };
     Ok(format!(
         "RESTORE SNAPSHOT {}.{} FROM {}\nON ({})\nPROPERTIES ('backup_timestamp' = {}{replace})",

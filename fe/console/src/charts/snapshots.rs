@@ -1,4 +1,4 @@
-//! Charts of snapshots as inline SVG. Labels are HTML, so they keep their size when a chart is scaled.
+//! Charts of a repository's snapshots.
 
 use crate::format;
 use crate::snapshots::Snapshot;

@@ -1,0 +1,154 @@
+//! The first screen: whether the data is safe, what is running, and which databases need attention.
+
+mod verdict;
+
+use super::{protection, repair_button};
+use crate::cluster::{Row, Table};
+use crate::console::Visit;
+use crate::fields::url;
+use crate::job::{Job, UNFINISHED};
+use crate::layout::{self, PAGE_ROWS, Page, Section, Tone};
+use crate::reads::Read;
+use crate::{format, sql, text};
+use axum::response::Response;
+use coffer_stdx::Result;
+use maud::{Markup, html};
+use std::collections::HashMap;
+use std::sync::Arc;
+use verdict::{CHECKS, Database, Finding, STANDBYS};
+
+const MAX_JOBS: usize = 10;
+const PROTECTION: &str = "SHOW PROC '/protection'";
+const TABLETS: &str = "SHOW PROC '/cluster_health/tablet_health'";
+
+pub(crate) async fn page(visit: Visit) -> Response {
+    let page = Page { section: Section::Overview, title: "Is my data safe?", refresh: Some(10) };
+    // The second statement needs the same privilege as the page. `content` reports what keeps them from working.
+    let (databases, allowed) = tokio::join!(visit.read("SHOW DATABASES"), visit.read("SHOW NOTIFICATIONS"));
+    let is_large = allowed.is_ok() && databases.is_ok_and(|table| table.rows().len() > PAGE_ROWS);
+    let form = html! {
+        @if is_large {
+            form.toolbar.spaced method="get" action="/" {
+                input name="find" value=(visit.fields.get("find")) aria-label="Part of a database's name" placeholder="Database";
+                button { "Find" }
+            }
+        }
+    };
+    page.render_slow(&visit, &form, content(&visit, is_large).await)
+}
+
+/// Runs the statements side by side. Only a large cluster's page may show a recent result instead of waiting.
+async fn read_all(visit: &Visit, statements: &[&str], is_large: bool) -> Result<Option<Vec<Result<Arc<Table>>>>> {
+    let start = |sql: &&str| {
+        if is_large { visit.start_again(sql) } else { Ok(Read::start(&visit.console.cluster, &visit.who, sql)) }
+    };
+    let mut results = Vec::new();
+    for mut read in statements.iter().map(start).collect::<Result<Vec<_>>>()? {
+        results.push(if is_large { visit.wait_or_recent(read).await } else { Some(read.result().await) });
+    }
+    Ok(results.into_iter().collect())
+}
+
+async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
+    let unfinished = sql::job_list(&[("activity", UNFINISHED), ("limit", &(MAX_JOBS + 1).to_string())])?;
+    let statements = Vec::from_iter(
+        [PROTECTION, TABLETS, &unfinished].into_iter().chain(CHECKS.iter().map(|check| check.statement)),
+    );
+    let Some(results) = read_all(visit, &statements, is_large).await? else { return Ok(None) };
+    let results: HashMap<&str, Result<Arc<Table>>> = statements.into_iter().zip(results).collect();
+    // A statement that failed is a finding. For the jobs, that is the check for stalled ones.
+    let or_empty = |sql: &str| results[sql].clone().unwrap_or_default();
+    let (protection, tablets, jobs, standbys) =
+        (results[PROTECTION].clone()?, or_empty(TABLETS), or_empty(&unfinished), or_empty(STANDBYS));
+    let mut findings: Vec<Finding> =
+        CHECKS.iter().filter_map(|check| check.finding(&results[check.statement])).collect();
+    findings.extend(
+        results[TABLETS].as_ref().err().map(|error| Finding::unknown("Tables that cannot be read", error, "/nodes")),
+    );
+
+    let counted = tablets.rows().filter(|row| row.number("DbId").is_some());
+    let unreadable: HashMap<&str, u64> =
+        counted.filter_map(|row| Some((row.get("DbName"), row.number("UnrecoverableNum")?))).collect();
+    let database = |row| {
+        let unreadable = unreadable.get(Row::get(row, "DbName")).copied().unwrap_or(0);
+        Database { row, unreadable, tone: protection::tone(row, unreadable) }
+    };
+    let mut all: Vec<Database<'_>> = protection.rows().map(database).collect();
+    all.sort_by_key(|one| (one.unreadable == 0, one.tone != Tone::Bad));
+    let part = visit.fields.get("find").trim().to_lowercase();
+    let found: Vec<Database<'_>> =
+        all.iter().copied().filter(|one| one.row.get("DbName").to_lowercase().contains(&part)).collect();
+    let (shown, pages) = layout::paged(visit, "/", &found);
+    let [loss, copy, restore] = protection::QUESTIONS;
+    Ok(Some(html! {
+        @if !all.is_empty() || !findings.is_empty() { (verdict::render(&all, &findings)) }
+        @if !jobs.is_empty() {
+            h2 { "Jobs" }
+            (layout::table(["Job", "State", "Progress"], jobs.rows().take(MAX_JOBS).map(|row| job_cells(Job(row)))))
+            @if jobs.rows().len() > MAX_JOBS { p { a href=(url("/jobs", &[("activity", UNFINISHED)])) { "More jobs" } } }
+        }
+        @if all.is_empty() {
+            (layout::empty("There are no databases yet. Create one with a MySQL client:", "CREATE DATABASE shop;"))
+        } @else {
+            h2 { "Databases" }
+            @if found.is_empty() { p.muted { "No database has such a name." } }
+            @else { (layout::table(["Database", "Status", loss, copy, restore, "Actions"], shown.iter().map(|one| cells(visit, *one)))) }
+            (pages)
+        }
+        @if !standbys.is_empty() {
+            h2 #standbys { "Standbys" }
+            (layout::table(["Database", "Status", "Lag", "Recovery point"], standbys.rows().map(standby_cells)))
+        }
+    }))
+}
+
+fn cells(visit: &Visit, Database { row, unreadable, .. }: Database<'_>) -> [Markup; 6] {
+    let (name, repository) = (row.get("DbName"), row.get("Repository"));
+    let (timeline, place) = (url("/timeline", &[("database", name)]), [("database", name), ("repository", repository)]);
+    let can_repair = row.get("Status") == "DAMAGED" && row.optional("SnapshotBytes").is_some();
+    let [loss, copy, restore] = protection::answers(visit, row);
+    [
+        html! {
+            a href=(timeline) aria-label={ "Timeline of " (name) } { strong { (text::wrap(name)) } }
+            small { (layout::bytes(row.number("DataBytes").unwrap_or(0))) }
+        },
+        protection::status(row, unreadable),
+        loss,
+        copy,
+        restore,
+        html! {
+            div.buttons {
+                @if unreadable > 0 && !repository.is_empty() { (layout::link_button("/lost", &place, "Restore lost tablets", name)) }
+                @if can_repair { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
+                (layout::link_button("/backup", &place, "Back up now", name))
+                a.button href=(timeline) aria-label={ "Restore: " (name) } { "Restore" }
+            }
+        },
+    ]
+}
+
+fn job_cells(job: Job<'_>) -> [Markup; 3] {
+    [
+        job.link(),
+        html! { (job.badge()) @if let Some(cause) = job.cause() { div.note { (text::message(cause)) } } },
+        job.progress(),
+    ]
+}
+
+fn standby_cells(row: Row<'_>) -> [Markup; 4] {
+    let (name, status) = (row.get("DbName"), row.get("Status"));
+    let (tone, note) = match status {
+        "CURRENT" => (Tone::Good, ""),
+        "WAITING" => (Tone::Busy, "Its first pass has not finished."),
+        _ => (Tone::Warning, "Check that cofferctl migrate is running, and see the jobs of this database."),
+    };
+    [
+        html! { a href=(url("/jobs", &[("database", name)])) { strong { (text::wrap(name)) } } },
+        html! { (layout::badge(tone, status)) (text::notes(note)) },
+        html! {
+            @if let Some(lag) = row.number("LagSeconds") { span.figure { (format::duration(lag)) } }
+            @if let Some(interval) = row.number("IntervalSeconds") { small { "usually a pass every " (format::duration(interval)) } }
+        },
+        layout::time(row.optional("RecoveryPoint"), "none"),
+    ]
+}
