@@ -83,7 +83,26 @@ impl AzureStore {
 
     async fn head(&self, blob: &Path) -> Result<GetResult> {
         let options = GetOptions { head: true, ..GetOptions::default() };
-        self.client.get_opts(blob, options).await.map_err(|error| self.error("look at", blob, error))
+        match self.client.get_opts(blob, options).await {
+            Ok(found) => Ok(found),
+            Err(error) => Err(self.error("look at", blob, self.confirmed(blob, error.into()).await)),
+        }
+    }
+
+    /// Makes a 404 without an error code `BlobNotFound` if a listing does not show the blob either.
+    async fn confirmed(&self, blob: &Path, failure: Failure) -> Failure {
+        let name = blob.as_ref();
+        let path = name.strip_prefix(&self.settings.prefix).and_then(escape::unescape);
+        let Some(path) =
+            path.filter(|_| matches!(&failure, Failure::Rejected { status: 404, code } if code.is_empty()))
+        else {
+            return failure;
+        };
+        let listing = self.listing(without_last_character(name).to_owned(), true);
+        match listing.try_any(|entry| ready(entry.path() == path)).await {
+            Ok(false) => Failure::Rejected { status: 404, code: "BlobNotFound".to_owned() },
+            Ok(true) | Err(_) => failure,
+        }
     }
 
     /// Deletes one blob. `object_store` deletes only in batches, and reports a missing container as a missing blob.
@@ -98,10 +117,12 @@ impl AzureStore {
             (None, Some(parent)) => self.service.is_directory(parent).await.ok(),
             (known, _) => known.copied(),
         };
-        match self.service.delete(&blob).await {
-            // With a hierarchical namespace, `path` may name a folder, which is not an object.
-            Err(failure) if matches!(failure.code(), "BlobNotFound" | "DirectoryIsNotEmpty") => return Ok(()),
-            other => other.map_err(|failure| self.error("delete", &blob, failure))?,
+        if let Err(failure) = self.service.delete(&blob).await {
+            return match self.confirmed(&blob, failure).await {
+                // With a hierarchical namespace, `path` may name a folder, which is not an object.
+                failure if matches!(failure.code(), "BlobNotFound" | "DirectoryIsNotEmpty") => Ok(()),
+                failure => Err(self.error("delete", &blob, failure)),
+            };
         }
         if in_directory.is_some_and(|found| *self.has_directories.get_or_init(|| found)) {
             self.remove_while_empty(&parents).await;
@@ -170,6 +191,11 @@ impl AzureStore {
     }
 }
 
+/// The prefix that lists a blob of this name. `object_store` leaves out a blob whose name is the whole prefix.
+fn without_last_character(name: &str) -> &str {
+    name.char_indices().next_back().map_or(name, |(last, _)| &name[..last])
+}
+
 fn info(path: String, meta: &ObjectMeta) -> ObjectInfo {
     ObjectInfo { path, bytes: meta.size, modified_ms: meta.last_modified.timestamp_millis().try_into().unwrap_or(0) }
 }
@@ -198,18 +224,17 @@ impl Store for AzureStore {
             }
             Err(error) => Failure::from(error),
         };
-        let (Some(range), Failure::Rejected { status: 416, .. } | Failure::Malformed(_)) = (range, &failure) else {
-            return Err(self.error("get", &blob, failure));
+        let Some(range) = range.filter(|_| failure.may_concern_range()) else {
+            return Err(self.error("get", &blob, self.confirmed(&blob, failure).await));
         };
         // For a range that starts at the end, Azure answers 416 and Azurite sends an invalid Content-Range.
-        let wanted = body::clamp(Some(range), self.head(&blob).await?.meta.size);
-        match failure {
-            _ if wanted.is_empty() => Ok(stream::empty().boxed()),
-            // A gateway has ignored or changed the range.
-            Failure::Malformed(_) => {
-                Ok(gateway::slice(self.get(path, None).await?, 0, wanted, self.error("get", &blob, failure)))
+        match body::clamp(Some(range), self.head(&blob).await?.meta.size) {
+            wanted if wanted.is_empty() => Ok(stream::empty().boxed()),
+            // A gateway has ignored, changed or refused the range.
+            wanted => {
+                let short = self.error("get", &blob, Failure::malformed("the body is shorter than the blob"));
+                Ok(gateway::slice(self.get(path, None).await?, 0, wanted, short))
             }
-            _ => Err(self.error("get", &blob, failure)),
         }
     }
 
@@ -235,7 +260,7 @@ impl Store for AzureStore {
         let mut listings = Vec::new();
         for start in starts {
             let (folder, name) = batch::split(start)?;
-            for blobs in escape::prefixes(folder, name) {
+            for blobs in escape::prefixes(folder, without_last_character(name)) {
                 let (listing, start) = (self.listing(format!("{}{blobs}", self.settings.prefix), true), start.clone());
                 listings.push(listing.try_filter(move |entry| ready(entry.path().starts_with(&start))).boxed());
             }

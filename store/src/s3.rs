@@ -20,6 +20,7 @@ mod failure;
 mod listing;
 mod locks;
 mod names;
+mod pages;
 pub(crate) mod parts;
 pub(crate) mod progress;
 mod read;
@@ -212,7 +213,7 @@ impl Inner {
         };
         let Err(failure) = self.client.send(send).await else { return Ok(()) };
         match self.confirmed(&key, failure).await {
-            failure if failure.error.kind() == ErrorKind::NotFound && failure.code != "NoSuchBucket" => Ok(()),
+            failure if failure.error.kind() == ErrorKind::NotFound => Ok(()),
             failure => Err(failure.into()),
         }
     }

@@ -14,27 +14,47 @@ const MONTHS: [&str; 12] = [
     "november",
     "december",
 ];
+const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 /// Longer text is no timestamp.
 const MAX_BYTES: usize = 100;
 
-/// Rewrites the date that `text` starts with, such as `14 Mar 2026` or `March 14th, 2026`, as `2026-3-14`. Keeps a time
-/// after it. Does not check that the day exists.
+/// Rewrites the date that `text` starts with, such as `14 Mar 2026` or `Sat, March 14th, 2026`, as `2026-3-14`. Keeps a time
+/// after it. Does not check that the day exists, or the weekday.
 pub(crate) fn to_digits(text: &[u8]) -> Option<Vec<u8>> {
     let mut rest = std::str::from_utf8(text)
         .ok()
         .filter(|text| text.len() <= MAX_BYTES && text.starts_with(char::is_alphanumeric))?;
-    let words = [word(&mut rest)?, word(&mut rest)?, word(&mut rest)?];
-    let (year, month, day) = match words {
+    let first =
+        word(&mut rest).and_then(|first| position(&WEEKDAYS, first).map_or(Some(first), |_| word(&mut rest)))?;
+    let second = word(&mut rest)
+        .and_then(|second| if second.eq_ignore_ascii_case("of") { word(&mut rest) } else { Some(second) })?;
+    let (year, month, day) = match [first, second, word(&mut rest)?] {
         [year, name, day] if year.len() == 4 && month(year).is_none() && day.len() <= 2 => (year, month(name)?, day),
         [first, second, year] => {
             month(first).map(|month| (year, month, second)).or(month(second).map(|month| (year, month, first)))?
         }
     };
     let is_number = |word: &str| word.bytes().all(|byte| byte.is_ascii_digit());
-    let time = rest.strip_prefix(',').filter(|time| time.starts_with(' ')).unwrap_or(rest);
-    let is_valid = year.len() == 4 && day.len() <= 2 && is_number(year) && is_number(day);
-    (is_valid && (time.is_empty() || time.starts_with([' ', 'T'])))
+    // Web servers log `14/Mar/2026:10:20:30`.
+    let time = match rest.strip_prefix(", ").or_else(|| rest.strip_prefix([' ', 'T', ':'])) {
+        Some(time) => format!(" {}", in_24_hours(time)?),
+        None => rest.is_empty().then(String::new)?,
+    };
+    (year.len() == 4 && day.len() <= 2 && is_number(year) && is_number(day))
         .then(|| format!("{year}-{month}-{day}{time}").into_bytes())
+}
+
+/// Rewrites `10:20 PM` as `22:20`, and leaves other text as it is.
+fn in_24_hours(time: &str) -> Option<String> {
+    let (clock, after) =
+        time.split_at(time.find(|next: char| !next.is_ascii_digit() && !":.".contains(next)).unwrap_or(time.len()));
+    let (half, zone) = after.trim_start().split_at(after.trim_start().find(' ').unwrap_or(after.trim_start().len()));
+    let Some(halves) = ["am", "pm"].iter().position(|name| half.eq_ignore_ascii_case(name)) else {
+        return Some(time.to_owned());
+    };
+    let (hour, rest) = clock.split_once(':')?;
+    let hour = hour.parse::<usize>().ok().filter(|hour| (1..=12).contains(hour))?;
+    Some(format!("{:02}:{rest}{zone}", hour % 12 + 12 * halves))
 }
 
 /// Takes the next run of digits, without an ordinal's ending, or of letters.
@@ -43,15 +63,19 @@ fn word<'a>(rest: &mut &'a str) -> Option<&'a str> {
     let is_digit = text.chars().next().filter(char::is_ascii_alphanumeric)?.is_ascii_digit();
     let end = text.find(|next: char| if is_digit { !next.is_ascii_digit() } else { !next.is_ascii_alphabetic() });
     let (word, after) = text.split_at(end.unwrap_or(text.len()));
-    let ordinal = ["st", "nd", "rd", "th"].iter().find_map(|ending| after.strip_prefix(ending));
+    let ordinal = ["st", "nd", "rd", "th", "ST", "ND", "RD", "TH"].iter().find_map(|ending| after.strip_prefix(ending));
     *rest = ordinal.filter(|_| word.len() <= 2).unwrap_or(after);
     Some(word)
 }
 
 fn month(word: &str) -> Option<usize> {
+    position(&MONTHS, word).map(|at| at + 1)
+}
+
+/// Which of `names` the word is, in full or abbreviated.
+fn position(names: &[&str], word: &str) -> Option<usize> {
     let word = word.to_ascii_lowercase();
-    let is_name = |name: &&str| *name == word || (word.len() == 3 || word == "sept") && name.starts_with(&word);
-    MONTHS.iter().position(is_name).map(|at| at + 1)
+    names.iter().position(|name| *name == word || (word.len() == 3 || word == "sept") && name.starts_with(&word))
 }
 
 #[cfg(test)]
@@ -69,6 +93,8 @@ mod tests {
             "mar. 14 2026",
             "2026/Mar/14",
             "14. March 2026",
+            "Saturday, March 14, 2026",
+            "14TH of MARCH 2026",
         ] {
             assert_eq!(read(text).as_deref(), Some("2026-03-14"), "{text}");
         }
@@ -89,8 +115,20 @@ mod tests {
         ] {
             assert_eq!(read(text), None, "{text}");
         }
-        let time = instant::parse_datetime(b"14 Mar 2026, 10:20:30 +02:00", 0, zone::zone("UTC").ok());
-        assert_eq!(time.map(|time| calendar::format_datetime(time, 0)).as_deref(), Some("2026-03-14 08:20:30"));
-        assert_eq!(instant::parse_datetime(b"14 Mar 2026 10:20 PM", 0, zone::zone("UTC").ok()), None);
+        for (text, wanted) in [
+            ("14 Mar 2026, 10:20:30 +02:00", Some("08:20:30")),
+            ("Sat, 14 Mar 2026 10:20:30 GMT", Some("10:20:30")),
+            ("14/Mar/2026:10:20:30 +0100", Some("09:20:30")),
+            ("Mar 14, 2026 10:20:30 PM", Some("22:20:30")),
+            ("Mar 14, 2026 12:20:30am UTC", Some("00:20:30")),
+            ("Mar 14, 2026 13:20:30 PM", None),
+        ] {
+            let time = instant::parse_datetime(text.as_bytes(), 0, zone::zone("UTC").ok());
+            assert_eq!(
+                time.map(|time| calendar::format_datetime(time, 0)),
+                wanted.map(|time| format!("2026-03-14 {time}")),
+                "{text}"
+            );
+        }
     }
 }

@@ -69,11 +69,11 @@ pub(crate) struct Damage {
     pub(crate) packs: BTreeSet<PackId>,
 }
 
-/// Separates an unreadable object, in the inner result, from an outage or denied access.
+/// Separates an object that is missing, damaged or of a newer format, in the inner result, from any refusal to deliver it.
 pub(crate) fn unless_outage<T>(result: Result<T>) -> Result<Result<T>> {
-    use ErrorKind::{Corrupt, Invalid, NotFound, NotSupported};
+    use ErrorKind::{Corrupt, NotFound, NotSupported};
     match result {
-        Err(error) if !matches!(error.kind(), Corrupt | Invalid | NotFound | NotSupported) => Err(error),
+        Err(error) if !matches!(error.kind(), Corrupt | NotFound | NotSupported) => Err(error),
         result => Ok(result),
     }
 }
@@ -184,10 +184,14 @@ impl Repository {
     /// Like [`Repository::read_record`], with the record's bytes.
     pub(crate) async fn read_stored_record(&self, segment: PackPrefix, number: u64) -> Result<StoredRecord> {
         let path = self.layout.record(segment, number);
-        let read = self
-            .read_small(&path, MAX_RECORD_BYTES)
-            .await
-            .and_then(|bytes| Ok((Record::decode(&bytes, &path)?, bytes)));
+        let read =
+            self.read_small(&path, MAX_RECORD_BYTES)
+                .await
+                // From the store, this kind is a gateway's 405 or 501, and not the record's format.
+                .map_err(|error| {
+                    if error.kind() == ErrorKind::NotSupported { Error::unavailable(error.message()) } else { error }
+                })
+                .and_then(|bytes| Ok((Record::decode(&bytes, &path)?, bytes)));
         let ((record, link), bytes) = read.map_err(|error| error.with_damaged(Damaged::ArchiveRecord))?;
         if (link.segment, link.number) != (segment, number) {
             let text = format!("'{path}' holds record {} of segment {}", link.number, link.segment);

@@ -72,7 +72,8 @@ impl Repository {
         });
         match self.raw.put_metadata(path, body.boxed(), options(true)).await {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            put => put.and_then(|_| ensure(false, "the storage replaced an object although it was told not to")),
+            put => put
+                .and_then(|_| ensure(false, "the storage ignores or refuses If-None-Match, so an object was replaced")),
         }
     }
 

@@ -169,6 +169,22 @@ async fn the_end_of_a_segment_is_exact_only_if_the_next_one_continues_it() {
 }
 
 #[tokio::test]
+async fn a_record_that_the_storage_refuses_to_deliver_is_not_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let name = write(dir.path()).await.0.info().name.clone();
+    let record = records(dir.path())[1].strip_prefix(dir.path()).unwrap().to_str().unwrap().to_owned();
+    for kind in [ErrorKind::Invalid, ErrorKind::NotSupported, ErrorKind::Denied] {
+        let record = record.clone();
+        let refusing = coffer_store::faulty::Faulty::new(store(dir.path()), move |call| {
+            (call.operation == "get" && call.path == record).then(|| coffer_stdx::Error::new(kind, "refused"))
+        });
+        let repository = Repository::open(Arc::new(refusing), &name).await.unwrap();
+        let outcome = repository.verify(&crate::verify::fixture::everything(), &()).await;
+        assert!(outcome.is_err_and(|error| error.message().contains("refused")), "{kind}");
+    }
+}
+
+#[tokio::test]
 async fn any_flipped_or_missing_byte_of_a_record_ends_the_replay_before_it() {
     let dir = tempfile::tempdir().unwrap();
     let (repository, _) = write(dir.path()).await;

@@ -37,6 +37,16 @@ impl Failure {
         if let Failure::Rejected { code, .. } = self { code } else { "" }
     }
 
+    /// Whether the same request without the header `Range` may succeed.
+    pub(super) fn may_concern_range(&self) -> bool {
+        match self {
+            Failure::Rejected { status, code } => {
+                *status == 416 || code.is_empty() && matches!(status, 400 | 403 | 405 | 501)
+            }
+            other => matches!(other, Failure::Malformed(_)),
+        }
+    }
+
     /// The error for the operation `doing`. Errors that callers handle, such as a missing blob, get no advice.
     pub(super) fn explain(&self, doing: &str) -> Error {
         const UNREACHABLE: &str =
@@ -80,6 +90,10 @@ fn classify(status: u16, code: &str) -> (ErrorKind, &'static str) {
         (_, "BlobImmutableDueToPolicy" | "BlobImmutableDueToLegalHold" | "LeaseIdMissing" | "SnapshotsPresent") => (
             ErrorKind::Denied,
             "Azure protects the blob; remove its immutability policy, legal hold, lease or blob snapshots",
+        ),
+        _ if code.starts_with("KeyVault") => (
+            ErrorKind::Denied,
+            "The account's encryption key cannot be used; enable or recover it in Key Vault, and give the account access to it",
         ),
         (_, "InvalidBlockList") => (
             ErrorKind::Unavailable,

@@ -35,6 +35,7 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
         .credentials_provider(credentials(settings, &http).await)
         .identity_cache(IdentityCache::lazy().load_timeout(CREDENTIALS_TIMEOUT).build())
         .http_client(http)
+        .interceptor(super::pages::RejectPages)
         .region(Region::new(settings.region.clone()))
         .endpoint_resolver(CachedEndpoint::default())
         .force_path_style(settings.path_style)

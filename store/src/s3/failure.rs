@@ -25,7 +25,7 @@ const PERMANENT_CREDENTIAL_ERRORS: [&str; 6] = [
     "SignatureDoesNotMatch",
     "ValidationError",
 ];
-/// The [`Failure::code`] of a 404 without one. The SDK makes it up for an empty body.
+/// The [`Failure::code`] of a 404 without one of S3's own. The SDK makes it up for an empty body.
 const BARE_404: &str = "NotFound";
 const NO_CREDENTIALS: &str =
     "There are no usable S3 credentials; set s3.access_key and s3.secret_key, or check the role or profile in use";
@@ -55,6 +55,13 @@ pub(super) struct Failure {
 }
 
 impl Failure {
+    /// Whether a gateway may have refused only the header `Range`.
+    pub(super) fn may_refuse_range(&self) -> bool {
+        let kind = self.error.kind();
+        kind == ErrorKind::NotSupported
+            || self.code.is_empty() && matches!(kind, ErrorKind::Denied | ErrorKind::Invalid)
+    }
+
     /// Whether the answer was a 404 that does not say what is missing, and so may be a proxy's.
     pub(super) fn is_bare_404(&self) -> bool {
         self.code == BARE_404
@@ -90,12 +97,16 @@ impl Request {
     {
         let Some(raw) = error.raw_response() else { return self.unanswered(&error) };
         let status = raw.status().as_u16();
-        let code = error.code().unwrap_or(if status == 404 { BARE_404 } else { "" }).to_owned();
+        let told_code = error.code().unwrap_or_default();
+        let code = if status == 404 && !names_what_is_missing(told_code) { BARE_404 } else { told_code }.to_owned();
         let said = error.message().unwrap_or_default();
         let kind = if is_storage_cap(said) { ErrorKind::NoSpace } else { kind(&code, status) };
-        let cause = match (code.as_str(), said) {
-            (BARE_404, "") => "no S3 error code".to_owned(),
-            ("", "") if status == 200 => format!("an answer that is not understood: {}", root_cause(&error)),
+        let cause = match (told_code, said) {
+            ("" | BARE_404, "") if status == 404 => "no S3 error code".to_owned(),
+            ("", "") if status == 200 => {
+                let why = root_cause(&error);
+                format!("an answer that is not understood: {}", why.replace(" This is likely a bug in the SDK.", ""))
+            }
             ("", "") => status_text(status).to_owned(),
             (code, "") => code.to_owned(),
             ("", said) => said.to_owned(),
@@ -107,7 +118,8 @@ impl Request {
             region: header("x-amz-bucket-region"),
             clock_skew_s: seconds_ahead(header("date")),
         };
-        let advice = self.advice(kind, &code, &told);
+        let advice =
+            self.advice(kind, if kind == ErrorKind::Denied && said.contains(" kms:") { "KMS." } else { &code }, &told);
         let message = format!("{}: endpoint {} answered {status}: {cause}", self.doing, self.endpoint);
         let untold = code.is_empty() && said.is_empty() && (300..404).contains(&status);
         Failure { error: explained(kind, message, &advice), code, lacks_reason: untold }
@@ -155,6 +167,8 @@ impl Request {
              use a name that it covers in s3.endpoint"
         } else if let Some(known) = &known {
             known
+        } else if lower.contains("handshakefailure") {
+            "; the server's certificate or TLS settings are not supported: use an RSA, P-256, P-384 or Ed25519 key"
         } else if lower.contains("invalidcontenttype") || lower.contains("corrupt message") {
             "; it does not speak https: write s3.endpoint as http://host:port"
         } else if self.endpoint.starts_with("https://") {
@@ -326,11 +340,18 @@ fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
     }
 }
 
+/// Gateways and key services have error codes for their 404s too, such as `RouteNotFound`.
+fn names_what_is_missing(code: &str) -> bool {
+    code.starts_with("NoSuch") || code.starts_with("KMS.") || code == "ObjectLockConfigurationNotFoundError"
+}
+
 /// Maps an error code, or else the HTTP status, to an error kind. The code wins, because a server may send it with an
 /// unusual status.
 fn kind(code: &str, status: u16) -> ErrorKind {
     match code {
-        "NoSuchKey" | "NoSuchBucket" | "NoSuchUpload" => ErrorKind::NotFound,
+        "NoSuchKey" | "NoSuchUpload" => ErrorKind::NotFound,
+        // It says nothing about an object: a gateway may have sent the request to another service.
+        "NoSuchBucket" => ErrorKind::Invalid,
         BARE_404 | "KMS.ThrottlingException" | "KMS.KMSInternalException" | "KMS.DependencyTimeoutException" => {
             ErrorKind::Unavailable
         }

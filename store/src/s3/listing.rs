@@ -6,6 +6,7 @@
 use super::{Inner, RESPONSE_TIMEOUT, RETRY_DEADLINE, S3Store, await_response, milliseconds};
 use crate::{Child, Entry, EntryStream, ObjectInfo};
 use aws_sdk_s3::types::{CommonPrefix, Object};
+use coffer_stdx::ErrorKind;
 use coffer_stdx::{Error, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
@@ -48,7 +49,14 @@ impl Inner {
         let pages =
             stream::try_unfold((self, folder, Some(Cursor::Token(None))), move |(inner, folder, at)| async move {
                 let Some(at) = at else { return Ok(None) };
-                let page = S3Store::RETRY.run_within(RETRY_DEADLINE, || inner.page(&folder, depth, &at)).await?;
+                // A folder without objects has an empty listing, so a 404 here is not the storage's answer.
+                let outage = |error: Error| {
+                    if error.kind() == ErrorKind::NotFound { Error::unavailable(error.message()) } else { error }
+                };
+                let page = S3Store::RETRY
+                    .run_within(RETRY_DEADLINE, || inner.page(&folder, depth, &at))
+                    .await
+                    .map_err(outage)?;
                 let next =
                     page.is_truncated.then(|| page.continuation(&at).ok_or_else(|| inner.incomplete("list", &folder)));
                 let (next, entries) = (next.transpose()?, inner.entries_of(&page));

@@ -172,9 +172,7 @@ impl Inner {
         let attempt = || async {
             let delete = self.client().await.delete_object().bucket(&self.settings.bucket).key(key).version_id(id);
             match await_response(&self.request("delete a version of", key), RESPONSE_TIMEOUT, delete.send()).await {
-                Err(Failure { error, code, .. }) if error.kind() == ErrorKind::NotFound && code != "NoSuchBucket" => {
-                    Ok(())
-                }
+                Err(Failure { error, .. }) if error.kind() == ErrorKind::NotFound => Ok(()),
                 answer => Ok(answer.map(drop)?),
             }
         };

@@ -119,7 +119,8 @@ pub(super) async fn batches(place: Fixture) -> Result<()> {
         place.put(name, name.to_owned()).await?;
     }
     let paths = |names: &[&str]| Vec::from_iter(names.iter().map(|name| place.path(name)));
-    let cases: [(&[&str], &[&str]); 5] = [
+    let cases: [(&[&str], &[&str]); 6] = [
+        (&["a/1"], &["a/1"]),
         (&["a"], &all[..5]),
         (&["a/", "b/", "none/"], &["a/1", "a/b/2", "b/a/5"]),
         (&["a."], &all[2..4]),

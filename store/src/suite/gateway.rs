@@ -27,11 +27,17 @@ fn is_outage<T>(outcome: Result<T>, doing: &str) -> Result<()> {
 pub(super) async fn run(place: Fixture, wire: &Wire) -> Result<()> {
     place.put("a", CONTENT).await?;
     let (path, text) = (place.path("a"), "content-type: text/plain\r\n");
-    wire.impersonate(is_for_object, response("404 Not Found", text, "404 page not found\n"));
-    let (get, stat, delete) = tokio::join!(place.get("a"), place.store.stat(&path), place.store.delete(&path, false));
-    is_outage(get, "a gateway's 404 to a get")?;
-    is_outage(stat, "a gateway's 404 to a stat")?;
-    is_outage(delete, "a gateway's 404 to a delete")?;
+    let coded = "<Error><Code>RouteNotFound</Code></Error>";
+    for answer in [response("404 Not Found", text, "404 page not found\n"), response("404 Not Found", "", coded)] {
+        wire.impersonate(is_for_object, answer);
+        let (get, stat, delete) =
+            tokio::join!(place.get("a"), place.store.stat(&path), place.store.delete(&path, false));
+        is_outage(get, "a gateway's 404 to a get")?;
+        is_outage(stat, "a gateway's 404 to a stat")?;
+        is_outage(delete, "a gateway's 404 to a delete")?;
+    }
+    let missing = place.path("b");
+    expect_kind(place.store.stat(&missing).await, ErrorKind::NotFound, "a gateway's 404 that a listing confirms")?;
     wire.impersonate(|head| head.starts_with("GET "), response("404 Not Found", "", ""));
     let (get, list) = tokio::join!(place.get("a"), place.names(""));
     is_outage(get, "a gateway's 404 to every GET")?;
@@ -41,11 +47,21 @@ pub(super) async fn run(place: Fixture, wire: &Wire) -> Result<()> {
         is_outage(place.get("a").await, status)?;
     }
     let object = "etag: \"1\"\r\nlast-modified: Mon, 01 Jan 2024 00:00:00 GMT\r\n";
-    wire.impersonate(|head| head.starts_with("GET ") && head.contains("range: "), response("200 OK", object, CONTENT));
-    for (range, wanted) in [(2..5, "234"), (0..1, "0"), (7..u64::MAX, "789"), (4..14, "456789"), (10..12, "")] {
-        ensure_same_bytes(&place.range("a", range).await?, wanted.as_bytes(), "a range that a gateway ignores")?;
+    let refusals =
+        ["501 Not Implemented", "403 Forbidden", "416 Range Not Satisfiable"].map(|status| response(status, "", ""));
+    for answer in
+        refusals.into_iter().chain(["200 OK", "206 Partial Content"].map(|status| response(status, object, CONTENT)))
+    {
+        wire.impersonate(|head| head.starts_with("GET ") && head.contains("range: "), answer);
+        for (range, wanted) in [(2..5, "234"), (0..1, "0"), (7..u64::MAX, "789"), (3..14, "3456789"), (10..12, "")] {
+            ensure_same_bytes(
+                &place.range("a", range).await?,
+                wanted.as_bytes(),
+                "a range that a gateway ignores or refuses",
+            )?;
+        }
     }
     ensure(wire.has_harmed(), || "the gets took another way than the wire".to_owned())?;
     wire.heal();
-    expect_kind(place.store.stat(&place.path("b")).await, ErrorKind::NotFound, "stat of a missing object")
+    expect_kind(place.store.stat(&missing).await, ErrorKind::NotFound, "stat of a missing object")
 }

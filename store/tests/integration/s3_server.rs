@@ -296,7 +296,7 @@ async fn errors_from_the_real_server_name_the_cause() -> Result<()> {
     };
     let no_bucket = StorageSpec { location: "s3://no-such-bucket/p".to_owned(), ..keys.clone() };
     for (spec, kind, says) in [
-        (no_bucket, ErrorKind::NotFound, "create the bucket 'no-such-bucket' first"),
+        (no_bucket, ErrorKind::Invalid, "create the bucket 'no-such-bucket' first"),
         (with("s3.access_key", "wrong"), ErrorKind::Denied, "check s3.access_key"),
         (with("s3.secret_key", "wrong"), ErrorKind::Denied, "check s3.secret_key"),
     ] {

@@ -102,13 +102,12 @@ impl Record<'_> {
         }
     }
 
-    /// Whether each separator is followed by a space or the end of the record; `None` if none is followed by anything.
+    /// Whether each field after the first is empty or starts with a space; `None` if all are empty.
     pub(super) fn has_spaces_after_separators(&self) -> Option<bool> {
-        let last = self.fields.last().filter(|last| last.place == FieldKind::Plain && last.from == last.to);
-        let later = self.fields.get(1..self.fields.len() - usize::from(last.is_some()))?;
-        let is_spaced =
-            |field: &Field| field.place == FieldKind::Plain && self.buffer[field.from..field.to].starts_with(b" ");
-        (!later.is_empty()).then(|| later.iter().all(is_spaced))
+        let filled =
+            self.fields.iter().skip(1).filter(|field| field.place != FieldKind::Plain || field.from < field.to);
+        let mut spaced = filled.map(|field| field.place == FieldKind::Plain && self.buffer[field.from] == b' ');
+        spaced.next().map(|first| first && spaced.all(|is_spaced| is_spaced))
     }
 }
 

@@ -66,7 +66,7 @@ pub async fn read(
 async fn read_batch(open: &coffer_repo::Repository, repository: &str, name: &BatchName) -> Result<Vec<Logged>> {
     let (cluster_id, entries) = match within("the repository", open.read_log::<Entry>(name)).await {
         Ok(batch) => batch.map(|batch| (batch.cluster_id, batch.entries)).unwrap_or_default(),
-        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotSupported | ErrorKind::Invalid) => {
+        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotSupported) => {
             let mut gap = Entry::new(kind::GAP, repository);
             (gap.at_ms, gap.outcome, gap.detail) = (name.first_ms, outcome::DAMAGED.to_owned(), error.to_string());
             (String::new(), vec![gap])

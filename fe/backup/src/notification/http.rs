@@ -34,11 +34,13 @@ type Attempt<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync
 /// Succeeds if the receiver answers with a 2xx status and, if it is a chat service, with its acceptance.
 pub(super) async fn post(endpoint: &Endpoint, message: &Message) -> Result<()> {
     let service = Some(endpoint.format).filter(|format| *format != Format::Generic).or(Format::of_host(&endpoint.url));
+    let quote = |said: &str| {
+        endpoint.redact(said).chars().filter(|c| !c.is_control()).take(MAX_QUOTED_CHARS).collect::<String>()
+    };
     let why = match tokio::time::timeout(TIMEOUT, exchange(endpoint, message, service.is_some())).await {
         Ok(Ok((status, body))) if status.is_success() => {
             let Some(said) = service.and_then(|service| service.refusal(&body)) else { return Ok(()) };
-            let said: String =
-                endpoint.redact(&said).chars().filter(|c| !c.is_control()).take(MAX_QUOTED_CHARS).collect();
+            let said = quote(&said);
             format!(
                 "it refused the message ({said}); check the URL, the format, the secret and the bot's security settings"
             )
@@ -46,7 +48,20 @@ pub(super) async fn post(endpoint: &Endpoint, message: &Message) -> Result<()> {
         Ok(Ok((status, _))) if status.is_redirection() => {
             format!("it answered {status}, and redirects are not followed; create the notification with the final URL")
         }
-        Ok(Ok((status, _))) => format!("it answered {status}; check the URL and the receiver's log"),
+        Ok(Ok((status, body))) => {
+            let said = service.filter(|_| !body.is_empty()).and_then(|service| service.refusal(&body));
+            let advice = match status {
+                StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+                    "a proxy on the way asks for a login; let the leader reach the receiver directly"
+                }
+                StatusCode::PAYLOAD_TOO_LARGE => "raise the limit on the size of a body in the receiver or its proxy",
+                _ => "check the URL and the receiver's log",
+            };
+            format!(
+                "it answered {status}{}; {advice}",
+                said.map(|said| format!(" ({})", quote(&said))).unwrap_or_default()
+            )
+        }
         Ok(Err(error)) => {
             let advice = Refusal::in_text(&error.to_string()).map(Refusal::advice);
             format!("{error}; {}", advice.unwrap_or("check that the leader can reach the receiver"))
@@ -100,9 +115,12 @@ async fn send(
         builder.max_buf_size(MAX_RESPONSE_HEAD_BYTES).handshake(TokioIo::new(stream)).await?;
     let mut response = std::pin::pin!(async {
         let (head, body) = sender.send_request(request).await?.into_parts();
-        match reads_body && head.status.is_success() {
-            true => Ok((head.status, Limited::new(body, MAX_RESPONSE_BODY_BYTES).collect().await?.to_bytes())),
-            false => Ok((head.status, Bytes::new())),
+        if !reads_body {
+            return Ok((head.status, Bytes::new()));
+        }
+        match Limited::new(body, MAX_RESPONSE_BODY_BYTES).collect().await {
+            Err(error) if head.status.is_success() => Err(error),
+            read => Ok((head.status, read.map(|body| body.to_bytes()).unwrap_or_default())),
         }
     });
     // When the connection ends, the response has either arrived or failed.

@@ -164,13 +164,21 @@ fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
 /// Rejects malformed rate limit hours, and passwords in endpoint URLs without echoing them.
 fn check_properties(properties: &Properties) -> Result<()> {
     rate_hours::check(properties)?;
-    match properties.iter().find(|(name, value)| *name != PASSPHRASE && holds_password(value)) {
+    let is_masked = |name: &str| name == PASSPHRASE || azure::same_property(name, "azure.sas_token");
+    match properties.iter().find(|(name, value)| !is_masked(name) && holds_password(value)) {
         None => Ok(()),
+        Some((name, value)) if holds_sas_token(value) => Err(Error::invalid(format!(
+            "property {name} must not hold a SAS token: give the token, or the whole SAS URL, as the property azure.sas_token"
+        ))),
         Some((name, _)) => Err(Error::invalid(format!(
             "property {name} must not hold a password (scheme://user:password@...): endpoints are shown unmasked; \
              give credentials as separate properties"
         ))),
     }
+}
+
+fn holds_sas_token(url: &str) -> bool {
+    url.contains("?sig=") || url.contains("&sig=")
 }
 
 fn holds_password(url: &str) -> bool {
@@ -180,13 +188,13 @@ fn holds_password(url: &str) -> bool {
 /// Rejects a password in the location. Without a broker, the scheme must match the statement's storage type.
 fn check_location(access: &Access, location: &str) -> Result<()> {
     // Do not echo the location, because it contains a password.
-    if holds_password(location) {
+    if holds_password(location) && !holds_sas_token(location) {
         return Err(Error::invalid(
             "the location of a repository must not hold a password (scheme://user:password@...): locations are shown \
              unmasked; give credentials as properties",
         ));
     }
-    if location.split_once('?').is_some_and(|(_, query)| query.contains("sig=")) {
+    if holds_sas_token(location) {
         return Err(Error::invalid(
             "the location of a repository must not hold a SAS token: locations are shown unmasked; write \
              azblob://container/prefix, and give the whole SAS URL as the property azure.sas_token",
@@ -454,6 +462,16 @@ mod tests {
         assert_eq!((plain.limits, plain.remote_name.as_str(), given), (None, "r", None));
         let classic = create(RepositoryAccess::Broker("b".to_owned()), "s3a://b/p", &[("fs.s3a.endpoint", "h")]);
         assert_eq!(parse_create(classic).unwrap().0.properties.keys().collect::<Vec<_>>(), ["s3.endpoint"]);
+    }
+
+    #[test]
+    fn a_sas_url_is_accepted_as_the_token_and_explained_elsewhere() {
+        let url = "https://a.blob.core.windows.net/c?sv=1&sig=hunter2";
+        let check = |name: &str| check_properties(&Properties::from([(name.to_owned(), url.to_owned())]));
+        assert_eq!(check("azure.blob.sas_token"), Ok(()));
+        for error in [check("azure.endpoint").unwrap_err(), check_location(&Access::S3, url).unwrap_err()] {
+            assert!(error.message().contains("azure.sas_token") && !error.message().contains("hunter2"), "{error}");
+        }
     }
 
     #[test]

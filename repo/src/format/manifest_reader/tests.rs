@@ -94,6 +94,8 @@ async fn foreign_and_newer_parts_are_refused() {
     let later = SnapshotId::new("label", "2022-04-08-15-52-30").unwrap();
     assert!(ManifestReader::new(coffer_store::from_bytes(""), &later, &name, String::new()).is_err());
     bytes[8] = 9;
+    assert_eq!(read(&name, &bytes, 64).await.unwrap_err().kind(), ErrorKind::Corrupt);
+    let name = format!("{}.{}", name.rsplit_once('.').unwrap().0, Checksum::of(&bytes));
     let error = read(&name, &bytes, 64).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotSupported);
     assert!(error.message().contains("version 9"), "{error}");

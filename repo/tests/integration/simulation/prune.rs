@@ -80,7 +80,7 @@ fn an_info_of_a_newer_format_keeps_everything() {
 
 #[test]
 fn an_unreadable_manifest_keeps_only_the_packs_that_it_may_use() {
-    for cause in ["ends too early", "version 99", "does not exist"] {
+    for cause in ["ends too early", "does not match the BLAKE3", "does not exist"] {
         let mut fixture = Fixture::new();
         let base = fixture.backup(None);
         let damaged = fixture.backup(Some(&base));
@@ -90,7 +90,7 @@ fn an_unreadable_manifest_keeps_only_the_packs_that_it_may_use() {
         let part = fixture.path(&damaged, "__manifest_");
         match cause {
             "ends too early" => fixture.edit(&part, |bytes| bytes.truncate(20)),
-            "version 99" => fixture.edit(&part, |bytes| bytes[8] = 99),
+            "does not match the BLAKE3" => fixture.edit(&part, |bytes| bytes[8] = 99),
             _ => fixture.client.bucket().remove(&part),
         }
         assert_problem(&fixture.prune().problems, &damaged, &["the packs that it may use were kept", cause]);

@@ -39,6 +39,34 @@ async fn a_changed_range_is_cut_continued_or_refused() -> Result<()> {
 }
 
 #[tokio::test]
+async fn an_answer_that_is_not_the_whole_object_is_an_outage() -> Result<()> {
+    let size = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 10\r\n\r\n".to_owned();
+    let cut = "HTTP/1.1 200 OK\r\nconnection: close\r\netag: \"1\"\r\n\r\n0123".to_owned();
+    let short = || answer("206 Partial Content", "content-range: bytes 4-9/10\r\n", "45");
+    for script in [
+        vec![answer("200 OK", "", "<HTML>Log in</HTML>"); 4],
+        vec![answer("200 OK", "", "<?xml version='1.0'?><Error/>"); 4],
+        vec![answer("200 OK", "content-type: application/json\r\netag: W/\"1\"\r\n", "{}"); 4],
+        [answer("200 OK", "etag: \"1\"\r\ncontent-encoding: gzip\r\n", "packed"), size.clone()]
+            .into_iter()
+            .cycle()
+            .take(8)
+            .collect(),
+        [cut, size].into_iter().chain(std::iter::repeat_with(short).take(8)).collect(),
+    ] {
+        let (store, _) = scripted(script.clone()).await?;
+        assert_eq!(
+            read_all(&*store, "a", 99).await.map_err(|error| error.kind()),
+            Err(ErrorKind::Unavailable),
+            "{script:?}"
+        );
+    }
+    let (store, _) = scripted(vec![answer("200 OK", "content-type: text/html\r\n", "Log in"); 4]).await?;
+    assert!(store.delete("a", false).await.unwrap_err().message().contains("a web page"));
+    Ok(())
+}
+
+#[tokio::test]
 async fn refusals_of_proxies_key_services_and_full_buckets_are_explained() -> Result<()> {
     let denied =
         |said| answer("403 X", "", &format!("<Error><Code>AccessDenied</Code><Message>{said}</Message></Error>"));

@@ -105,7 +105,7 @@ async fn throttled_requests_are_retried() -> Result<()> {
 async fn refusals_have_the_right_kind_and_name_code_endpoint_and_bucket() -> Result<()> {
     for (status, code, kind) in [
         ("403 Forbidden", "SignatureDoesNotMatch", ErrorKind::Denied),
-        ("404 Not Found", "NoSuchBucket", ErrorKind::NotFound),
+        ("404 Not Found", "NoSuchBucket", ErrorKind::Invalid),
         ("404 Not Found", "NoSuchKey", ErrorKind::NotFound),
         ("400 Bad Request", "AuthorizationHeaderMalformed", ErrorKind::Invalid),
     ] {
@@ -278,7 +278,7 @@ async fn errors_include_advice() -> Result<()> {
         (refused("400 Bad Request", "", "AuthorizationHeaderMalformed"), ErrorKind::Invalid, "set s3.region"),
         (refused("403 Forbidden", "", "QuotaExceeded"), ErrorKind::NoSpace, "raise its quota"),
         (refused("400 Bad Request", "", "XMinioAdminBucketQuotaExceeded"), ErrorKind::NoSpace, "raise its quota"),
-        (refused("404 Not Found", "", "NoSuchBucket"), ErrorKind::NotFound, "create the bucket 'bucket' first"),
+        (refused("404 Not Found", "", "NoSuchBucket"), ErrorKind::Invalid, "create the bucket 'bucket' first"),
     ] {
         let (store, _) = scripted(vec![answer]).await?;
         let error = store.put("a", from_bytes("x"), PutOptions::default()).await.unwrap_err();

@@ -3,13 +3,17 @@
 //! A certificate is trusted if it leads to one of the host's certificates, or those that `SSL_CERT_FILE` or `SSL_CERT_DIR`
 //! name. As with curl, a self-signed one may also be listed there itself. Its name and dates are checked in either case.
 
+mod version_1;
+
 use coffer_stdx::{Error, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::sync::Arc;
+use version_1::Version1;
 
 /// The DER encoding of the attribute type `commonName`.
 const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
@@ -33,6 +37,8 @@ pub enum Refusal {
     Dates,
     /// No trusted certificate vouches for it.
     Issuer,
+    /// It is of X.509 version 1, and not listed itself.
+    Version,
 }
 
 impl Refusal {
@@ -43,6 +49,7 @@ impl Refusal {
         Some(match () {
             () if says(&["not valid for name", "NotValidForName"]) => Refusal::Name,
             () if says(&["certificate expired", "Expired", "not valid yet", "NotValidYet"]) => Refusal::Dates,
+            () if says(&["UnsupportedCertVersion"]) => Refusal::Version,
             () => Refusal::Issuer,
         })
     }
@@ -56,6 +63,10 @@ impl Refusal {
             }
             Refusal::Dates => {
                 "the server's certificate has expired or is not valid yet: renew it, or correct the clock of this host"
+            }
+            Refusal::Version => {
+                "the server's certificate is of X.509 version 1: issue it again with a subjectAltName, or add the \
+                 certificate itself to the file that SSL_CERT_FILE names and restart this process"
             }
             Refusal::Issuer => {
                 "the server's certificate is not trusted: add its CA, or the certificate itself if it is self-signed, to \
@@ -98,6 +109,17 @@ fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     })
 }
 
+/// `None` for a later version. Accepts only the signature schemes of TLS 1.3, which current servers also use with TLS 1.2.
+fn signed_by_version_1(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Option<Result<HandshakeSignatureValid, rustls::Error>> {
+    let key = Version1::parse(certificate)?.key;
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+    Some(verify_tls13_signature_with_raw_key(message, &key, signed, &algorithms))
+}
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
@@ -108,6 +130,13 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let is_listed = || self.trusted.iter().any(|trusted| trusted[..] == presented[..]);
+        if let Some(old) = Version1::parse(presented).filter(|_| is_listed()) {
+            old.check_dates(now)?;
+            return match has_common_name(presented, &name.to_str()) {
+                true => Ok(ServerCertVerified::assertion()),
+                false => Err(CertificateError::NotValidForName.into()),
+            };
+        }
         let checked = match self.chains.verify_server_cert(presented, intermediates, name, ocsp, now) {
             // `openssl req -x509` marks its certificates as CAs. This error comes only after the dates have passed.
             Err(error) if format!("{error:?}").contains("CaUsedAsEndEntity") => match is_listed() {
@@ -133,7 +162,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.chains.verify_tls12_signature(message, certificate, signed)
+        signed_by_version_1(message, certificate, signed)
+            .unwrap_or_else(|| self.chains.verify_tls12_signature(message, certificate, signed))
     }
 
     fn verify_tls13_signature(
@@ -142,7 +172,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.chains.verify_tls13_signature(message, certificate, signed)
+        signed_by_version_1(message, certificate, signed)
+            .unwrap_or_else(|| self.chains.verify_tls13_signature(message, certificate, signed))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -165,6 +196,40 @@ mod tests {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         }
         params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    /// For old.test, from December 2026 for ten years.
+    const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
+MIIBITCBxwIUWVXuT6yF6cVRhl/SkqR4EC3tU54wCgYIKoZIzj0EAwIwEzERMA8G
+A1UEAwwIb2xkLnRlc3QwHhcNMjYxMjMwMTExMjQzWhcNMzYxMjI3MTExMjQzWjAT
+MREwDwYDVQQDDAhvbGQudGVzdDBZMBMGByqGSM49AgEGCCqGSM49AwEHA0IABI8E
+ZT4RNSAC5b1+xeiBgukKpLQxxjkzVWy2tnrV3lMOYIaxtJvH8dwIACN4i8AyAh3W
+GmNujS4LLHSX9hFmongwCgYIKoZIzj0EAwIDSQAwRgIhAMPolGc5pao8d3bsxDAE
+Z2HmMfXWsR8XwnDM/vKvF9fuAiEAq7eEIeXMLAHVJkqIDQ0IxyOzEO8XVO7jqi4g
+jkqjESQ=
+-----END CERTIFICATE-----
+";
+
+    #[test]
+    fn a_version_1_certificate_must_be_listed_and_have_the_right_name_and_dates() {
+        let old = rustls::pki_types::pem::PemObject::from_pem_slice(VERSION_1.as_bytes()).unwrap();
+        let listed = Verifier::new(vec![CertificateDer::clone(&old)]).unwrap();
+        let unlisted = Verifier::new(vec![certificate(&[], true)]).unwrap();
+        for (verifier, host, year, wanted) in [
+            (&listed, "old.test", 2030, None),
+            (&listed, "new.test", 2030, Some(Refusal::Name)),
+            (&listed, "old.test", 2025, Some(Refusal::Dates)),
+            (&listed, "old.test", 2040, Some(Refusal::Dates)),
+            (&unlisted, "old.test", 2030, Some(Refusal::Version)),
+        ] {
+            let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
+            let checked = verifier.verify_server_cert(&old, &[], &host.try_into().unwrap(), &[], now);
+            assert_eq!(
+                checked.err().map(|error| Refusal::in_text(&error.to_string()).unwrap()),
+                wanted,
+                "{host} in {year}"
+            );
+        }
     }
 
     #[test]
