@@ -53,9 +53,19 @@ pub(crate) struct Bases {
     pub(super) contents: BaseContents,
     read_at: Option<Instant>,
     pub(crate) carried: Carried,
-    /// For each tablet: the position of its base manifest part in `contents`, and its tablet id in that part.
-    sources: HashMap<TabletId, (usize, u64)>,
+    /// Sorted. A million tablets are looked up in order of their ids, which a hash map would scatter over the memory.
+    sources: Vec<Source>,
     round: Option<u64>,
+}
+
+/// Where a tablet's counterpart is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    tablet: TabletId,
+    /// The position of a manifest part in the bases' contents.
+    part: usize,
+    /// The tablet's id in that part.
+    base_tablet_id: u64,
 }
 
 /// Maps a permanent error (a missing or damaged base) to `None`. Skipping a base in an outage would cost a full upload.
@@ -201,16 +211,19 @@ impl Candidates {
         if index.unusable.len() > MAX_LISTED_PACKS {
             return Ok(Bases::default());
         }
-        let mut sources = HashMap::new();
+        let mut sources = Vec::new();
         for base in &chosen {
             let tablets = base.tablets(repository, job).await?;
             let parts = index.parts.iter().enumerate().filter(|(_, part)| part.snapshot == base.id);
-            let part_of: HashMap<u64, usize> =
+            let mut listed: Vec<(u64, usize)> =
                 parts.flat_map(|(at, part)| part.tablets.iter().map(move |tablet| (*tablet, at))).collect();
-            sources.extend(
-                tablets.into_iter().filter_map(|(ours, theirs)| Some((ours, (*part_of.get(&theirs)?, theirs)))),
-            );
+            listed.sort_unstable();
+            sources.extend(tablets.into_iter().filter_map(|(tablet, base_tablet_id)| {
+                let at = listed.binary_search_by_key(&base_tablet_id, |(id, _)| *id).ok()?;
+                Some(Source { tablet, part: listed[at].1, base_tablet_id })
+            }));
         }
+        sources.sort_unstable();
         // `round: None` disables re-uploading the data of old packs: an unchanged database's backup should write no
         // pack.
         let unchanged = job.loaded_partitions().all(|(_, partition)| {
@@ -249,12 +262,16 @@ impl Bases {
         self.read_at.is_some_and(|at| at.elapsed() < FRESH_FOR)
     }
 
+    fn source(&self, tablet: TabletId) -> Option<Source> {
+        self.sources.binary_search_by_key(&tablet, |source| source.tablet).ok().map(|at| self.sources[at])
+    }
+
     fn carry_if_possible(&mut self, partition: &Partition) {
         let (id, tablets) = (partition.id, &partition.tablets);
         if let Some(base) = self.chosen.iter().find(|base| base.is_earlier_state(id))
             && base.counterparts[&id].version == partition.visible_version
             && let Some(found) = self.contents.reusable_partition(&base.id, id.0, tablets.len() as u64)
-            && tablets.iter().all(|tablet| self.sources.contains_key(&tablet.id))
+            && tablets.iter().all(|tablet| self.source(tablet.id).is_some())
         {
             self.carried.partitions.insert(id.0);
             self.carried.totals += found;
@@ -270,7 +287,7 @@ impl Bases {
         let mut by_part: BTreeMap<usize, Vec<v1::BaseTablet>> = BTreeMap::new();
         let mut room = TASK_RECORD_BYTES;
         for (tablet, _) in tablets {
-            if let Some(&(part, base_tablet_id)) = self.sources.get(tablet) {
+            if let Some(Source { part, base_tablet_id, .. }) = self.source(*tablet) {
                 let record = self.contents.record(part, base_tablet_id).filter(|record| record.len() <= room);
                 let record = record.cloned().unwrap_or_default();
                 room -= record.len();
