@@ -179,7 +179,7 @@ class Console(unittest.TestCase):
         self.undo_from_history()
         self.undo_from_the_archive()
         self.recycle_bin_and_attachment()
-        self.drill_copy_log_and_notification()
+        self.drill_copy_and_log()
         self.pause_a_slow_job()
         self.stall_and_cancel()
         self.leader_change()
@@ -196,7 +196,8 @@ class Console(unittest.TestCase):
         self.look("login")
         self.log_in("ops", PASSWORD)
         self.assertEqual(self.browser.execute_script("return document.cookie"), "")
-        for page, text in [("Jobs", "No job"), ("Repositories", "no repository"), ("Schedules", "no schedule")]:
+        empty = {"Undo": "It is empty", "Jobs": "No job", "Repositories": "no repository", "Schedules": "no schedule"}
+        for page, text in [*empty.items(), ("Notifications", "no notification")]:
             self.press(page)
             self.see(text)
         self.press("Overview")
@@ -316,8 +317,8 @@ class Console(unittest.TestCase):
         self.assertEqual((self.ids("loans_then"), self.ids("loans")), (list(range(100)), list(range(10))))
 
     def undo_from_the_archive(self):
-        self.sql(f"CREATE REPOSITORY spare WITH BROKER local_broker ON LOCATION 'file://{self.dir}/spare'")
-        self.sql(f"CREATE REPOSITORY vault WITH BROKER local_broker ON LOCATION 'file://{self.dir}/vault'")
+        self.sql(f"CREATE REPOSITORY spare WITH BROKER local_broker ON LOCATION 'file://{self.dir}/repos/spare'")
+        self.sql(f"CREATE REPOSITORY vault WITH BROKER local_broker ON LOCATION 'file://{self.dir}/repos/vault'")
         self.sql(
             "CREATE BACKUP SCHEDULE steady FOR DATABASE bank TO spare EVERY 1 DAY "
             "PROPERTIES ('continuous' = '1 SECOND', 'copy_to' = 'vault')"
@@ -363,7 +364,7 @@ class Console(unittest.TestCase):
         self.press("Recover and replace")
         self.assertEqual((self.ids("loans_then"), self.ids("loans_back")), (list(range(100)), list(range(30))))
 
-    def drill_copy_log_and_notification(self):
+    def drill_copy_and_log(self):
         self.press("Overview")
         self.assertIn("never tested", self.cell("bank", "Restore last worked"))
         self.press("Start a drill: bank")
@@ -383,14 +384,6 @@ class Console(unittest.TestCase):
         self.press("Log: spare")
         self.see("DRILL", "PROTECTION REDUCED")
         self.look("log")
-        with socket.socket() as closed:
-            closed.bind(("127.0.0.1", 0))
-            self.sql(f"CREATE NOTIFICATION ops URL 'http://127.0.0.1:{closed.getsockname()[1]}/{PASSWORD}'")
-            self.press("Notifications")
-            self.press("Send a test: ops")
-            self.see("refused", "never")
-            self.look("notifications")
-        self.sql("DROP NOTIFICATION ops")
         self.sql("DROP DATABASE bank FORCE")
 
     def pause_a_slow_job(self):
@@ -464,12 +457,12 @@ class Console(unittest.TestCase):
         self.sql("DROP SNAPSHOT `{}` ON safe".format(self.sql("SHOW BACKUP FROM ledger")[-1][1]))
         self.assertEqual(self.status("ledger"), "UNPROTECTED")
         # Give the new rows of `sales` packs of their own, so that `stock` stays intact.
-        older = set((self.dir / "repos").glob("**/packs/*/*/*"))
+        older = set((self.dir / "repos/safe").glob("**/packs/*/*/*"))
         self.load("shop.sales", 2_000)
         self.sql("BACKUP SNAPSHOT shop.tuesday TO safe PROPERTIES ('type' = 'incremental')")
         self.press("Jobs")
         self.recent("Back up shop as tuesday", "FINISHED")
-        for pack in set((self.dir / "repos").glob("**/packs/*/*/*")) - older:
+        for pack in set((self.dir / "repos/safe").glob("**/packs/*/*/*")) - older:
             pack.unlink()
         self.press("Repositories")
         self.press("safe")

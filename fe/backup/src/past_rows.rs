@@ -26,6 +26,8 @@ pub struct Compared {
     pub table: String,
     /// Whether any rows were written or removed since. An error says why time travel does not give the table of that time.
     pub has_changed: Result<bool>,
+    /// Whether rows of then were in a partition that it no longer has, so that they cannot be written back.
+    pub lacks_partition: bool,
     pub rows_then: Option<u64>,
     pub rows_now: Option<u64>,
 }
@@ -55,6 +57,13 @@ pub async fn compare(context: &Context, state: &State, database: &Database, at_m
         rows_now: now.partitions.values().map(|partition| rows(partition, &current)).sum(),
         rows_then: then.as_ref().ok().and_then(|then| {
             then.partitions.values().map(|one| rows(one, if is_in(one, now) { &current } else { &replaced })).sum()
+        }),
+        lacks_partition: then.as_ref().is_ok_and(|then| {
+            then.partitions.values().any(|old| {
+                !now.partition_columns.is_empty()
+                    && old.visible_version > FIRST_VERSION
+                    && now.partitions.values().all(|one| one.range != old.range)
+            })
         }),
         has_changed: then.map(|then| has_changed(&then, now)),
     };

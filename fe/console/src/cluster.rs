@@ -69,6 +69,11 @@ impl<'a> Row<'a> {
         at.and_then(|at| self.cells.get(at)?.as_deref()).unwrap_or_default()
     }
 
+    /// The first cell's text, for a statement whose column has no fixed name.
+    pub(crate) fn first(self) -> &'a str {
+        self.cells.first().and_then(Option::as_deref).unwrap_or_default()
+    }
+
     /// A cell's text, or `None` if it is empty or the text `NULL`, which some statements print for missing times and
     /// messages.
     pub(crate) fn optional(self, column: &str) -> Option<&'a str> {

@@ -7,6 +7,7 @@ const TIMESTAMP: &str = "%Y-%m-%d-%H-%M-%S";
 /// The end of the year 9999.
 const MAX_TIME_MS: i64 = 253_402_300_800_000;
 const MAX_NAME_CHARS: usize = 64;
+const MAX_NAMES: usize = 5;
 
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
@@ -51,6 +52,12 @@ pub(crate) fn duration(seconds: u64) -> String {
 /// A number with its pluralized noun: `3 snapshots`, `1 snapshot`.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The first few of `names`, and the number of the others.
+pub(crate) fn list(names: &[impl AsRef<str>]) -> String {
+    let shown = Vec::from_iter(names.iter().take(MAX_NAMES).map(AsRef::as_ref)).join(", ");
+    if names.len() > MAX_NAMES { format!("{shown} and {} more", names.len() - MAX_NAMES) } else { shown }
 }
 
 /// A snapshot's timestamp in seconds since the epoch.

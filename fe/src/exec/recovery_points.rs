@@ -12,6 +12,7 @@ use coffer_proto::ids::RepositoryId;
 use coffer_repo::archive::Ending;
 use coffer_repo::points::{Condition, RecoveryPoint};
 use coffer_stdx::time::now_ms;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn show(context: &Context, repository: &str, database: Option<&str>) -> Result<RowSet> {
     let (_, listing) = list(context, repository, database).await?;
@@ -31,8 +32,14 @@ pub(super) async fn show(context: &Context, repository: &str, database: Option<&
         "ClusterId",
         "DatabaseId",
         "Message",
+        "OtherNames",
     ]);
+    let mut names: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+    for point in listing.points.iter() {
+        names.entry((&point.cluster_id, point.database_id)).or_default().insert(&point.database);
+    }
     for (tables, point) in listing.covered_tables(&found).await?.into_iter().zip(found) {
+        let others = names[&(&point.cluster_id, point.database_id)].iter().filter(|name| **name != point.database);
         set.push([
             point.database.clone(),
             if point.is_range() { "RANGE" } else { "SNAPSHOT" }.to_owned(),
@@ -45,6 +52,7 @@ pub(super) async fn show(context: &Context, repository: &str, database: Option<&
             point.cluster_id.clone(),
             point.database_id.to_string(),
             point.message(),
+            Vec::from_iter(others.copied()).join(", "),
         ]);
     }
     Ok(set)

@@ -1,14 +1,38 @@
 //! A database's row of `SHOW PROC '/protection'`, as the overview and the timeline display it.
 
 use super::{drill_button, snapshot_url};
-use crate::cluster::Row;
+use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use crate::layout::{self, Tone};
 use crate::{format, text};
 use maud::{Markup, html};
+use std::collections::HashMap;
 
 /// The headings of [`answers`].
 pub(super) const QUESTIONS: [&str; 3] = ["Would lose now", "Copy elsewhere", "Restore last worked"];
+
+/// Counts each database's tablets by their health.
+pub(super) const TABLETS: &str = "SHOW PROC '/cluster_health/tablet_health'";
+
+/// Each database's number of tablets without a working replica, from the result of [`TABLETS`].
+pub(super) fn unreadable(tablets: &Table) -> HashMap<&str, u64> {
+    let databases = tablets.rows().filter(|row| row.number("DbId").is_some());
+    databases.filter_map(|row| Some((row.get("DbName"), row.number("UnrecoverableNum")?))).collect()
+}
+
+/// Empty unless the database has unreadable tablets and a backup.
+pub(super) fn lost_tablets_button(row: Row<'_>, unreadable: u64) -> Markup {
+    let (name, repository) = (row.get("DbName"), row.get("Repository"));
+    html! {
+        @if unreadable > 0 && !repository.is_empty() {
+            (layout::link_button("/lost", &[("database", name), ("repository", repository)], "Restore lost tablets", name))
+        }
+    }
+}
+
+fn is_paused(row: Row<'_>) -> bool {
+    causes(row).any(|cause| cause == "PAUSED")
+}
 
 fn causes(row: Row<'_>) -> impl Iterator<Item = &str> {
     row.get("Cause").split(',').map(str::trim).filter(|cause| !cause.is_empty())
@@ -25,6 +49,7 @@ fn cause_tone(cause: &str) -> Tone {
 pub(super) fn tone(row: Row<'_>, unreadable: u64) -> Tone {
     match row.get("Status") {
         _ if unreadable > 0 || causes(row).any(|cause| cause_tone(cause) == Tone::Bad) => Tone::Bad,
+        "OK" if is_paused(row) => Tone::Warning,
         "OK" => Tone::Good,
         "EMPTY" => Tone::Neutral,
         "WARNING" | "UNKNOWN" => Tone::Warning,
@@ -39,7 +64,7 @@ pub(super) fn status(row: Row<'_>, unreadable: u64) -> Markup {
         // A cause says more than the status that it leads to.
         @else if causes(row).next().is_none() || tone == Tone::Good { (layout::badge(tone, row.get("Status"))) " " }
         @for cause in causes(row) { (layout::badge(cause_tone(cause), cause)) " " }
-        @if unreadable > 0 { (text::notes(&format!("Tablets without a working replica: {unreadable}"))) }
+        @if unreadable > 0 && !row.get("Detail").contains("no replica left") { (text::notes(&format!("Tablets without a working replica: {unreadable}"))) }
         (text::notes(row.get("Detail")))
     }
 }
@@ -57,7 +82,7 @@ fn loss(row: Row<'_>) -> Markup {
         strong {
             @match row.number("LossSeconds") {
                 Some(0) if row.optional("ArchiveRepository").is_some() && !is_incomplete => { "nothing" }
-                Some(seconds) => { "up to " span.figure { (format::duration(seconds.max(1))) } " of changes" @if is_incomplete { ", and what the backups leave out" } }
+                Some(seconds) => { "up to " span.figure { (format::duration(seconds.max(1))) } " of changes" @if is_incomplete { ", and any tables that the backups leave out" } }
                 None if row.optional("LastBackup").is_none() => { "everything" }
                 None => { "unknown" }
             }
@@ -71,7 +96,7 @@ fn loss(row: Row<'_>) -> Markup {
                 " in " (text::wrap(repository))
             }
         }
-        small { @if let Some(next) = row.optional("NextRun") { "next " (layout::time(Some(next), "")) } @else { "not scheduled" } }
+        small { @if let Some(next) = row.optional("NextRun") { "next " (layout::time(Some(next), "")) } @else if is_paused(row) { "paused" } @else { "not scheduled" } }
     }
 }
 
@@ -90,6 +115,8 @@ fn copy(row: Row<'_>) -> Markup {
 }
 
 fn last_restore(visit: &Visit, row: Row<'_>) -> Markup {
+    let [repository, label, timestamp] = ["Repository", "Snapshot", "Timestamp"].map(|column| row.get(column));
+    let verification = [("repository", repository), ("label", label), ("timestamp", timestamp), ("mode", "full")];
     html! {
         strong { (layout::time(row.optional("LastPassedDrill"), "never tested")) }
         @if row.get("DrillStatus") == "FAILED" { small { (layout::badge(Tone::Bad, "DRILL FAILED")) " " (layout::time(row.optional("LastDrill"), "")) } }
@@ -105,7 +132,10 @@ fn last_restore(visit: &Visit, row: Row<'_>) -> Markup {
                     (_, None, None) => { "never verified" }
                 }
             }
-            div.follows { (drill_button(visit, row.get("Repository"), row.get("Snapshot"), row.get("Timestamp"), row.get("DbName"))) }
+            div.follows.buttons {
+                (drill_button(visit, repository, label, timestamp, row.get("DbName")))
+                (layout::button(visit, "/verify", &verification, "Verify", row.get("DbName")))
+            }
         }
     }
 }

@@ -43,7 +43,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
         }
         @if entries.is_empty() {
             p.muted { "It is empty. It keeps what DROP, TRUNCATE, an overwrite or a restore removes without FORCE, by default for a day." }
-        } @else { (layout::table(["Object", "Removed", "Size", "Actions"], shown.iter().map(|entry| cells(visit, *entry)))) (pages) }
+        } @else { (layout::table(["Object", "Removed", "Size", "Actions"], shown.iter().map(|entry| cells(visit, *entry, &entries)))) (pages) }
         @if entries.len() >= MAX_ENTRIES { p.muted { "These are the newest entries. SHOW CATALOG RECYCLE BIN lists all." } }
         h2 { "Attached snapshots" }
         (attachments(visit, &attached))
@@ -60,8 +60,12 @@ fn full_name(entry: Row<'_>) -> String {
     }
 }
 
-fn cells(visit: &Visit, entry: Row<'_>) -> [Markup; 4] {
+fn cells(visit: &Visit, entry: Row<'_>, all: &[Row<'_>]) -> [Markup; 4] {
     let (name, state) = (full_name(entry), entry.get("State"));
+    let is_alike = |other: &&Row<'_>| {
+        ["Type", "DbName", "TableName", "DropTime"].iter().all(|column| other.get(column) == entry.get(column))
+    };
+    let together = all.iter().filter(is_alike).count();
     let needs_name = state == "NAME_TAKEN" && !sql::undo::displaces_rows(entry);
     let inputs = html! {
         div.buttons {
@@ -76,6 +80,9 @@ fn cells(visit: &Visit, entry: Row<'_>) -> [Markup; 4] {
         html! {
             strong { (text::wrap(&name)) }
             small { @if state == "SWAPS_ROWS" { "earlier rows of the table" } @else { (entry.get("Type").to_lowercase()) } }
+            @if together > 1 && entry.get("Type") == "Partition" {
+                small { "One of " (together) " that were removed together. To get all back at once, use the timeline." }
+            }
         },
         layout::time(entry.optional("DropTime"), ""),
         layout::bytes(entry.number("Bytes").unwrap_or(0)),

@@ -72,6 +72,10 @@ pub(crate) fn archive(repository: &str) -> String {
     format!("SHOW ARCHIVE ON {}", name(repository))
 }
 
+pub(crate) fn tables(database: &str) -> String {
+    format!("SHOW TABLES FROM {}", name(database))
+}
+
 pub(crate) fn backups(database: &str) -> String {
     format!("SHOW BACKUP FROM {}", name(database))
 }

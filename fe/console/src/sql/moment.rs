@@ -6,6 +6,9 @@ use crate::format;
 use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
 
+/// How far the leader's clock may be ahead of this frontend's.
+const MAX_AHEAD_MS: i64 = 600_000;
+
 /// Where the tables of the past go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
@@ -38,7 +41,7 @@ pub(crate) struct Moment<'a> {
     /// Empty if there is none.
     pub(crate) repository: &'a str,
     /// The snapshot of the chosen recovery point; empty to let RESTORE DATABASE choose.
-    snapshot: &'a str,
+    pub(crate) snapshot: &'a str,
     pub(crate) suffix: String,
 }
 
@@ -48,6 +51,12 @@ impl<'a> Moment<'a> {
         let ms = format::parse_time_ms(time).ok_or_else(|| {
             Error::invalid(format!("Cannot read the time '{time}'. Write it in UTC, such as 2026-11-22 14:07:31"))
         })?;
+        // A wrong clock may have dated a recovery point in the future.
+        if ms > format::now_ms() + MAX_AHEAD_MS && fields.get("snapshot").is_empty() {
+            return Err(Error::invalid(format!(
+                "Cannot go back to {time}, because that is in the future. Write the time in UTC"
+            )));
+        }
         let suffix = Some(fields.get("suffix").trim()).filter(|suffix| !suffix.is_empty());
         Ok(Moment {
             database: fields.required("database")?,

@@ -67,6 +67,7 @@ async fn the_preselected_source_has_the_moment_or_says_what_it_lacks() {
             "{text}"
         );
         assert_eq!(text.contains("Changes in the 30 min"), !has_archive, "{text}");
+        assert_eq!(text.contains("as it was 30 min earlier"), !has_archive, "{text}");
     }
 }
 
@@ -109,6 +110,57 @@ async fn a_moment_is_reviewed_again_if_its_source_has_changed() {
     browser.cluster.answer("SHOW PROC '/history", ROWS, vec![["a", "", "", "7", "It had other columns"]]);
     assert!(browser.post("/moment/review", &choices("history", "replace")).await.text.contains("It had other columns"));
     assert!(browser.executed().iter().all(|sql| sql.starts_with("EXPLAIN")));
+}
+
+#[tokio::test]
+async fn a_dropped_table_leads_to_the_recycle_bin_while_it_is_there() {
+    let browser = Browser::logged_in("root").await;
+    let rows = vec![["2026-01-01 10:30:00.251 UTC", "DROP", "a"], ["2026-01-01 10:00:00.000 UTC", "DROP", "a"]];
+    browser.cluster.answer("SHOW PROC '/history/d'", ["Time", "Kind", "Tables"], rows);
+    browser.cluster.answer(
+        "SHOW PROC '/recycle_bin",
+        ["Type", "Name", "TableName", "DropTime"],
+        vec![["Table", "a", "a", "2026-01-01 10:30:00"]],
+    );
+    let text = browser.get("/timeline?database=d").await.text;
+    assert_eq!(
+        ["Recover from the recycle bin: DROP a", "just before: DROP a"].map(|link| text.matches(link).count()),
+        [1, 1]
+    );
+    assert!(browser.get(MOMENT).await.text.contains("The recycle bin still has a,"));
+}
+
+#[tokio::test]
+async fn a_review_names_what_is_left_out_and_refuses_what_would_fail() {
+    let browser = Browser::logged_in("root").await;
+    browser.cluster.answer("SHOW PROC '/history", ["Table", "LacksPartition"], vec![["a", "true"]]);
+    browser.cluster.answer("SHOW DATABASES", ["Database"], vec![["d"]]);
+    browser.cluster.answer("SHOW TABLES", ["Tables_in_d"], vec![["a_old"]]);
+    for (place, says) in
+        [("database", "Not included: b."), ("replace", "a partition was dropped"), ("beside", "d.a_old exists already")]
+    {
+        let form = [choices("history", place), vec![("listed", "a"), ("listed", "b")]].concat();
+        assert!(browser.post("/moment/review", &form).await.text.contains(says), "{says}");
+    }
+    assert!(browser.get("/moment?database=d&time=9000-01-01+00:00").await.text.contains("in the future"));
+}
+
+#[tokio::test]
+async fn a_copy_that_has_more_or_cannot_be_listed_is_not_called_missing() {
+    let browser = Browser::logged_in("root").await;
+    browser.cluster.answer("SHOW PROC '/protection", ["Repository", "CopyRepository"], vec![["r", "far"]]);
+    for (statement, end) in
+        [("SHOW RECOVERY POINTS ON `r`", "2026-01-01 11:00"), ("SHOW RECOVERY POINTS ON `far`", "2026-01-01 12:00")]
+    {
+        browser.cluster.answer(
+            statement,
+            ["Kind", "State", "StartTime", "EndTime"],
+            vec![["RANGE", "RESTORABLE", "2026-01-01 10:00", end]],
+        );
+    }
+    assert!(browser.get("/timeline?database=d").await.text.contains("<div>in far<small>"));
+    *browser.cluster.failing.lock().unwrap() = Some("`far`");
+    assert!(!browser.get("/timeline?database=d").await.text.contains("not in far"));
 }
 
 #[tokio::test]

@@ -336,6 +336,7 @@ async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
         ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "BEHIND"], "Standbys that are behind: d"),
         ("SHOW PROC '/protection'", ["Status", "Cause"], ["WARNING", "STALLED,INCOMPLETE"], "No. At risk: 1 of 1"),
         ("SHOW PROC '/protection'", ["Status", "Cause"], ["WARNING", "CANCELLED"], "Check 1 of 1"),
+        ("SHOW PROC '/protection'", ["Status", "Cause"], ["OK", "PAUSED"], "Check 1 of 1"),
         ("SHOW PROC '/jobs/list", ["Kind", "Activity"], ["RESTORE", "STALLED"], "No. Something is stalled"),
         ("SHOW BACKUP SCHEDULES", ["State", "LastError"], ["ACTIVE", "retention: denied"], "No. Something is stalled"),
         ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "Repositories with an error: r"),
@@ -389,6 +390,18 @@ async fn nothing_would_be_lost_only_with_a_current_archive_of_everything() {
         let text = browser.get("/").await.text;
         assert!(text.contains(&format!("Would lose now\"><div><strong>{answer}")), "{row:?}: {text}");
     }
+}
+
+#[tokio::test]
+async fn notifications_show_their_last_delivery_and_repositories_their_protection() {
+    let browser = Browser::logged_in("root").await;
+    let rows = vec![["a", "OK", ""], ["b", "FAILING", "2026-01-02 03:04:05"]];
+    browser.cluster.answer("SHOW NOTIFICATIONS", ["Name", "State", "LastDeliveryTime"], rows);
+    let text = browser.get("/notifications").await.text;
+    assert!(text.contains("NO EVENT YET") && text.contains("03:04:05") && !text.contains(">OK<"), "{text}");
+    browser.cluster.answer("SHOW REPOSITORIES", ["Encryption", "ObjectLock"], vec![["", "30d, compliance"]]);
+    let text = browser.get("/repositories").await.text;
+    assert!(text.contains("not encrypted") && text.contains("Object Lock: 30d, compliance"), "{text}");
 }
 
 #[tokio::test]

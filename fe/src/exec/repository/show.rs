@@ -149,7 +149,7 @@ mod tests {
             row(&repository(Access::S3, "s3://b/p", &[("s3.secret_key", "hunter2")]), Some("down".to_owned()), None);
         assert_eq!(shown.len(), COLUMNS.len());
         let cells: Vec<&str> = shown.iter().flatten().map(String::as_str).collect();
-        assert_eq!(cells[4..], ["s3://b/p", "-", "S3", "down", "r", "0", "0", "", ""]);
+        assert_eq!(cells[4..], ["s3://b/p", "-", "S3", "down", "r", "0", "0", "", "", "", ""]);
         assert_eq!(row(&repository(Access::Local, "/r", &[]), None, None)[7].as_deref(), Some("NULL"));
     }
 }

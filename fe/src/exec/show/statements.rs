@@ -6,7 +6,7 @@ use crate::exec::privilege;
 use crate::exec::session::Session;
 use coffer_fe_backup::past_rows;
 use coffer_fe_meta::catalog::database::Database;
-use coffer_fe_meta::catalog::history::Previous;
+use coffer_fe_meta::catalog::history::{Entry, Previous};
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_STATEMENTS: usize = 1_000;
 /// Changes that only add something. A busy database has too many of them to list.
-const ADDITIONS: [&str; 5] = ["INSERT", "STREAM LOAD", "BROKER LOAD", "ADD PARTITION", "CREATE TABLE"];
+const ADDITIONS: [&str; 6] = ["INSERT", "STREAM LOAD", "BROKER LOAD", "ADD PARTITION", "CREATE TABLE", "CREATE VIEW"];
 
 /// `rest` is the path below `/history`.
 pub(in crate::exec) async fn show(context: &Context, session: &Session, rest: &str) -> Result<RowSet> {
@@ -33,14 +33,34 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, rest: &s
     }
 }
 
+fn newest_first<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = &'a Entry> + use<'a> {
+    let journal = state.history.journal(database.id).into_iter();
+    journal.flat_map(|journal| journal.entries_from(0).rev()).map(|(_, entry)| entry)
+}
+
+/// The journal calls most changes of definitions ALTER. `names` are those after the change.
+fn kind<'a>(entry: &'a Entry, names: &BTreeMap<TableId, &str>) -> &'a str {
+    match (entry.author.kind.as_str(), entry.previous.first()) {
+        ("ALTER", Some(Previous::Name(_))) => "RENAME DATABASE",
+        ("ALTER", Some(Previous::Properties(_))) => "ALTER DATABASE",
+        ("ALTER", Some(Previous::View { definition: None, .. })) => "CREATE VIEW",
+        ("ALTER", Some(Previous::Table { table, definition: Some(old) }))
+            if names.get(table).is_some_and(|new| *new != old.name) =>
+        {
+            "RENAME"
+        }
+        (kind, _) => kind,
+    }
+}
+
 /// Newest first. `Tables` has the names from before the statement, which a restore to that moment needs.
 fn statements(state: &State, database: &Database) -> RowSet {
     let mut set = RowSet::new(["Time", "Kind", "Tables", "User", "Before"]);
     let views = database.views.values().map(|view| (view.id, view.name.as_str()));
     let mut names: BTreeMap<TableId, &str> =
         database.tables.values().map(|table| (table.id, table.name.as_str())).chain(views).collect();
-    for (_, entry) in state.history.journal(database.id).into_iter().flat_map(|journal| journal.entries_from(0).rev()) {
-        let mut changed = BTreeSet::new();
+    for entry in newest_first(state, database) {
+        let (mut changed, kind) = (BTreeSet::new(), kind(entry, &names));
         for previous in &entry.previous {
             match previous {
                 Previous::Table { table, definition: Some(old) } => drop(names.insert(*table, &old.name)),
@@ -55,10 +75,10 @@ fn statements(state: &State, database: &Database) -> RowSet {
                 changed.extend(names.get(id).copied());
             }
         }
-        if !ADDITIONS.contains(&entry.author.kind.as_str()) {
+        if !ADDITIONS.contains(&kind) {
             set.push([
                 exact_time(entry.at_ms),
-                entry.author.kind.clone(),
+                kind.to_owned(),
                 Vec::from_iter(changed).join(","),
                 entry.author.user.clone(),
                 exact_time(entry.at_ms.saturating_sub(1)),
@@ -71,16 +91,29 @@ fn statements(state: &State, database: &Database) -> RowSet {
     set
 }
 
+/// One row for each live table and view, and for each name that a table had after `at_ms` and none has now.
 async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64) -> Result<RowSet> {
-    let mut set = RowSet::new(["Table", "Changed", "RowsThen", "RowsNow", "Message"]);
+    let mut set = RowSet::new(["Table", "Type", "Changed", "RowsThen", "RowsNow", "LacksPartition", "Message"]);
     for one in past_rows::compare(&context.backup(), state, database, at_ms).await {
         set.rows.push(vec![
             Some(one.table),
+            Some("TABLE".to_owned()),
             one.has_changed.as_ref().ok().map(bool::to_string),
             one.rows_then.map(|rows| rows.to_string()),
             one.rows_now.map(|rows| rows.to_string()),
+            Some(one.lacks_partition.to_string()),
             one.has_changed.err().map(|error| error.message().to_owned()),
         ]);
+    }
+    let later = newest_first(state, database).take_while(|entry| entry.at_ms > at_ms).flat_map(|entry| &entry.previous);
+    let gone = later.filter_map(|previous| match previous {
+        Previous::Table { definition: Some(old), .. } if !database.has(&old.name) => Some(&old.name),
+        _ => None,
+    });
+    let gone = BTreeSet::from_iter(gone).into_iter().map(|name| (name, "GONE", "was dropped or renamed"));
+    for (name, kind, why) in database.views.values().map(|view| (&view.name, "VIEW", "is a view")).chain(gone) {
+        let message = format!("'{name}' has no history, because it {why}");
+        set.rows.push(vec![Some(name.clone()), Some(kind.to_owned()), None, None, None, None, Some(message)]);
     }
     set.rows.sort();
     Ok(set)

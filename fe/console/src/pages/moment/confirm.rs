@@ -1,16 +1,17 @@
 //! Shows what going back to a moment would change, and does it once the operator has confirmed that exact plan.
 
-use super::{HISTORY, REPOSITORY, Source};
+use super::source::Source;
+use super::{HISTORY, LISTED, REPOSITORY};
 use crate::cluster::Table;
 use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Page, Section};
 use crate::review::Review;
 use crate::sql::moment::{Moment, Place};
-use crate::{actions, format};
+use crate::{actions, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::html;
+use maud::{Markup, html};
 use std::collections::HashSet;
 
 /// Each table is one statement, for which the browser waits.
@@ -48,7 +49,7 @@ async fn decide(visit: &Visit) -> Result<Response> {
         }
         _ => {
             return Err(Error::invalid(
-                "Neither a repository nor the tables' history has this moment. Choose a later one",
+                "Choose where to take the tables from. A dropped table may be in the recycle bin",
             ));
         }
     };
@@ -58,11 +59,27 @@ async fn decide(visit: &Visit) -> Result<Response> {
     }
     let facts = html! {
         div { dt { "Moment" } dd { (layout::time(Some(&format::exact_time(moment.ms)), "")) } }
-        div.wide { dt { "From" } dd { @if let Some(source) = Source::of(&plan) { (source.describe(&moment)) } @else { "The tables' history" } } }
+        div.wide { dt { "From" } dd { @if let Some(source) = Source::of(&plan) { (source.describe()) } @else { "The tables' history" } } }
     };
     let title = format!("Review restore into {database}");
     let page = Page { section: Section::Overview, title: &title, refresh: None };
-    Ok(page.render(visit, Ok(review.render_restore(visit, facts, &plan, &database, "/moment"))))
+    Ok(page.render(visit, Ok(html! { (notes(visit, &moment, &plan, place)) (review.render_restore(visit, facts, &plan, &database, "/moment")) })))
+}
+
+/// What the plan does not show: what is left out, and what remains to be done.
+fn notes(visit: &Visit, moment: &Moment<'_>, plan: &Table, place: Place) -> Markup {
+    let chosen: HashSet<&str> = visit.fields.all("table").collect();
+    let is_whole = place == Place::NewDatabase || visit.fields.get("before").is_empty();
+    let left_out = Vec::from_iter(visit.fields.all(LISTED).filter(|name| is_whole && !chosen.contains(name)));
+    html! {
+        @if let Some(source) = Source::of(plan) { (source.warning(moment)) }
+        @if !left_out.is_empty() { p.notice.warning { "Not included: " (text::wrap(&format::list(&left_out))) "." } }
+        @if place != Place::Replace {
+            p { "The live tables stay as they are. Afterwards, copy the rows that you need with " code { "INSERT INTO … SELECT" } "." }
+        } @else if visit.fields.get("source") == HISTORY && chosen.len() > 1 {
+            p.notice.warning { "The tables are replaced one after the other. If one fails, those before it stay replaced." }
+        }
+    }
 }
 
 /// Describes the copies out of the history in the columns of EXPLAIN RESTORE. Fails if a table's history lacks the moment.
@@ -75,26 +92,39 @@ async fn plan_of_history(visit: &Visit, moment: &Moment<'_>, tables: &[&str], pl
     let (live, databases) = (visit.read(&moment.rows()?).await?, visit.read("SHOW DATABASES").await?);
     let (database, mut rows) = (moment.target_database(place), Vec::new());
     let mut add = |cells: [&str; 4]| rows.push(cells.map(|cell| Some(cell.to_owned())).to_vec());
+    let mut taken = Table::default();
     if databases.rows().all(|row| row.get("Database") != database) {
         add(["CREATE", "DATABASE", "", &database]);
+    } else if place != Place::Replace {
+        taken = visit.read(&sql::tables(&database)).await?;
     }
     for table in tables {
-        let row = live.rows().find(|row| row.get("Table") == *table).ok_or_else(|| {
+        let gone = || {
             Error::not_found(format!(
                 "'{table}' has no history, because it is not a live table. Use the recycle bin or a repository"
             ))
-        })?;
-        if let Some(why) = row.optional("Message") {
-            return Err(Error::invalid(why));
-        }
-        let count = |column: &str| row.number(column).map_or_else(|| "the".to_owned(), format::number);
-        let (action, detail) = match place {
-            Place::Replace => {
-                ("REPLACE", format!("{} rows of then replace {} rows of now", count("RowsThen"), count("RowsNow")))
-            }
-            _ => ("CREATE", format!("{} rows of then, without the table's key and partitions", count("RowsThen"))),
         };
-        add([action, "TABLE", &moment.target_table(table, place), &detail]);
+        let (row, target) =
+            (live.rows().find(|row| row.get("Table") == *table).ok_or_else(gone)?, moment.target_table(table, place));
+        let count = row.number("RowsThen").map_or_else(|| "the".to_owned(), format::number);
+        let (action, detail) = match (row.optional("Message"), place) {
+            (Some(why), _) => return Err(Error::invalid(why)),
+            (_, Place::Replace) if row.get("LacksPartition") == "true" => {
+                return Err(Error::invalid(format!(
+                    "Cannot put the rows back into '{table}', because a partition was dropped. Recover it from the recycle bin first"
+                )));
+            }
+            (_, Place::Replace) => {
+                ("REPLACE", format!("{count} rows of then replace all that the table has when you confirm"))
+            }
+            _ if taken.rows().any(|row| row.first() == target) => {
+                return Err(Error::already_exists(format!(
+                    "{database}.{target} exists already. Choose another ending for the new names"
+                )));
+            }
+            _ => ("CREATE", format!("{count} rows of then, without the table's key and partitions")),
+        };
+        add([action, "TABLE", &target, &detail]);
     }
     Ok(Table::new(["Action", "Type", "Table", "Detail"].map(str::to_owned).to_vec(), rows))
 }

@@ -2,7 +2,8 @@
 
 mod verdict;
 
-use super::{protection, repair_button};
+use super::protection::{self, TABLETS};
+use super::repair_button;
 use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use crate::fields::url;
@@ -19,7 +20,6 @@ use verdict::{CHECKS, Database, Finding, STANDBYS};
 
 const MAX_JOBS: usize = 10;
 const PROTECTION: &str = "SHOW PROC '/protection'";
-const TABLETS: &str = "SHOW PROC '/cluster_health/tablet_health'";
 
 pub(crate) async fn page(visit: Visit) -> Response {
     let page = Page { section: Section::Overview, title: "Is my data safe?", refresh: Some(10) };
@@ -66,9 +66,7 @@ async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
         results[TABLETS].as_ref().err().map(|error| Finding::unknown("Tables that cannot be read", error, "/nodes")),
     );
 
-    let counted = tablets.rows().filter(|row| row.number("DbId").is_some());
-    let unreadable: HashMap<&str, u64> =
-        counted.filter_map(|row| Some((row.get("DbName"), row.number("UnrecoverableNum")?))).collect();
+    let unreadable = protection::unreadable(&tablets);
     let database = |row| {
         let unreadable = unreadable.get(Row::get(row, "DbName")).copied().unwrap_or(0);
         Database { row, unreadable, tone: protection::tone(row, unreadable) }
@@ -118,7 +116,7 @@ fn cells(visit: &Visit, Database { row, unreadable, .. }: Database<'_>) -> [Mark
         restore,
         html! {
             div.buttons {
-                @if unreadable > 0 && !repository.is_empty() { (layout::link_button("/lost", &place, "Restore lost tablets", name)) }
+                (protection::lost_tablets_button(row, unreadable))
                 @if can_repair { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
                 (layout::link_button("/backup", &place, "Back up now", name))
                 a.button href=(timeline) aria-label={ "Restore: " (name) } { "Restore" }

@@ -8,9 +8,6 @@ use coffer_stdx::{Error, Result};
 use maud::{Markup, html};
 use std::sync::Arc;
 
-/// Maximum names in one finding.
-const MAX_NAMES: usize = 5;
-
 /// A problem that the rows of the databases may not show.
 pub(super) struct Finding {
     tone: Tone,
@@ -107,8 +104,7 @@ impl Check {
 
 /// `None` without names.
 fn list(title: &str, names: Vec<String>) -> Option<String> {
-    let more = if names.len() > MAX_NAMES { format!(" and {} more", names.len() - MAX_NAMES) } else { String::new() };
-    Some(format!("{title}: {}{more}", names.chunks(MAX_NAMES).next()?.join(", ")))
+    (!names.is_empty()).then(|| format!("{title}: {}", format::list(&names)))
 }
 
 /// A database's row of `SHOW PROC '/protection'`.

@@ -7,14 +7,13 @@ use crate::pages::snapshot_url;
 use crate::points::{self, Kind, Point};
 use crate::{format, text};
 use maud::{Markup, html};
-use std::collections::HashSet;
 
 /// Further statements are folded.
 const OPEN_STATEMENTS: usize = 10;
 /// Maximum tables that are named for a statement, and preselected by its link.
 const MAX_TABLES: usize = 20;
 
-pub(super) fn statements(database: &str, repository: &str, table: &Table) -> Markup {
+pub(super) fn statements(database: &str, repository: &str, table: &Table, bin: &Table) -> Markup {
     let cells = |row: Row<'_>| {
         let tables: Vec<&str> = row.get("Tables").split(',').filter(|name| !name.is_empty()).collect();
         let named = if tables.len() > MAX_TABLES { format::count(tables.len(), "table") } else { tables.join(", ") };
@@ -26,7 +25,12 @@ pub(super) fn statements(database: &str, repository: &str, table: &Table) -> Mar
             layout::time(Some(row.get("Time")), ""),
             html! { strong { (row.get("Kind")) } " " (text::wrap(&named)) },
             html! { @if let Some(user) = row.optional("User") { (text::wrap(user)) } @else { span.muted { "the cluster" } } },
-            layout::link_button("/moment", &query, "Go back to just before", &subject),
+            html! {
+                div.buttons {
+                    @if bin.rows().any(|entry| was_dropped_by(entry, row)) { (layout::link_button("/undo", &query[..1], "Recover from the recycle bin", &subject)) }
+                    @else { (layout::link_button("/moment", &query, "Go back to just before", &subject)) }
+                }
+            },
         ]
     };
     let headings = ["Time", "Statement", "User", "Actions"];
@@ -46,33 +50,53 @@ pub(super) fn statements(database: &str, repository: &str, table: &Table) -> Mar
     }
 }
 
-/// `copy` is the name of the second repository, with its points.
-pub(super) fn points(visit: &Visit, repository: &str, all: &[Point<'_>], copy: Option<(&str, &[Point<'_>])>) -> Markup {
-    let (shown, pages) = layout::paged(visit, "/timeline", all);
-    let in_copy = || copy.iter().flat_map(|(_, points)| points.iter()).filter(|point| point.is_restorable());
-    let copied: HashSet<_> =
-        in_copy().filter(|point| point.kind == Kind::Snapshot).map(|point| (point.label(), point.start_ms)).collect();
-    let copy_cell = |point: &Point<'_>| {
-        let ranges = in_copy()
-            .filter(|other| other.kind == Kind::Range && (point.start_ms..=point.end_ms).contains(&other.end_ms));
-        match (copy, point.kind) {
-            (None, _) | (_, Kind::Gap) => Markup::default(),
-            (Some((name, _)), Kind::Snapshot) if copied.contains(&(point.label(), point.start_ms)) => {
-                html! { "in " (text::wrap(name)) }
+/// Whether `statement` is the DROP that put `entry` into the recycle bin, where it has every row.
+fn was_dropped_by(entry: Row<'_>, statement: Row<'_>) -> bool {
+    let ms = |row: Row<'_>, column: &str| format::parse_time_ms(row.get(column)).unwrap_or(0);
+    statement.get("Kind") == if entry.get("Type") == "Partition" { "DROP PARTITION" } else { "DROP" }
+        && entry.get("TableName") == statement.get("Tables")
+        // `DropTime` has whole seconds, and is read just before the journal's time.
+        && (ms(entry, "DropTime") - ms(statement, "Time")).abs() <= 1_500
+}
+
+/// The second repository.
+pub(super) struct Second<'a> {
+    pub(super) repository: &'a str,
+    /// `None` if it cannot be listed.
+    pub(super) points: Option<&'a [Point<'a>]>,
+}
+
+impl Second<'_> {
+    /// What it has of the same snapshot or the same times.
+    fn cell(&self, point: &Point<'_>) -> Markup {
+        let name = text::wrap(self.repository);
+        let Some(points) = self.points else { return html! { span.muted { "unknown" } } };
+        let is_counterpart = |other: &&Point<'_>| match (point.kind, other.kind) {
+            (Kind::Snapshot, Kind::Snapshot) => (other.start_ms, other.label()) == (point.start_ms, point.label()),
+            (Kind::Range | Kind::Gap, Kind::Range) => other.start_ms <= point.end_ms && other.end_ms >= point.start_ms,
+            _ => false,
+        };
+        let (intact, others): (Vec<&Point<'_>>, Vec<_>) =
+            points.iter().filter(is_counterpart).partition(|other| other.is_restorable());
+        html! {
+            @match (intact.first(), others.first()) {
+                (Some(_), _) => { "in " (name) @for range in intact.iter().filter(|one| one.kind == Kind::Range) { small { (times(range)) } } }
+                (None, Some(other)) => { (other.state().to_lowercase()) " in " (name) }
+                (None, None) => { span.muted { "not in " (name) } }
             }
-            (Some(_), Kind::Range) if ranges.clone().next().is_some() => {
-                html! { @for range in ranges { div { (times(range)) } } }
-            }
-            (Some((name, _)), _) => html! { span.muted { "not in " (text::wrap(name)) } },
         }
-    };
+    }
+}
+
+pub(super) fn points(visit: &Visit, repository: &str, all: &[Point<'_>], copy: Option<&Second<'_>>) -> Markup {
+    let (shown, pages) = layout::paged(visit, "/timeline", all);
     let has_namesakes = points::has_namesakes(all);
     let cells = |point: &Point<'_>| {
         [
             times(point),
             kind(repository, point, has_namesakes),
             state(point),
-            copy_cell(point),
+            copy.map(|copy| copy.cell(point)).unwrap_or_default(),
             actions(visit, repository, point),
         ]
     };

@@ -15,6 +15,7 @@ use crate::{format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{ErrorKind, Result};
 use maud::{Markup, html};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The choices of how far back to show, in hours.
@@ -35,6 +36,8 @@ struct Live {
     protection: Table,
     /// When `protection` was asked for.
     asked_ms: i64,
+    /// The number of its tablets without a working replica.
+    unreadable: u64,
     statements: Table,
     recycled: Table,
 }
@@ -43,13 +46,16 @@ impl Live {
     async fn read(visit: &Visit, database: &str) -> Result<Option<Live>> {
         let protection = visit.start(&sql::proc(&["protection", database])?)?;
         let asked_ms = format::now_ms() - protection.started.elapsed().as_millis() as i64;
+        let tablets = visit.start(protection::TABLETS)?;
         let recycled = visit.read(&sql::proc(&["recycle_bin", database])?).await?;
         let statements = match visit.read(&sql::proc(&["history", database])?).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(Live { recycled, ..Live::default() })),
             read => read?,
         };
         let Some(protection) = visit.wait(protection).await.transpose()? else { return Ok(None) };
-        Ok(Some(Live { protection: Arc::unwrap_or_clone(protection), asked_ms, statements, recycled }))
+        let Some(tablets) = visit.wait(tablets).await.transpose()? else { return Ok(None) };
+        let unreadable = protection::unreadable(&tablets).get(database).copied().unwrap_or(0);
+        Ok(Some(Live { protection: Arc::unwrap_or_clone(protection), asked_ms, unreadable, statements, recycled }))
     }
 
     fn cell(&self, column: &str) -> Option<&str> {
@@ -70,8 +76,13 @@ struct Listed<'a> {
 }
 
 impl Listed<'_> {
-    fn points(&self, live: &Live) -> Vec<Point<'_>> {
-        self.table.as_ref().map(|table| points::parse(table, live.archived_ms(self.repository))).unwrap_or_default()
+    fn points(&self, archived_ms: Option<i64>) -> Vec<Point<'_>> {
+        self.table.as_ref().map(|table| points::parse(table, archived_ms)).unwrap_or_default()
+    }
+
+    /// The time of the last record in the archive.
+    fn last_record(&self) -> Option<&str> {
+        self.table.as_ref().ok()?.rows().filter(|row| row.get("Kind") == "RANGE").map(|row| row.get("EndTime")).max()
     }
 }
 
@@ -93,7 +104,12 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
         listings.push(Listed { repository, table });
     }
     let repository = chosen.unwrap_or_default();
-    let [all, copied] = [0, 1].map(|at| listings.get(at).map(|listed| listed.points(&live)).unwrap_or_default());
+    // A copy with the same last record is as current as the archive.
+    let archived_ms = |listed: &Listed<'_>| {
+        live.archived_ms(repository).filter(|_| listed.last_record() == listings[0].last_record())
+    };
+    let [all, copied] =
+        [0, 1].map(|at| listings.get(at).map(|listed| listed.points(archived_ms(listed))).unwrap_or_default());
     let window = window(visit, &all, &copied, &live.statements);
     // A misdated point may lie outside every window.
     let is_shown =
@@ -112,8 +128,13 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
     }
     lanes.extend(copy.map(|copy| (format!("Copy in {copy}"), marks(&copied, |_| true))));
     lanes.push(("Statements".to_owned(), live.statements.rows().filter_map(timeline::mark_of_statement).collect()));
+    let other_names: BTreeSet<&str> =
+        all.iter().filter_map(|point| point.row.optional("OtherNames")).flat_map(|names| names.split(", ")).collect();
+    let copy = listings
+        .get(1)
+        .map(|listed| lists::Second { repository: listed.repository, points: listed.table.is_ok().then_some(&copied) });
     Ok(Some(html! {
-        @if let Some(row) = live.protection.rows().next() { (answers(visit, row)) }
+        @if let Some(row) = live.protection.rows().next() { (answers(visit, row, live.unreadable)) }
         @else { p.notice.warning { "This cluster has no database " (text::wrap(database)) ". You can restore it from a recovery point below." } }
         @if !live.recycled.is_empty() {
             p.notice.busy {
@@ -126,11 +147,14 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
                 div.notice.bad role="alert" { "The recovery points in " (text::wrap(listed.repository)) " are unknown." (text::message(error.message())) }
             }
         }
+        @for name in other_names {
+            p.notice.busy { "It also has recovery points under the name " (super::timeline_link(repository, name)) "." }
+        }
         (toolbar(visit, &repositories, repository))
         div.card { (timeline::render(window, &lanes)) (moment_form(database, repository, window)) }
         (growth)
-        (lists::statements(database, repository, &live.statements))
-        @if chosen.is_some() && listings[0].table.is_ok() { (lists::points(visit, repository, &shown, copy.map(|name| (name, &copied[..])))) }
+        (lists::statements(database, repository, &live.statements, &live.recycled))
+        @if chosen.is_some() && listings[0].table.is_ok() { (lists::points(visit, repository, &shown, copy.as_ref())) }
     }))
 }
 
@@ -145,10 +169,10 @@ fn window(visit: &Visit, points: &[Point<'_>], copied: &[Point<'_>], statements:
     Window { first_ms: first_ms.min(last_ms - MIN_WINDOW_MS), last_ms }
 }
 
-fn answers(visit: &Visit, row: Row<'_>) -> Markup {
+fn answers(visit: &Visit, row: Row<'_>, unreadable: u64) -> Markup {
     html! {
         dl.card.facts.answers {
-            div { dt { "Backups" } dd { (protection::status(row, 0)) } }
+            div { dt { "Status" } dd { (protection::status(row, unreadable)) (protection::lost_tablets_button(row, unreadable)) } }
             @for (question, answer) in protection::QUESTIONS.into_iter().zip(protection::answers(visit, row)) {
                 div { dt { (question) } dd { (answer) } }
             }
