@@ -47,6 +47,7 @@ ALL = [
     Section("fleet-lag", f"{FLEET} lag --databases 1000"),
     Section("fleet-records", f"{FLEET} records --records 10000 --rounds 3"),
     Section("fleet-snapshots", f"{FLEET} snapshots --snapshots 1000 10000 --rounds 3"),
+    Section("fleet-console", f"{FLEET} console"),
     Section("one-percent", f"{SCENARIOS} one-percent --rounds 3 --peers restic", "s3"),
     Section("protection", f"{BENCH} protection --size 256MiB --rounds 3 --peers restic", "s3"),
     Section("growth", f"{SCENARIOS} growth --growth-size 128MiB --peers restic", "s3"),

@@ -12,7 +12,7 @@ use coffer_ctl::cluster::state::Role;
 use coffer_stdx::{Error, Result};
 use coffer_store::{ObjectInfo, PutOptions, from_bytes, read_all};
 use futures::{StreamExt, TryStreamExt, stream};
-use reqwest::header::{COOKIE, SET_COOKIE};
+use reqwest::header::{COOKIE, REFRESH, SET_COOKIE};
 use std::time::Instant;
 
 const LABEL: &str = "original";
@@ -38,8 +38,17 @@ pub(super) async fn measure(stage: &mut Stage<'_>, trace: Option<&Trace>) -> Res
     common::reset_peak_memory(stage.state)?;
     for (visit, target) in [("first visit", None), ("second visit", Some(Target::AtMost(MAX_REQUESTS)))] {
         let (before, begun) = (observe::requests(stage).await?, Instant::now());
-        let reply = client.get(format!("{site}/repository?name={CHAIN}")).header(COOKIE, cookie).send().await;
-        let page = reply.and_then(reqwest::Response::error_for_status).map_err(failed)?.text().await.map_err(failed)?;
+        // A placeholder names the address under which the browser asks again.
+        let (mut next, mut page) = (Some(format!("/repository?name={CHAIN}")), String::new());
+        while let Some(path) = next {
+            let reply = client.get(format!("{site}{path}")).header(COOKIE, cookie).send().await;
+            let reply = reply.and_then(reqwest::Response::error_for_status).map_err(failed)?;
+            next = reply
+                .headers()
+                .get(REFRESH)
+                .and_then(|value| Some(value.to_str().ok()?.split_once("url=")?.1.to_owned()));
+            page = reply.text().await.map_err(failed)?;
+        }
         if !page.contains(&format!("Snapshots</dt><dd>{count}<")) || !page.contains("Damaged</dt><dd>0<") {
             return Err(Error::corrupt(format!("the console does not show {count} intact snapshots")));
         }
