@@ -30,7 +30,7 @@ pub use names::{SCHEMES, same_property, serves};
 use object_store::azure::MicrosoftAzure;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{GetOptions, GetResult, HeaderMap, ObjectMeta, ObjectStore};
+use object_store::{Attribute, GetOptions, GetResult, HeaderMap, ObjectMeta, ObjectStore};
 use service::Service;
 use settings::Settings;
 use std::fmt;
@@ -191,6 +191,10 @@ impl AzureStore {
     }
 }
 
+fn is_compressed(found: &GetResult) -> bool {
+    found.attributes.get(&Attribute::ContentEncoding).is_some_and(|encoding| gateway::is_compression(encoding))
+}
+
 /// The prefix that lists a blob of this name. `object_store` leaves out a blob whose name is the whole prefix.
 fn without_last_character(name: &str) -> &str {
     name.char_indices().next_back().map_or(name, |(last, _)| &name[..last])
@@ -219,8 +223,13 @@ impl Store for AzureStore {
         let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
         let failure = match self.client.get_opts(&blob, options).await {
             Ok(found) => {
-                let store = self.clone();
-                return Ok(found.into_stream().map_err(move |error| store.error("get", &blob, error)).boxed());
+                // Unless the blob is stored that way, a proxy has compressed it. Only the length of the whole blob tells.
+                let (is_encoded, bytes) = (is_compressed(&found), found.meta.size);
+                if !is_encoded || range.is_none() && bytes == self.head(&blob).await?.meta.size {
+                    let store = self.clone();
+                    return Ok(found.into_stream().map_err(move |error| store.error("get", &blob, error)).boxed());
+                }
+                Failure::malformed("a proxy has compressed the blob")
             }
             Err(error) => Failure::from(error),
         };

@@ -28,6 +28,11 @@ pub(crate) fn connection_advice(error: &str) -> Option<&'static str> {
     error.contains("proxy authentication required").then_some(PROXY_LOGIN)
 }
 
+/// Whether this value of `Content-Encoding` says that the body is compressed.
+pub(crate) fn is_compression(encoding: &str) -> bool {
+    ["gzip", "deflate", "br", "zstd"].iter().any(|name| encoding.contains(name))
+}
+
 /// Cuts `wanted` out of a `body` that starts at the object's offset `first`, which is not after it. If the body ends before
 /// `wanted` does, so does the result, with the error `short`.
 pub(crate) fn slice(body: ByteStream, first: u64, wanted: Range<u64>, short: Error) -> ByteStream {

@@ -8,7 +8,7 @@ mod version_1;
 use coffer_stdx::{Error, Result};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -109,15 +109,8 @@ fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     })
 }
 
-/// `None` for a later version. Accepts only the signature schemes of TLS 1.3, which current servers also use with TLS 1.2.
-fn signed_by_version_1(
-    message: &[u8],
-    certificate: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-) -> Option<Result<HandshakeSignatureValid, rustls::Error>> {
-    let key = Version1::parse(certificate)?.key;
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
-    Some(verify_tls13_signature_with_raw_key(message, &key, signed, &algorithms))
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    rustls::crypto::ring::default_provider().signature_verification_algorithms
 }
 
 impl ServerCertVerifier for Verifier {
@@ -162,8 +155,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        signed_by_version_1(message, certificate, signed)
-            .unwrap_or_else(|| self.chains.verify_tls12_signature(message, certificate, signed))
+        let Some(old) = Version1::parse(certificate) else {
+            return self.chains.verify_tls12_signature(message, certificate, signed);
+        };
+        old.check_tls12_signature(message, signed, &algorithms())?;
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
@@ -172,8 +168,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        signed_by_version_1(message, certificate, signed)
-            .unwrap_or_else(|| self.chains.verify_tls13_signature(message, certificate, signed))
+        match Version1::parse(certificate) {
+            Some(old) => verify_tls13_signature_with_raw_key(message, &old.key, signed, &algorithms()),
+            None => self.chains.verify_tls13_signature(message, certificate, signed),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,7 +1,8 @@
 //! Reads X.509 version 1 certificates, which `openssl x509 -req -signkey` writes and webpki refuses.
 
-use rustls::CertificateError;
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct};
 use yasna::tags::{TAG_INTEGER, TAG_UTCTIME};
 use yasna::{ASN1Result, BERReader};
 
@@ -34,6 +35,24 @@ impl Version1 {
             })
         });
         parsed.ok().and(found)
+    }
+
+    /// Checks a signature of TLS 1.2, in which a scheme does not name the key's curve. rustls does this only for later versions.
+    pub(super) fn check_tls12_signature(
+        &self,
+        message: &[u8],
+        signed: &DigitallySignedStruct,
+        supported: &WebPkiSupportedAlgorithms,
+    ) -> Result<(), CertificateError> {
+        let read = |key: BERReader<'_, '_>| {
+            key.read_sequence(|key| Ok((key.next().read_tagged_der()?, key.next().read_bitvec_bytes()?.0)))
+        };
+        let (kind, key) = yasna::parse_der(&self.key, read).map_err(|_| CertificateError::BadEncoding)?;
+        let of_scheme =
+            supported.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme).flat_map(|(_, all)| *all);
+        let mut of_key = of_scheme.filter(|algorithm| *algorithm.public_key_alg_id() == *kind.value());
+        let is_right = of_key.any(|algorithm| algorithm.verify_signature(&key, message, signed.signature()).is_ok());
+        if is_right { Ok(()) } else { Err(CertificateError::BadSignature) }
     }
 
     pub(super) fn check_dates(&self, now: UnixTime) -> Result<(), CertificateError> {

@@ -342,7 +342,10 @@ fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
 
 /// Gateways and key services have error codes for their 404s too, such as `RouteNotFound`.
 fn names_what_is_missing(code: &str) -> bool {
-    code.starts_with("NoSuch") || code.starts_with("KMS.") || code == "ObjectLockConfigurationNotFoundError"
+    let missing = code.strip_prefix("NoSuch").unwrap_or_default();
+    ["Key", "Bucket", "Upload", "Version", "ObjectLockConfiguration"].contains(&missing)
+        || code.starts_with("KMS.")
+        || code == "ObjectLockConfigurationNotFoundError"
 }
 
 /// Maps an error code, or else the HTTP status, to an error kind. The code wins, because a server may send it with an

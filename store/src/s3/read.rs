@@ -15,8 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const WHOLE: Range<u64> = 0..u64::MAX;
-/// Values of `Content-Encoding`.
-const COMPRESSIONS: [&str; 4] = ["gzip", "deflate", "br", "zstd"];
 
 /// The part of an object that an answer holds.
 struct Delivered {
@@ -149,8 +147,7 @@ impl Inner {
     ) -> Result<Option<Delivered>> {
         let length = answer.content_length().and_then(|bytes| u64::try_from(bytes).ok());
         // Unless the object is stored that way, a proxy has compressed it. Only the length tells.
-        let is_encoded =
-            answer.content_encoding().is_some_and(|name| COMPRESSIONS.iter().any(|known| name.contains(known)));
+        let is_encoded = answer.content_encoding().is_some_and(gateway::is_compression);
         let fits =
             |bytes: &Range<u64>| length.map_or(!is_encoded, |length| length == bytes.end.saturating_sub(bytes.start));
         let whole = |object_bytes| Delivered { bytes: 0..object_bytes, object_bytes };

@@ -27,7 +27,7 @@ fn is_outage<T>(outcome: Result<T>, doing: &str) -> Result<()> {
 pub(super) async fn run(place: Fixture, wire: &Wire) -> Result<()> {
     place.put("a", CONTENT).await?;
     let (path, text) = (place.path("a"), "content-type: text/plain\r\n");
-    let coded = "<Error><Code>RouteNotFound</Code></Error>";
+    let coded = "<Error><Code>NoSuchRoute</Code></Error>";
     for answer in [response("404 Not Found", text, "404 page not found\n"), response("404 Not Found", "", coded)] {
         wire.impersonate(is_for_object, answer);
         let (get, stat, delete) =
@@ -47,6 +47,9 @@ pub(super) async fn run(place: Fixture, wire: &Wire) -> Result<()> {
         is_outage(place.get("a").await, status)?;
     }
     let object = "etag: \"1\"\r\nlast-modified: Mon, 01 Jan 2024 00:00:00 GMT\r\n";
+    let compressed = response("200 OK", &format!("{object}content-encoding: gzip\r\n"), "packed");
+    wire.impersonate(|head| head.starts_with("GET "), compressed);
+    is_outage(place.get("a").await, "a body that a gateway has compressed")?;
     let refusals =
         ["501 Not Implemented", "403 Forbidden", "416 Range Not Satisfiable"].map(|status| response(status, "", ""));
     for answer in
