@@ -513,7 +513,7 @@ class Console(unittest.TestCase):
         self.see("Standbys that are behind: copy", "2024-01-01 00:00:00", "Backends that are down", "tables that cannot be read")
         self.look("standby")
         self.press("Restore lost tablets: shop")
-        self.see("may still return")
+        self.see("may return")
 
     def account_without_admin(self):
         self.sql(f"CREATE USER reader IDENTIFIED BY '{PASSWORD}'")

@@ -59,7 +59,7 @@ fn content(visit: &Visit, review: &Review, plan: &Table) -> Markup {
         @else if has("SKIP") { p.verdict.warning { "Some tablets stay lost." } }
         @else if has("REBUILD") { p.verdict.good { "The tablets get back exactly their rows." } }
         (layout::table(["Action", "Table", "Tablets", "Snapshot", "Changes lost", "Detail"], plan.rows().map(cells)))
-        @if has("SKIP") && visit.fields.get(ALLOW_EMPTY).is_empty() {
+        @if plan.rows().any(|row| row.get("Action") == "SKIP" && row.get("Detail").contains(ALLOW_EMPTY)) {
             p { a href=(url("/lost", &[place[0], place[1], (ALLOW_EMPTY, "true")])) { "Plan again, and empty the tablets that no backup has" } }
         }
     };

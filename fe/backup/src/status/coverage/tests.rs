@@ -143,6 +143,40 @@ fn every_way_to_fail_has_its_cause_and_is_not_ok() {
 }
 
 #[test]
+fn a_snapshot_limits_the_loss_only_if_it_is_intact_and_in_the_past() {
+    let (state, newest) = backed_up();
+    let loss_ms = |taken_ms: u64, change: fn(&mut Result<Listed, String>)| {
+        let mut newest = newest.clone();
+        newest.listed.as_mut().unwrap().summary = Some(coffer_repo::SnapshotSummary {
+            id: coffer_repo::SnapshotId::new(&newest.backup.label, &newest.backup.timestamp).unwrap(),
+            database: "d".to_owned(),
+            database_properties: BTreeMap::new(),
+            database_id: 0,
+            cluster_id: String::new(),
+            backup_time_ms: taken_ms,
+            content: coffer_repo::Content::All,
+            incremental: false,
+            partial: false,
+            new_bytes: 0,
+            reused_bytes: 0,
+            schedule: None,
+        });
+        change(&mut newest.listed);
+        let (lost_globals, faults) = (&BTreeSet::new(), &BTreeMap::new());
+        let observed = Observed { newest: Some(newest), gone: Vec::new(), lost_globals, faults, now_ms: 3 * HOUR };
+        let health = assess(&state, database(&state), observed);
+        crate::status::unsaved::of(&state, database(&state), &health, 3 * HOUR).map(|unsaved| unsaved.age_ms)
+    };
+    assert_eq!(loss_ms(HOUR, |_| ()), Some(2 * HOUR));
+    assert_eq!(loss_ms(4 * HOUR, |_| ()), None);
+    assert_eq!(loss_ms(HOUR, |listed| *listed = Err("unmounted".to_owned())), None);
+    assert_eq!(
+        loss_ms(HOUR, |listed| listed.as_mut().unwrap().damage = Some(coffer_stdx::Error::corrupt("cut"))),
+        None
+    );
+}
+
+#[test]
 fn a_good_newest_backup_hides_no_other_trouble() {
     let (state, newest) = backed_up();
     let causes = |state: &State, newest: Option<&Newest>, gone: &[Candidate]| {

@@ -62,6 +62,11 @@ impl Live {
         self.protection.rows().next()?.optional(column)
     }
 
+    /// The name in its newest backup, if it has been renamed since.
+    fn former_name(&self) -> Option<&str> {
+        self.cell("Detail")?.lines().find_map(|line| line.strip_prefix("Backed up under its former name "))
+    }
+
     /// The time up to which `repository` has every change.
     fn archived_ms(&self, repository: &str) -> Option<i64> {
         self.cell("ArchiveRepository").filter(|name| *name == repository)?;
@@ -128,8 +133,12 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
     }
     lanes.extend(copy.map(|copy| (format!("Copy in {copy}"), marks(&copied, |_| true))));
     lanes.push(("Statements".to_owned(), live.statements.rows().filter_map(timeline::mark_of_statement).collect()));
-    let other_names: BTreeSet<&str> =
-        all.iter().filter_map(|point| point.row.optional("OtherNames")).flat_map(|names| names.split(", ")).collect();
+    let other_names: BTreeSet<&str> = all
+        .iter()
+        .filter_map(|point| point.row.optional("OtherNames"))
+        .flat_map(|names| names.split(", "))
+        .chain(live.former_name())
+        .collect();
     let copy = listings
         .get(1)
         .map(|listed| lists::Second { repository: listed.repository, points: listed.table.is_ok().then_some(&copied) });
