@@ -49,6 +49,16 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
+/// Like [`duration`], but rounded up, for a limit.
+pub(crate) fn duration_at_most(seconds: u64) -> String {
+    let unit = match seconds {
+        0..60 => 1,
+        60..172_800 => 60,
+        _ => 86_400,
+    };
+    duration(seconds.max(1).div_ceil(unit).saturating_mul(unit))
+}
+
 /// A number with its pluralized noun: `3 snapshots`, `1 snapshot`.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })

@@ -82,7 +82,7 @@ fn loss(row: Row<'_>) -> Markup {
         strong {
             @match row.number("LossSeconds") {
                 Some(0) if row.optional("ArchiveRepository").is_some() && !is_incomplete => { "nothing" }
-                Some(seconds) => { "up to " span.figure { (format::duration(seconds.max(1))) } " of changes" @if is_incomplete { ", and any tables that the backups leave out" } }
+                Some(seconds) => { "up to " span.figure { (format::duration_at_most(seconds)) } " of changes" @if is_incomplete { ", and any tables that the backups leave out" } }
                 None if row.optional("LastBackup").is_none() => { "everything" }
                 None => { "unknown" }
             }

@@ -378,6 +378,8 @@ async fn nothing_would_be_lost_only_with_a_current_archive_of_everything() {
         (["1", "0", "r", "INCOMPLETE"], "up to"),
         (["1", "0", "", ""], "up to"),
         (["1", "7", "r", ""], "up to <span class=\"figure\">7 s"),
+        (["1", "119", "", ""], "up to <span class=\"figure\">2 min"),
+        (["1", "250000", "", ""], "up to <span class=\"figure\">3 days"),
         (["1", "", "", "DAMAGED"], "unknown"),
         (["", "", "", "UNPROTECTED"], "everything"),
     ] {
