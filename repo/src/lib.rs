@@ -28,6 +28,7 @@ pub mod crypto;
 mod delete;
 mod format;
 pub mod log;
+mod offload;
 pub mod points;
 mod protect;
 mod read;

@@ -11,6 +11,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 
 /// Maximum size of `__repo_info`.
 pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
@@ -356,39 +357,69 @@ pub(crate) fn parse_json<T: serde::de::DeserializeOwned>(bytes: &[u8], path: &st
 
 /// Like [`to_json`], but fails if the result exceeds `limit`, the most that readers accept.
 pub(crate) fn to_json_within<T: Serialize>(value: &T, limit: u64, what: &str) -> Result<Vec<u8>> {
-    check_json(value, limit, what)?;
-    to_json(value)
+    let mut bytes = Vec::new();
+    write_json_within(&mut bytes, value, limit, what)?;
+    Ok(bytes)
 }
 
 /// Fails if the JSON would exceed `limit`. The bytes are counted without being buffered.
 pub(crate) fn check_json<T: Serialize>(value: &T, limit: u64, what: &str) -> Result<()> {
-    let mut counted = ByteCounter(0);
-    serde_json::to_writer(&mut counted, value).map_err(|error| Error::bug(format!("write JSON: {error}")))?;
-    if counted.0 <= limit {
+    write_json_within(std::io::sink(), value, limit, what)
+}
+
+/// Whether the JSON has more than `limit` bytes. Serializes no more than that.
+pub(crate) fn json_exceeds<T: Serialize>(value: &T, limit: u64) -> bool {
+    serde_json::to_writer(Limited { inner: std::io::sink(), room: limit }, value).is_err()
+}
+
+fn write_json_within<T: Serialize>(inner: impl Write, value: &T, limit: u64, what: &str) -> Result<()> {
+    if serde_json::to_writer(Limited { inner, room: limit }, value).is_ok() {
         return Ok(());
     }
+    let mut counter = Limited { inner: std::io::sink(), room: u64::MAX };
+    serde_json::to_writer(&mut counter, value).map_err(|error| Error::bug(format!("write JSON: {error}")))?;
     // Use `Invalid`, which is not retried, because a retry would produce the same size.
     Err(Error::invalid(format!(
         "{what} would have {} bytes, and no restore reads more than {limit}: back up fewer tables at a time",
-        counted.0
+        u64::MAX - counter.room
     )))
 }
 
-/// A writer that only counts bytes.
-struct ByteCounter(u64);
+/// A writer that fails instead of taking more than `room` bytes.
+struct Limited<W> {
+    inner: W,
+    room: u64,
+}
 
-impl std::io::Write for ByteCounter {
+impl<W: Write> Write for Limited<W> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0 += bytes.len() as u64;
-        Ok(bytes.len())
+        self.room = self.room.checked_sub(bytes.len() as u64).ok_or(std::io::ErrorKind::FileTooLarge)?;
+        self.inner.write_all(bytes).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
+        self.inner.flush()
     }
 }
 
 /// Serializes to the stored form: compact and deterministic JSON.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|error| Error::bug(format!("write JSON: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_may_reach_its_limit_but_not_exceed_it() {
+        let value = [10, 200];
+        assert_eq!(to_json_within(&value, 8, "it").unwrap(), b"[10,200]");
+        assert!(check_json(&value, 8, "it").is_ok() && !json_exceeds(&value, 8) && json_exceeds(&value, 7));
+        for limit in [0, 7] {
+            let error = to_json_within(&value, limit, "it").unwrap_err();
+            assert!(error.message().starts_with("it would have 8 bytes"), "{error}");
+            assert_eq!(check_json(&value, limit, "it"), Err(error));
+        }
+    }
 }

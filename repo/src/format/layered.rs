@@ -45,6 +45,8 @@ pub(crate) struct Expanded {
     /// The layers' bytes, up to the first one with a copy that could not be read.
     pub(crate) intact: Vec<Bytes>,
     pub(crate) content: Result<Bytes>,
+    /// The content without the inline delta, if a new snapshot is to build on the part.
+    pub(crate) of_layers: Option<Bytes>,
 }
 
 #[derive(Message)]
@@ -123,12 +125,17 @@ impl LayeredPart {
         })
     }
 
-    /// The verified content, given the bytes of all layers.
-    pub(crate) fn assemble(&self, layers: &[Bytes]) -> Result<Bytes> {
-        let content = delta::decode_chain(layers.iter().chain(&self.inline), content_limit(self.head.part))?;
+    /// The content of the layers alone and the part's verified content, given the bytes of all layers.
+    pub(crate) fn assemble(&self, layers: &[Bytes]) -> Result<(Bytes, Bytes)> {
+        let limit = content_limit(self.head.part);
+        let of_layers = Bytes::from(delta::decode_chain(layers, limit)?);
+        let content = match &self.inline {
+            Some(inline) => delta::decode(&of_layers, inline, limit)?.into(),
+            None => of_layers.clone(),
+        };
         if Checksum::of(&content) != self.content {
             return Err(Error::corrupt("the content of its layers does not match its BLAKE3"));
         }
-        Ok(content.into())
+        Ok((of_layers, content))
     }
 }

@@ -10,6 +10,7 @@ use crate::format::layered::{self, CATALOG_PART, Expanded, Layer, LayeredPart};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::manifest::{End, HEADER_BYTES, Head, MAGIC, MAX_RECORD_BYTES, Record, RecordKind, TabletRecord};
 use crate::format::outline::Outline;
+use crate::offload::offload;
 use bytes::{Buf, Bytes, BytesMut};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -94,12 +95,26 @@ impl ManifestReader {
         Ok(self.next().await?.map(|tablet| (tablet.tablet_id, tablet.encode_to_vec())))
     }
 
-    /// Like [`ManifestReader::next`], but faster for a layered part, whose [`ManifestReader::counts`] it does not update.
-    pub(crate) async fn next_outline(&mut self) -> Result<Option<Outline>> {
-        if self.expanded.is_some() {
-            return self.next_layered(Outline::parse);
+    /// Passes each record to `visit`, and returns the final `state` with the layers of a layered part. For such a part this
+    /// is faster than [`ManifestReader::next`].
+    pub(crate) async fn fold_outlines<S: Send + 'static>(
+        mut self,
+        mut state: S,
+        visit: impl Fn(&mut S, Outline) + Send + 'static,
+    ) -> Result<(S, Option<Expanded>)> {
+        if self.expanded.is_none() {
+            while let Some(tablet) = self.next().await? {
+                visit(&mut state, Outline::of(&tablet)?);
+            }
+            return Ok((state, None));
         }
-        self.next().await?.as_ref().map(Outline::of).transpose()
+        offload(self.records.len(), move || {
+            while let Some(tablet) = self.next_layered(Outline::parse)? {
+                visit(&mut state, tablet);
+            }
+            Ok((state, self.expanded))
+        })
+        .await
     }
 
     /// Totals over the records read so far; complete once [`ManifestReader::next`] has returned `None`.

@@ -4,7 +4,7 @@
 //! needs a new format version. Ids are those of the cluster that made the backup.
 
 use crate::format::checksum::Checksum;
-use crate::format::info::{MetaRef, check_json, is_default, to_json_within};
+use crate::format::info::{MetaRef, check_json, is_default, json_exceeds, to_json_within};
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject};
 use crate::{EXTENDED_SCHEMA_VERSION, FORMAT_VERSION, LAYERED_VERSION, SNAPSHOT_VERSION, WIDENED_SUM_VERSION};
 use coffer_stdx::Result;
@@ -133,7 +133,7 @@ impl SnapshotMeta {
 
     /// What to store as `__meta_` in a commit with [`crate::Sharing`], if this meta is large enough to be shared.
     pub fn placeholder(&self) -> Option<SnapshotMeta> {
-        check_json(self, MAX_UNSHARED_BYTES, "").is_err().then(|| SnapshotMeta {
+        json_exceeds(self, MAX_UNSHARED_BYTES).then(|| SnapshotMeta {
             format: LAYERED_VERSION,
             tables: Vec::new(),
             views: Vec::new(),

@@ -9,6 +9,7 @@ use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, chec
 use crate::format::manifest_reader::ManifestReader;
 use crate::format::meta::SnapshotMeta;
 use crate::format::pack::BlobEntry;
+use crate::offload::offload;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -59,11 +60,16 @@ impl Repository {
     async fn expand(&self, part: LayeredPart, path: &str, copies: Copies) -> Result<Expanded> {
         let reads: Vec<_> = part.layers.iter().map(|layer| self.read_layer(*layer, copies)).collect();
         let mut intact = Vec::new();
-        let content = try_join_all(reads).await.and_then(|layers| {
+        let assembled = async {
+            let layers = try_join_all(reads).await?;
             intact.extend(layers.iter().take_while(|(_, is_intact)| *is_intact).map(|(bytes, _)| bytes.clone()));
-            part.assemble(&layers.into_iter().map(|(bytes, _)| bytes).collect::<Vec<_>>())
-        });
-        Ok(Expanded { part, intact, content: unless_transient(content.context(|| format!("read manifest '{path}'")))? })
+            let (part, layers) = (part.clone(), Vec::from_iter(layers.into_iter().map(|(bytes, _)| bytes)));
+            offload(layers.iter().map(Bytes::len).sum(), move || part.assemble(&layers)).await
+        };
+        let assembled = unless_transient(assembled.await.context(|| format!("read manifest '{path}'")))?;
+        let of_layers =
+            assembled.as_ref().ok().filter(|_| copies == Copies::Both).map(|(of_layers, _)| of_layers.clone());
+        Ok(Expanded { part, intact, content: assembled.map(|(_, content)| content), of_layers })
     }
 
     /// The layer's bytes, and whether every copy that was read is intact.

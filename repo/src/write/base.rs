@@ -142,25 +142,28 @@ impl Repository {
         bases: &[SnapshotInfo],
         unchanged: &HashSet<u64>,
     ) -> Result<(BaseContents, References)> {
-        let (mut parts, kept) = (Vec::new(), &AtomicUsize::new(0));
+        let (mut parts, unchanged, kept) = (Vec::new(), Arc::new(unchanged.clone()), Arc::new(AtomicUsize::new(0)));
         for info in bases {
             let id = info.id()?;
             parts.extend(info.manifests.iter().map(|part| (id.clone(), part.name.clone())));
         }
         let read = |(snapshot, name): (SnapshotId, String)| {
+            let (unchanged, kept) = (Arc::clone(&unchanged), Arc::clone(&kept));
             async move {
-                let mut part = PartContents::default();
-                let visit = |tablet: &Outline| {
+                let visit = move |part: &mut PartContents, tablet: &Outline| {
                     part.tablets.push(tablet.tablet_id);
                     if unchanged.contains(&tablet.partition_id) && !tablet.has_deletes {
-                        part.partitions.push((tablet.partition_id, tablet.totals()));
+                        match part.partitions.last_mut() {
+                            Some((id, totals)) if *id == tablet.partition_id => *totals += tablet.totals(),
+                            _ => part.partitions.push((tablet.partition_id, tablet.totals())),
+                        }
                     } else if kept.fetch_add(tablet.encoded.len(), Ordering::Relaxed) < KEPT_RECORD_BYTES {
                         // A slice would keep the whole part in memory.
                         part.records.insert(tablet.tablet_id, Bytes::copy_from_slice(&tablet.encoded));
                     }
                 };
-                let references = self.references_of(&snapshot, &name, visit).await;
-                (snapshot, name, references.map(|references| (part, references)))
+                let read = self.references_of(&snapshot, &name, visit).await;
+                (snapshot, name, read)
             }
             .boxed()
         };
@@ -168,7 +171,7 @@ impl Repository {
         let mut reads = stream::iter(parts).map(read).buffered(PARALLEL).boxed();
         while let Some((snapshot, name, read)) = reads.next().await {
             match unless_transient(read)? {
-                Ok((part, references)) => {
+                Ok((references, part)) => {
                     all.include(&references);
                     let partitions = contents.partitions.entry(snapshot.clone()).or_default();
                     part.partitions.into_iter().for_each(|(id, more)| *partitions.entry(id).or_default() += more);
@@ -184,20 +187,20 @@ impl Repository {
     /// Forgets the partitions with a file in an unusable or sparse pack. Such packs are rare, so the parts are read again
     /// instead of remembering every partition's packs.
     async fn exclude_partitions(&self, contents: &mut BaseContents) -> Result<()> {
-        let (avoided, parts) = (&(&contents.index.unusable | &contents.index.sparse), &contents.index.parts);
+        let (avoided, parts) = (Arc::new(&contents.index.unusable | &contents.index.sparse), &contents.index.parts);
         if avoided.is_empty() {
             return Ok(());
         }
         let affected = |at: usize| {
+            let avoided = Arc::clone(&avoided);
             async move {
-                let mut found = BTreeSet::new();
-                let visit = |tablet: &Outline| {
+                let visit = move |found: &mut BTreeSet<u64>, tablet: &Outline| {
                     if tablet.files.iter().any(|file| avoided.contains(&file.pack)) {
                         found.insert(tablet.partition_id);
                     }
                 };
                 let read = self.references_of(&parts[at].snapshot, &parts[at].name, visit).await;
-                Ok(unless_transient(read)?.ok().map(|_| found))
+                Ok(unless_transient(read)?.ok().map(|(_, found)| found))
             }
             .boxed()
         };

@@ -236,9 +236,9 @@ impl Repository {
 
     pub(crate) async fn references_in(&self, info: &SnapshotInfo) -> Result<References> {
         let (id, mut all) = (&info.id()?, References::default());
-        let read = |part: ManifestRef| async move { self.references_of(id, &part.name, |_| ()).await }.boxed();
+        let read = |part: ManifestRef| async move { self.references_of(id, &part.name, |(), _| ()).await }.boxed();
         let parts = concurrently(info.manifests.clone(), read).await.context(|| format!("read snapshot {id}"))?;
-        parts.iter().for_each(|part| all.include(part));
+        parts.iter().for_each(|(part, ())| all.include(part));
         Ok(all)
     }
 

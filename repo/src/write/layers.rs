@@ -7,6 +7,7 @@ use crate::format::layered::{Expanded, Layer, LayeredPart, MAX_LAYERS, content_l
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
 use crate::format::manifest::Head;
 use crate::format::pack::{self, BlobEntry};
+use crate::offload::offload;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
 use crate::write::base::BaseIndex;
@@ -14,12 +15,16 @@ use crate::write::writer::object;
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::collections::VecDeque;
 
 /// Each layer is at least this many times as large as the next, which bounds both their number and their rewrites.
 const LAYER_RATIO: usize = 3;
 /// Buffered layers and parts are written once they reach either limit.
 const PACK_BYTES: usize = 8 << 20;
 const MAX_PENDING_PARTS: usize = 1_024;
+/// Maximum parts that are compressed at once.
+const MAX_ENCODING_PARTS: usize = 4;
 
 pub(super) struct LayerWriter<'a> {
     pub(super) repository: &'a Repository,
@@ -27,6 +32,8 @@ pub(super) struct LayerWriter<'a> {
     pub(super) job: PackPrefix,
     pub(super) bases: &'a BaseIndex,
     pub(super) inline_bytes: usize,
+    /// The parts that are being compressed, in order. They become `pending`, and then `written`.
+    pub(super) encoding: VecDeque<BoxFuture<'static, Result<Pending>>>,
     pub(super) pending: Vec<Pending>,
     /// The parts that are stored, and all their layers.
     pub(super) written: Vec<ManifestRef>,
@@ -40,13 +47,25 @@ pub(super) struct Pending {
     new_layer: Option<Vec<u8>>,
 }
 
-/// How many of `layers` to keep, and the delta from them to `content` if there is a difference. Pure.
-fn rebase(layers: &[Bytes], content: &[u8], inline_bytes: usize, limit: u64) -> Result<(usize, Option<Vec<u8>>)> {
+/// The layers of a base's part that a new part may keep.
+#[derive(Default)]
+struct Usable {
+    layers: Vec<Bytes>,
+    /// What all of them decode to, if that is known.
+    content: Option<Bytes>,
+}
+
+/// How many of the `usable` layers to keep, and the delta from them to `content` if there is a difference. Pure.
+fn rebase(usable: &Usable, content: &[u8], inline_bytes: usize, limit: u64) -> Result<(usize, Option<Vec<u8>>)> {
+    let layers = &usable.layers;
     // Do not keep a large layer alive for the little that is left of it.
     let is_oversized = |layer: &Bytes| delta::content_bytes(layer) > Some(2 * content.len() as u64);
     let mut kept = layers.iter().position(is_oversized).unwrap_or(layers.len());
     loop {
-        let earlier = delta::decode_chain(&layers[..kept], limit)?;
+        let earlier = match &usable.content {
+            Some(known) if kept == layers.len() => known.clone(),
+            _ => delta::decode_chain(&layers[..kept], limit)?.into(),
+        };
         if earlier == content {
             return Ok((kept, None));
         }
@@ -67,42 +86,62 @@ impl LayerWriter<'_> {
     pub(super) async fn add(
         &mut self,
         number: u32,
-        content: &[u8],
+        content: Vec<u8>,
         tablets: u64,
         base: Option<Expanded>,
     ) -> Result<()> {
         let (label, timestamp) = (self.snapshot.label().to_owned(), self.snapshot.timestamp().to_owned());
-        let mut part = LayeredPart {
-            head: Head { label, timestamp, part: number },
-            job: self.job,
-            layers: Vec::new(),
-            inline: None,
-            content: Checksum::of(content),
+        let (head, job, inline_bytes) = (Head { label, timestamp, part: number }, self.job, self.inline_bytes);
+        let (usable, base) = base.map(|base| self.usable(base)).unzip();
+        let (usable, bytes) = (usable.unwrap_or_default(), content.len());
+        let encode = move || {
+            let checksum = Checksum::of(&content);
+            let is_unchanged =
+                |base: &LayeredPart| base.content == checksum && usable.layers.len() == base.layers.len();
+            let (layers, inline, new_layer) = match base {
+                Some(base) if is_unchanged(&base) => (base.layers, base.inline, None),
+                base => {
+                    let (kept, mut frame) = rebase(&usable, &content, inline_bytes, content_limit(number))?;
+                    let inline = frame.take_if(|frame| frame.len() <= inline_bytes).map(Bytes::from);
+                    (base.into_iter().flat_map(|base| base.layers).take(kept).collect(), inline, frame)
+                }
+            };
+            Ok(Pending { part: LayeredPart { head, job, layers, inline, content: checksum }, tablets, new_layer })
         };
-        let (mut usable, mut is_unchanged, mut new_layer) = (Vec::new(), false, None);
-        if let Some(base) = base {
-            let is_kept = |pack: &PackId| !self.bases.unusable.contains(pack) && !self.bases.sparse.contains(pack);
-            usable = base.intact;
-            usable.truncate(base.part.layers.iter().take_while(|layer| layer.packs().iter().all(is_kept)).count());
-            is_unchanged = base.part.content == part.content && usable.len() == base.part.layers.len();
-            (part.layers, part.inline) = (base.part.layers, base.part.inline);
-        }
-        if !is_unchanged {
-            let (kept, mut frame) = rebase(&usable, content, self.inline_bytes, content_limit(number))?;
-            part.layers.truncate(kept);
-            part.inline = frame.take_if(|frame| frame.len() <= self.inline_bytes).map(Bytes::from);
-            new_layer = frame;
-        }
-        self.pending.push(Pending { part, tablets, new_layer });
-        let buffered: usize = self.pending.iter().flat_map(|pending| &pending.new_layer).map(Vec::len).sum();
-        if buffered >= PACK_BYTES || self.pending.len() >= MAX_PENDING_PARTS {
-            self.flush().await?;
+        self.encoding.push_back(offload(bytes, encode));
+        self.await_encoding(MAX_ENCODING_PARTS - 1).await
+    }
+
+    /// Writes all parts that were added.
+    pub(super) async fn finish(&mut self) -> Result<()> {
+        self.await_encoding(0).await?;
+        self.flush().await
+    }
+
+    fn usable(&self, base: Expanded) -> (Usable, LayeredPart) {
+        let is_kept = |pack: &PackId| !self.bases.unusable.contains(pack) && !self.bases.sparse.contains(pack);
+        let mut layers = base.intact;
+        layers.truncate(base.part.layers.iter().take_while(|layer| layer.packs().iter().all(is_kept)).count());
+        let content = base.of_layers.filter(|_| layers.len() == base.part.layers.len());
+        (Usable { layers, content }, base.part)
+    }
+
+    /// Waits until at most `left` parts are being compressed.
+    async fn await_encoding(&mut self, left: usize) -> Result<()> {
+        while self.encoding.len() > left
+            && let Some(encoding) = self.encoding.pop_front()
+        {
+            self.pending.push(encoding.await?);
+            let buffered: usize = self.pending.iter().flat_map(|pending| &pending.new_layer).map(Vec::len).sum();
+            if buffered >= PACK_BYTES || self.pending.len() >= MAX_PENDING_PARTS {
+                self.flush().await?;
+            }
         }
         Ok(())
     }
 
     /// Writes the pending parts and their pack. All names follow from the content, so a retry adds no garbage.
-    pub(super) async fn flush(&mut self) -> Result<()> {
+    async fn flush(&mut self) -> Result<()> {
         let (repository, mut bytes) = (self.repository, pack::header().to_vec());
         let mut append = |layer: Vec<u8>| {
             let offset = bytes.len() as u64;
@@ -140,8 +179,15 @@ mod tests {
         let mut all = vec![0; 100_000];
         blake3::Hasher::new().finalize_xof().fill(&mut all);
         let (mut layers, mut written) = (Vec::<Bytes>::new(), 0);
+        let usable = |layers: &[Bytes], content: Option<&[u8]>| Usable {
+            layers: layers.to_vec(),
+            content: content.map(Bytes::copy_from_slice),
+        };
         for length in (500..=all.len()).step_by(500) {
-            let (kept, frame) = rebase(&layers, &all[..length], 0, u64::MAX).unwrap();
+            let (kept, frame) = rebase(&usable(&layers, None), &all[..length], 0, u64::MAX).unwrap();
+            let with_content =
+                rebase(&usable(&layers, Some(&all[..length - 500])), &all[..length], 0, u64::MAX).unwrap();
+            assert!(with_content == (kept, frame.clone()));
             layers.truncate(kept);
             layers.push(frame.unwrap().into());
             written += layers[kept].len();
@@ -149,7 +195,7 @@ mod tests {
         }
         // Complete copies would take 100 times the final size.
         assert!(written < 12 * all.len(), "{written}");
-        assert_eq!(rebase(&layers, &all, 0, u64::MAX).unwrap(), (layers.len(), None));
-        assert_eq!(rebase(&layers, &all[..10_000], 0, u64::MAX).unwrap().0, 0);
+        assert_eq!(rebase(&usable(&layers, None), &all, 0, u64::MAX).unwrap(), (layers.len(), None));
+        assert_eq!(rebase(&usable(&layers, Some(&all)), &all[..10_000], 0, u64::MAX).unwrap().0, 0);
     }
 }

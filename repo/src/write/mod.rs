@@ -2,6 +2,7 @@
 
 pub(crate) mod base;
 pub mod body;
+mod checklist;
 pub(crate) mod commit;
 pub(crate) mod global;
 mod layers;

@@ -56,9 +56,10 @@ impl References {
     }
 
     pub(crate) fn add_tablet(&mut self, tablet: &Outline) {
-        for file in &tablet.files {
-            let end = file.offset.saturating_add(file.length);
-            self.add(file.pack, Usage { bytes: file.length, is_metadata: false, end });
+        for files in tablet.files.chunk_by(|one, next| one.pack == next.pack) {
+            let bytes = files.iter().map(|file| file.length).fold(0, u64::saturating_add);
+            let end = files.iter().map(|file| file.offset.saturating_add(file.length)).fold(0, u64::max);
+            self.add(files[0].pack, Usage { bytes, is_metadata: false, end });
         }
         self.totals += tablet.totals();
     }
@@ -104,20 +105,20 @@ impl Repository {
         Ok(Unusable { deletions, health })
     }
 
-    /// Reads a part, and shows each record to `visit`. The records can be trusted only if this succeeds.
-    pub(crate) async fn references_of(
+    /// Reads a part, and shows each record to `visit`, which collects what it needs in an `S`.
+    pub(crate) async fn references_of<S: Default + Send + 'static>(
         &self,
         snapshot: &SnapshotId,
         part: &str,
-        mut visit: impl FnMut(&Outline) + Send,
-    ) -> Result<References> {
-        let (mut reader, mut found) = (self.manifest(snapshot, part).await?, References::default());
+        visit: impl Fn(&mut S, &Outline) + Send + 'static,
+    ) -> Result<(References, S)> {
+        let (reader, mut found) = (self.manifest(snapshot, part).await?, References::default());
         found.add_layers(reader.layers());
-        while let Some(tablet) = reader.next_outline().await? {
+        let add = move |(found, collected): &mut (References, S), tablet: Outline| {
             found.add_tablet(&tablet);
-            visit(&tablet);
-        }
-        Ok(found)
+            visit(collected, &tablet);
+        };
+        Ok(reader.fold_outlines((found, S::default()), add).await?.0)
     }
 
     /// Adds the packs of those `jobs` that `listing` does not cover yet.

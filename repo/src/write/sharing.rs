@@ -12,13 +12,14 @@ use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
 use crate::repository::parts::{Copies, is_catalog};
 use crate::write::base::{BaseContents, BasePart};
+use crate::write::checklist::Checklist;
 use crate::write::layers::LayerWriter;
 use crate::write::references::References;
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 
 /// A new part ends at either size. Later it may grow to twice the bytes, and is merged once it is below half of both.
@@ -27,6 +28,8 @@ const PART_BYTES: usize = 2 << 20;
 /// Maximum bytes of uploaded records that wait in memory for their place in a base's part. Others start new parts.
 const MAX_CHANGED_BYTES: u64 = 128 << 20;
 const CONCURRENT_PARTS: usize = 4;
+/// The length that precedes each record in a part's content.
+const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// Lets a commit share metadata with the snapshot's bases. A snapshot that does so has format version 6.
 #[derive(Debug, Clone, Copy)]
@@ -97,8 +100,7 @@ type Changed = HashMap<u64, (usize, Bytes)>;
 
 struct Merger<'a> {
     writer: LayerWriter<'a>,
-    /// The version of each tablet that is in no part yet.
-    missing: HashMap<u64, u64>,
+    tablets: Checklist,
     changed: Changed,
     last: Group,
     parts: u32,
@@ -108,7 +110,7 @@ struct Merger<'a> {
 impl Merger<'_> {
     fn count(&mut self, tablet: &Outline) -> Result<()> {
         let Outline { tablet_id, version, .. } = tablet;
-        if self.missing.remove(tablet_id) != Some(*version) {
+        if !self.tablets.mark(*tablet_id, *version) {
             return Err(Error::bug(format!("version {version} of tablet {tablet_id} is unexpected or listed twice")));
         }
         self.references.add_tablet(tablet);
@@ -124,11 +126,12 @@ impl Merger<'_> {
 
     /// Writes the successor of a base's part.
     async fn update(&mut self, base: ReadPart, is_ancestor: bool) -> Result<()> {
-        let mut group = Group { base: base.layered, ..Group::default() };
+        let content = Vec::with_capacity(base.tablets.iter().map(|old| LENGTH_BYTES + old.encoded.len()).sum());
+        let mut group = Group { content, tablets: 0, base: base.layered };
         for old in base.tablets {
             let tablet = match self.changed.remove(&old.tablet_id) {
                 Some((_, record)) => Outline::parse(record)?,
-                None if is_ancestor && self.missing.get(&old.tablet_id) == Some(&old.version) => old,
+                None if is_ancestor && self.tablets.is_missing(old.tablet_id, old.version) => old,
                 None => continue,
             };
             if group.base.is_none() || group.content.len() >= 2 * PART_BYTES {
@@ -156,7 +159,7 @@ impl Merger<'_> {
 
     async fn write(&mut self, group: Group) -> Result<()> {
         self.parts += 1;
-        self.writer.add(self.parts, &group.content, group.tablets, group.base).await
+        self.writer.add(self.parts, group.content, group.tablets, group.base).await
     }
 
     async fn finish(mut self) -> Result<(Vec<ManifestRef>, References)> {
@@ -165,7 +168,7 @@ impl Merger<'_> {
         for (_, record) in new {
             self.append(&Outline::parse(record)?).await?;
         }
-        if let Some(tablet) = self.missing.keys().min() {
+        if let Some(tablet) = self.tablets.first_missing() {
             self.writer.repository.check_there().await?;
             return Err(Error::conflict(format!(
                 "the base snapshot that holds the unchanged tablet {tablet} was dropped or damaged. Run the backup again"
@@ -175,7 +178,7 @@ impl Merger<'_> {
         if last.tablets > 0 {
             self.write(last).await?;
         }
-        self.writer.flush().await?;
+        self.writer.finish().await?;
         self.references.add_layers(&self.writer.layers);
         Ok((self.writer.written, self.references))
     }
@@ -207,11 +210,12 @@ impl Repository {
                 job: info.pack_prefix.parse()?,
                 bases,
                 inline_bytes: sharing.inline_bytes.min(MAX_OBJECT_BYTES / 2),
+                encoding: VecDeque::new(),
                 pending: Vec::new(),
                 written: Vec::new(),
                 layers: Vec::new(),
             },
-            missing: sharing.tablets(info).collect(),
+            tablets: Checklist::new(sharing.tablets(info)),
             changed: changed?,
             last: Group::default(),
             parts: 0,
@@ -234,7 +238,7 @@ impl Repository {
         }
         if sharing.meta.placeholder().is_some() {
             let content = SnapshotMeta { pack_prefix: String::new(), ..sharing.meta.clone() }.encode()?;
-            merger.writer.add(CATALOG_PART, &content, 0, catalog).await?;
+            merger.writer.add(CATALOG_PART, content, 0, catalog).await?;
         }
         merger.finish().await
     }
@@ -254,11 +258,9 @@ impl Repository {
     fn read_parts(&self, parts: Vec<(SnapshotId, String)>) -> BoxStream<'_, Result<ReadPart>> {
         let read = move |(snapshot, name): (SnapshotId, String)| {
             async move {
-                let (mut reader, mut tablets) = (self.open_part(&snapshot, &name, Copies::Both).await?, Vec::new());
-                while let Some(tablet) = reader.next_outline().await? {
-                    tablets.push(tablet);
-                }
-                Ok(ReadPart { tablets, layered: reader.into_expanded() })
+                let reader = self.open_part(&snapshot, &name, Copies::Both).await?;
+                let (tablets, layered) = reader.fold_outlines(Vec::new(), Vec::push).await?;
+                Ok(ReadPart { tablets, layered })
             }
             .boxed()
         };
