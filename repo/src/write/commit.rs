@@ -133,12 +133,14 @@ impl Repository {
             if let Some(written) = &written {
                 self.withdraw_unless_alone(&info, written, &folder).await?;
             }
-            self.check_own_folder(&info, &folder).await
+            self.check_own_folder(&info, &folder).await?;
+            // Only now is it certain that no other info names the uploaded parts.
+            if let Err(error) = self.remove_replaced(&info, uploaded).boxed().await {
+                tracing::warn!(label = info.label, %error, "replaced manifest parts stay until the next prune");
+            }
+            Ok(())
         };
-        let (packs, own_folder, removed) = join!(packs, own_folder, self.remove_replaced(&info, uploaded).boxed());
-        if let Err(error) = removed {
-            tracing::warn!(label = info.label, %error, "replaced manifest parts stay until the next prune");
-        }
+        let (packs, own_folder): (_, Result<()>) = join!(packs, own_folder);
         own_folder.and(packs)?;
         self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
     }

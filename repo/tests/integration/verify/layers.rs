@@ -4,8 +4,8 @@ use crate::verify::fixture::{Objects, Replica, everything, id, objects_of, run_j
 use coffer_repo::pack::{self, BlobEntry};
 use coffer_repo::verify::{Request, Scope};
 use coffer_repo::{
-    Checksum, Draft, FileRecord, ManifestWriter, Origin, PackId, Remover, Repository, RowsetRecord, Sharing,
-    SnapshotMeta, TabletRecord,
+    Checksum, Draft, FileRecord, ManifestWriter, Origin, PackId, Published, Remover, Repository, RowsetRecord, Sharing,
+    SnapshotInfo, SnapshotMeta, TabletRecord,
 };
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::faulty::Faulty;
@@ -58,6 +58,11 @@ fn meta(snapshot: usize) -> SnapshotMeta {
 /// Uploads the loaded tablets, and commits with the previous snapshot as the base.
 async fn back_up(store: &Arc<dyn Store>, number: usize, is_ancestor: bool) -> Result<()> {
     let (repository, _) = Repository::create(store.clone(), "golden", 1).await?;
+    let info = upload(store, &repository, number).await?;
+    repository.confirm(publish(&repository, info, number, is_ancestor).await?).await
+}
+
+async fn upload(store: &Arc<dyn Store>, repository: &Repository, number: usize) -> Result<SnapshotInfo> {
     let (snapshot, job, meta) = (id(LABELS[number]), data_pack(number).prefix(), meta(number));
     let mut manifests = Vec::new();
     if LOADED[number] > 0 {
@@ -80,14 +85,18 @@ async fn back_up(store: &Arc<dyn Store>, number: usize, is_ancestor: bool) -> Re
         "meta": repository.write_meta(&snapshot, &meta.placeholder().unwrap()).await?,
         "totals": coffer_repo::Totals::default(),
     });
-    let base = number.checked_sub(1).map(|base| id(LABELS[base]));
+    Ok(serde_json::from_value(info).unwrap())
+}
+
+async fn publish(repository: &Repository, info: SnapshotInfo, number: usize, is_ancestor: bool) -> Result<Published> {
+    let (meta, base) = (meta(number), number.checked_sub(1).map(|base| id(LABELS[base])));
     let infos = if let Some(base) = &base { vec![repository.read_info(base).await?] } else { Vec::new() };
     let contents = repository.read_bases(&infos, &Default::default()).await?;
     let mut sharing = Sharing::new(&meta, &contents, if is_ancestor { base.as_slice() } else { &[] });
     sharing.inline_bytes = 400;
-    let mut draft = Draft::new(serde_json::from_value(info).unwrap(), Origin::default(), base.as_slice());
+    let mut draft = Draft::new(info, Origin::default(), base.as_slice());
     draft.sharing = Some(sharing);
-    repository.confirm(repository.publish(draft).await?).await
+    repository.publish(draft).await
 }
 
 async fn restore(repository: &Repository, number: usize) -> Result<()> {
@@ -138,6 +147,24 @@ fn is_metadata_pack(path: &str) -> bool {
 async fn write_golden_files() {
     std::fs::create_dir(golden_dir()).unwrap();
     three_snapshots(golden_store()).await;
+}
+
+#[tokio::test]
+async fn a_late_commit_of_an_old_leader_keeps_the_parts_of_the_finished_snapshot() {
+    let store = store_of(&Objects::new()).await;
+    let (repository, _) = Repository::create(store.clone(), "golden", 1).await.unwrap();
+    let info = upload(&store, &repository, 0).await.unwrap();
+    let late = publish(&repository, info.clone(), 0, true).await.unwrap();
+    // The old leader's info arrives only after the new leader has committed the uploaded parts as they are.
+    let (path, bytes) = objects_of(&*store).await.into_iter().find(|(path, _)| path.contains("/__info_")).unwrap();
+    store.delete(&path, false).await.unwrap();
+    repository.commit(info.clone(), Origin::default(), &[]).await.unwrap();
+    store.put(&path, from_bytes(bytes), PutOptions::default()).await.unwrap();
+
+    assert_eq!(repository.confirm(late).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(repository.read_info(&id("s0")).await.unwrap().manifests, info.manifests);
+    let mut reader = repository.manifest(&id("s0"), &info.manifests[0].name).await.unwrap();
+    assert_eq!(reader.next().await.unwrap(), Some(record(0, 0)));
 }
 
 #[tokio::test]
