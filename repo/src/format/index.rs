@@ -19,7 +19,7 @@ pub(crate) struct Batch {
 }
 
 /// The [`SnapshotSummary`] of the `__info_` object with this checksum and size.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct IndexedSnapshot {
     pub(crate) snapshot: SnapshotId,
     pub(crate) info: Checksum,

@@ -67,6 +67,12 @@ impl Repository {
         concurrently(partial, read).await
     }
 
+    /// The cluster and database ids of the databases that had this name at some time in the archive.
+    pub(crate) async fn archived_as(&self, name: &str) -> Result<BTreeSet<(String, u64)>> {
+        let (segments, renames) = futures::try_join!(self.cached_segments(), self.marked_renames())?;
+        Ok(sources_named(name, &segments.readable, &renames).map(|(cluster, id)| (cluster.to_owned(), id)).collect())
+    }
+
     async fn marked_renames(&self) -> Result<Renames> {
         let markers = self.list_small(&self.layout.renames()).await?;
         let marked: BTreeSet<_> =
@@ -184,6 +190,13 @@ fn renames_in(record: &Record) -> Vec<(u64, String)> {
     record.changes.iter().filter_map(|change| Some((change.at_ms, change.database.clone()?))).collect()
 }
 
+fn sources_named<'a>(name: &str, segments: &'a [Segment], renames: &Renames) -> impl Iterator<Item = (&'a str, u64)> {
+    let has_name = move |head: &&SegmentHead| {
+        head.database == name || renames.get(&head.id).into_iter().flatten().any(|(_, new)| new == name)
+    };
+    segments.iter().map(|one| &one.head).filter(has_name).map(SegmentHead::source)
+}
+
 /// Tells whether a segment is in `scope`.
 fn selection<'a>(
     scope: Scope<'_>,
@@ -199,11 +212,7 @@ fn selection<'a>(
             Box::new(move |head| snapshots.contains(&head.snapshot))
         }
         Scope::Named(name) => {
-            let has_name = |head: &&SegmentHead| {
-                head.database == name || renames.get(&head.id).into_iter().flatten().any(|(_, new)| new == name)
-            };
-            let mut sources: BTreeSet<_> =
-                segments.iter().map(|one| &one.head).filter(has_name).map(SegmentHead::source).collect();
+            let mut sources: BTreeSet<_> = sources_named(name, segments, renames).collect();
             sources.extend(
                 summaries.filter(|one| one.database == name).map(|one| (one.cluster_id.as_str(), one.database_id)),
             );

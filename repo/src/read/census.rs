@@ -25,6 +25,8 @@ pub(crate) struct TopLevel {
     /// Entries that Coffer did not write, except files that an OS or tool leaves behind, such as `.DS_Store`.
     pub(crate) foreign: Vec<Entry>,
     pub(crate) has_index: bool,
+    /// Whether the archive records a database's rename.
+    pub(crate) has_renames: bool,
 }
 
 #[derive(Debug, Default)]
@@ -46,9 +48,10 @@ impl Repository {
         let mut top = self.root_folder().await?;
         let is_archive = |entry: &Entry| matches!(entry, Entry::Folder(path) if *path == self.layout.archive());
         if let Some(at) = top.foreign.iter().position(is_archive)
-            && let Ok(found) = unless_transient(self.foreign_in_archive().await)?
+            && let Ok(found) = unless_transient(self.entries_in(&self.layout.archive(), false).await)?
         {
-            top.foreign.splice(at..=at, found);
+            top.has_renames = found.iter().any(|entry| entry.path() == self.layout.renames());
+            top.foreign.splice(at..=at, self.foreign_in_archive(found));
         }
         Ok(top)
     }
@@ -73,13 +76,12 @@ impl Repository {
     }
 
     /// The entries beside the segments. People also move old snapshots to a folder named `archive`.
-    async fn foreign_in_archive(&self) -> Result<Vec<Entry>> {
+    fn foreign_in_archive(&self, mut entries: Vec<Entry>) -> Vec<Entry> {
         let is_segment = |path: &str| path.rsplit('/').next().is_some_and(|name| name.parse::<PackPrefix>().is_ok());
-        let mut entries = self.entries_in(&self.layout.archive(), false).await?;
         entries.retain(|entry| !is_segment(entry.path()) && !stray::is_litter(self.layout.below_root(entry.path())));
         let markers = [self.layout.renames(), self.layout.misdated(), self.layout.cuts()];
         entries.retain(|entry| markers.iter().all(|folder| folder != entry.path()));
-        Ok(entries)
+        entries
     }
 
     /// Lists a label's folder with one request.

@@ -46,14 +46,17 @@ pub(super) fn infos(folders: &[LabelFolder]) -> impl Iterator<Item = (SnapshotId
 }
 
 impl Repository {
-    /// Adds the snapshots and segments that the index lacks, and replaces it if much of it is outdated. It needs a
+    /// Adds the snapshots and segments that the index lacks, and replaces it if it is damaged or much of it is outdated. It needs a
     /// [cache](Repository::with_summary_cache) to avoid reading what the index has.
     pub async fn update_index(&self) -> Result<()> {
         let stored = self.read_index().await?;
         self.learn(&stored);
         let (mut snapshots, mut segments) = self.current_entries().await?;
         let (live, indexed) = (snapshots.len() + segments.len(), stored.snapshots.len() + stored.segments.len());
-        let replaces = stored.has_unusable || stored.paths.len() >= MAX_BATCHES || indexed > 2 * live;
+        let current: BTreeMap<_, _> = snapshots.iter().map(|one| ((&one.snapshot, one.info), one)).collect();
+        let is_wrong = |one: &IndexedSnapshot| current.get(&(&one.snapshot, one.info)).is_some_and(|read| *read != one);
+        let is_damaged = stored.has_unusable || stored.snapshots.iter().any(is_wrong);
+        let replaces = is_damaged || stored.paths.len() >= MAX_BATCHES || indexed > 2 * live;
         if !replaces {
             let infos: BTreeSet<_> = stored.snapshots.iter().map(|one| one.info).collect();
             let heads: BTreeSet<_> = stored.segments.iter().map(|one| one.segment.id).collect();

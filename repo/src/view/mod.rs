@@ -112,8 +112,9 @@ impl Labels {
         if self.top.has_index {
             self.repository.consult_index(&census.folders).await;
         }
+        let archived = if self.top.has_renames { self.repository.archived_as(name).await? } else { BTreeSet::new() };
         // Whatever is not known yet is about to be read.
-        let checked = chosen(&self.repository.known_infos(&census.folders), name, narrow);
+        let checked = chosen(&self.repository.known_infos(&census.folders), name, &archived, narrow);
         let trust = move |id: &SnapshotId| if checked.contains(id) { Source::Recent } else { Source::Index };
         Ok((self.repository.list_folders(census.folders, Arc::new(trust)).await?, census.strays))
     }
@@ -131,15 +132,18 @@ impl Labels {
     }
 }
 
-/// Those of the snapshots of the databases that ever had this name which `narrow` leaves.
+/// Those of the snapshots of the databases that ever had this name which `narrow` leaves. The `archived` databases had the
+/// name in the archive, and may have no snapshot under it.
 fn chosen(
     known: &[Arc<Described>],
     name: &str,
+    archived: &BTreeSet<(String, u64)>,
     narrow: impl FnOnce(&mut Vec<&SnapshotSummary>),
 ) -> BTreeSet<SnapshotId> {
     let known = || known.iter().map(|one| &one.summary);
     let named = known().filter(|one| one.database == name);
-    let sources: BTreeSet<_> = named.map(|one| (&one.cluster_id, one.database_id)).collect();
+    let mut sources: BTreeSet<_> = named.map(|one| (&one.cluster_id, one.database_id)).collect();
+    sources.extend(archived.iter().map(|(cluster, id)| (cluster, *id)));
     let mut own = known().filter(|one| sources.contains(&(&one.cluster_id, one.database_id))).collect();
     narrow(&mut own);
     own.into_iter().map(|one| one.id.clone()).collect()

@@ -1,7 +1,7 @@
 //! The index spares a new process the snapshots of other databases, and never changes what a listing shows.
 
 use crate::archive::{START, head, store};
-use coffer_repo::archive::Record;
+use coffer_repo::archive::{Change, Record};
 use coffer_repo::points::Scope;
 use coffer_repo::{Listed, Remover, Repository, SnapshotId, SnapshotInfo, SnapshotMeta, SummaryCache};
 use coffer_store::faulty::Faulty;
@@ -17,6 +17,11 @@ fn golden() -> PathBuf {
 
 /// Adds an empty snapshot of the database `d<database>`, and a segment that starts with it.
 async fn add(repository: &Repository, label: &str, database: u64) {
+    repository.append_record(add_snapshot(repository, label, database).await).await.unwrap();
+}
+
+/// Returns the first record of the segment, which is not stored yet.
+async fn add_snapshot(repository: &Repository, label: &str, database: u64) -> Record {
     let (id, prefix) = (
         SnapshotId::new(label, "2022-04-08-15-52-29").unwrap(),
         &coffer_repo::Checksum::of(format!("{label} {database}").as_bytes()).to_string()[..16],
@@ -42,7 +47,7 @@ async fn add(repository: &Repository, label: &str, database: u64) {
     repository.write_info(&info).await.unwrap();
     let mut head = head(prefix, id, START);
     (head.database, head.database_id) = (info.database, database);
-    repository.append_record(Record::after(None, head)).await.unwrap();
+    Record::after(None, head)
 }
 
 async fn indexed(dir: &Path) -> Repository {
@@ -127,6 +132,49 @@ async fn a_damaged_index_is_ignored_and_rebuilt_and_batches_do_not_pile_up() {
         repository.update_index().await.unwrap();
         assert!(batches(dir.path()).len() <= 16 && !batch.exists());
     }
+    assert_eq!(choose(dir.path()).await, (1, 1));
+}
+
+#[tokio::test]
+async fn the_snapshots_of_a_renamed_database_are_read_under_its_new_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = indexed(dir.path()).await;
+    let (mut record, mut rename) = (add_snapshot(&repository, "old", 50).await, Change::default());
+    (rename.at_ms, rename.database) = (START + 10, Some("renamed".to_owned()));
+    record.changes.push(rename);
+    repository.append_record(record).await.unwrap();
+    repository.update_index().await.unwrap();
+    let objects = repository.objects(&SnapshotId::new("old", "2022-04-08-15-52-29").unwrap()).await.unwrap();
+    let (path, bytes) = objects.iter().find(|(path, _)| path.contains("/__info_")).unwrap();
+    fs::write(dir.path().join(path), vec![b' '; *bytes as usize]).unwrap();
+
+    let (listed, _) = cold(dir.path()).await.0.begin_listing().await.unwrap().for_database("renamed").await.unwrap();
+    let unreadable = listed.iter().filter(|one| one.summary.is_none()).map(|one| one.entry.label.as_str());
+    assert_eq!(Vec::from_iter(unreadable), ["old"]);
+}
+
+#[tokio::test]
+async fn an_entry_that_differs_from_its_info_is_replaced_once_the_info_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = indexed(dir.path()).await;
+    let batch = batches(dir.path()).remove(0);
+    let mut wrong: serde_json::Value = serde_json::from_slice(&fs::read(&batch).unwrap()).unwrap();
+    let entry = wrong["snapshots"].as_array_mut().unwrap().iter_mut().find(|one| one["database"] == "d7").unwrap();
+    (entry["database"], entry["database_id"]) = ("other".into(), 99.into());
+    let wrong = serde_json::to_vec(&wrong).unwrap();
+    fs::remove_file(&batch).unwrap();
+    fs::write(batch.with_file_name(coffer_repo::Checksum::of(&wrong).to_string()), wrong).unwrap();
+    // The cache does not keep what it read from an object that was only just written.
+    for (path, _) in repository.objects(&SnapshotId::new("s7", "2022-04-08-15-52-29").unwrap()).await.unwrap() {
+        fs::File::open(dir.path().join(path))
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(1))
+            .unwrap();
+    }
+
+    let (leader, _) = cold(dir.path()).await;
+    leader.cached_overview().await.unwrap();
+    leader.update_index().await.unwrap();
     assert_eq!(choose(dir.path()).await, (1, 1));
 }
 
