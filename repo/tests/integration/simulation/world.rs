@@ -77,6 +77,8 @@ struct Progress {
     /// The info that the commit stored.
     stored: RefCell<Option<SnapshotInfo>>,
     finished: Cell<bool>,
+    /// Whether a deleter reported it as damaged although the storage never fills up.
+    reported_damaged: Cell<bool>,
     cancelled: Cell<bool>,
     held: Cell<bool>,
     /// Whether a drop has passed its last check. Atomic because the repository takes a `Sync` callback.
@@ -295,8 +297,10 @@ impl World {
                 // With enough space, that takes a deleter whose intent others removed, and a commit that fails.
                 let is_named = |backup: &&Rc<Backup>| error.message().contains(&backup.job.id.to_string());
                 self.has_recorded_damage.set(true);
-                self.fills_up.get()
-                    || self.backups.borrow().iter().filter(is_named).all(|one| !one.progress.finished.get())
+                let backups = self.backups.borrow();
+                let named = Vec::from_iter(backups.iter().filter(is_named).map(|one| &one.progress));
+                named.iter().for_each(|progress| progress.reported_damaged.set(!self.fills_up.get()));
+                self.fills_up.get() || !named.is_empty() && named.iter().all(|progress| !progress.finished.get())
             }
             _ => false,
         };
@@ -343,6 +347,9 @@ impl World {
             }
         }
         progress.finished.set(true);
+        if progress.reported_damaged.get() {
+            self.report(Violation::UnexpectedError, format!("{} finished after it was reported as damaged", job.id));
+        }
         Ok(())
     }
 
