@@ -2,7 +2,7 @@
 //! the same storage in the same run. It covers many small tablets and hard links ([`small`]), large tablets ([`big`])
 //! and each process's memory.
 //!
-//! Source files are in the page cache for all tools, and the backups in a local directory for none.
+//! Source files are in the page cache for all tools, and the backups in a local directory or `--server-dir` for none.
 //! A backup's time includes making its objects durable, and a
 //! restore's includes syncing and committing its files; other tools' downloads are timed with and without a final sync.
 //! Each tool runs with its fastest concurrency, and fails the run unless its files arrive; these checks are untimed.

@@ -3,10 +3,12 @@
 use crate::common::run;
 use crate::timing::Timing;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result, fsx};
+use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use coffer_store::Store;
 use futures::TryStreamExt;
 use serde_json::Value;
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Bytes before the JSON body of a tablet's meta file.
@@ -114,12 +116,11 @@ impl Files {
         Amount { files: self.paths.len() as u64, bytes: self.bytes }
     }
 
-    /// Drops the files from the page cache, except for pages that are not synced.
-    pub(crate) fn evict(&self) -> Result<()> {
+    /// Reads the files into the page cache.
+    pub(crate) fn cache(&self) -> Result<()> {
         self.paths.iter().try_for_each(|path| {
-            let file = std::fs::File::open(path).context(|| format!("open {}", path.display()))?;
-            let advised = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-            advised.map_err(std::io::Error::from).context(|| format!("evict {}", path.display()))
+            let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut io::sink()));
+            read.map(drop).context(|| format!("read {}", path.display()))
         })
     }
 
@@ -139,6 +140,24 @@ impl Files {
         }
         Ok(())
     }
+}
+
+/// Drops the files below `dir` from the page cache, except for pages that are not synced. A server may be deleting some.
+pub(crate) fn evict(dir: &Path) -> Result<()> {
+    for entry in std::fs::read_dir(dir).context(|| format!("list {}", dir.display()))? {
+        let entry = entry.context(|| format!("list {}", dir.display()))?;
+        let path = entry.path();
+        let evicted = match entry.file_type() {
+            Ok(kind) if kind.is_dir() => evict(&path),
+            Ok(kind) if !kind.is_file() => Ok(()),
+            kind => {
+                let advise = |file: File| Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?);
+                kind.and_then(|_| File::open(&path)).and_then(advise).context(|| format!("evict {}", path.display()))
+            }
+        };
+        evicted.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
+    }
+    Ok(())
 }
 
 /// The arguments with which `cp` copies the contents of the directory `from` to `to`.

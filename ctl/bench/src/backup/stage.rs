@@ -5,8 +5,7 @@ use super::tree::Tree;
 use crate::cli::BackupBenchArgs;
 use crate::common::{self, reset_peak_memory, settle};
 use crate::cpu::Cpu;
-use crate::files::Amount;
-use crate::files::Files;
+use crate::files::{self, Amount};
 use crate::store::peers::Peer;
 use crate::store::transfers::{Streams, Transfers};
 use crate::timing::Timing;
@@ -16,7 +15,7 @@ use coffer_ctl::tour::load::Loader;
 use coffer_ctl::{client, screen, tour};
 use coffer_stdx::{Error, Result};
 use coffer_store::Store;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -71,6 +70,7 @@ impl Stage<'_> {
     pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Timing> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
         let show = client::show_backup(DATABASE, label);
+        tree.cache()?;
         self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
     }
 
@@ -161,6 +161,7 @@ impl Stage<'_> {
     }
 
     pub(super) async fn peer_up(&self, peer: &Peer, tree: &Tree, folder: &str, streams: &Streams) -> Result<Timing> {
+        tree.cache()?;
         let timing = self.transfers(tree).upload(peer, &self.folder(folder), streams.up.count).await?;
         print_row(&format!("{}, up", peer.name), &timing, tree);
         Ok(timing)
@@ -176,12 +177,13 @@ impl Stage<'_> {
         Ok(timing)
     }
 
-    /// Drops this run's files in a local directory from the page cache. A real restore reads from the disk, and only some
-    /// tools leave there what they wrote.
+    /// Drops the stored files from the page cache, if they are on this machine. A real restore reads from the disk, and how
+    /// much stays cached depends on the tool that wrote them and on the time since.
     async fn evict_backups(&self) -> Result<()> {
-        let Some(directory) = self.args.storage.location.strip_prefix("file://") else { return Ok(()) };
+        let local = self.args.storage.location.strip_prefix("file://").map(|dir| Path::new(dir).join(&self.run));
+        let Some(dir) = local.or_else(|| self.args.server_dir.clone()) else { return Ok(()) };
         settle().await?;
-        Files::find(&[std::path::Path::new(directory).join(&self.run)])?.evict()
+        files::evict(&dir)
     }
 
     fn folder(&self, folder: &str) -> String {

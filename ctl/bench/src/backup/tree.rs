@@ -1,5 +1,6 @@
 //! A table's files as a directory of hard links, for competing tools to copy. Omits the tablets' meta files.
 
+use crate::files::Files;
 use coffer_ctl::sql::Session;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Result, fsx};
@@ -35,6 +36,11 @@ impl Tree {
         Ok(tree)
     }
 
+    /// Reads the files into the page cache, so that no tool profits from running right after another.
+    pub(super) fn cache(&self) -> Result<()> {
+        Files::find(std::slice::from_ref(&self.dir))?.cache()
+    }
+
     fn add(&mut self, from: &Path, to: &Path) -> Result<()> {
         std::fs::create_dir_all(to).context(|| format!("create {}", to.display()))?;
         for file in entries(from)? {
@@ -42,10 +48,7 @@ impl Tree {
             if name != META {
                 fsx::link(&file, &to.join(name))?;
                 self.files += 1;
-                // Warm the page cache, so that the first tool is not at a disadvantage.
-                let read =
-                    std::fs::File::open(&file).and_then(|mut open| std::io::copy(&mut open, &mut std::io::sink()));
-                self.bytes += read.context(|| format!("read {}", file.display()))?;
+                self.bytes += std::fs::metadata(&file).context(|| format!("look at {}", file.display()))?.len();
             }
         }
         Ok(())

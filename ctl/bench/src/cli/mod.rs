@@ -145,6 +145,10 @@ pub(crate) struct BackupBenchArgs {
     /// A directory to search for the --peers tools before PATH. May be repeated.
     #[arg(long)]
     pub(crate) peers_dir: Vec<PathBuf>,
+    /// The data directory of a storage server on this machine. Its files are dropped from the page cache before each
+    /// restore or download.
+    #[arg(long)]
+    pub(crate) server_dir: Option<PathBuf>,
     /// Number of backends.
     #[arg(long, default_value_t = 3)]
     pub(crate) backends: u16,
