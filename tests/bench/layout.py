@@ -13,6 +13,9 @@ MINOR = re.compile(
 )
 # The first columns of `cofferctl bench store`, which prints one table per workload.
 CONTENDERS = ["who", "seconds"]
+# This table is shown only where it has a target.
+CPU = "CPU seconds per GiB"
+WARM_UP_TIMES = re.compile(r", which took [\d. ]+ s")
 
 
 def without_constant_size(table: Table) -> Table:
@@ -36,7 +39,10 @@ def side_by_side(names: list[str], workloads: list[Table]) -> Table:
 
 
 def shorten(tables: list[Table]) -> list[Table]:
+    tables = [table for table in tables if table.header[:1] != [CPU] or any(row.target for row in table.rows)]
     for table in tables:
+        for row in table.rows:
+            row.cells = [WARM_UP_TIMES.sub("", cell) for cell in row.cells]
         table.rows = [row for row in table.rows if row.shown_target() or not MINOR.fullmatch(row.cells[0])]
     short: list[Table] = []
     for names, group in itertools.groupby((table for table in tables if table.rows), contenders):

@@ -19,7 +19,6 @@ class Section:
 BENCH = "cofferctl bench"
 SCENARIOS = f"{BENCH} incremental --scenarios"
 BIG = f"{BENCH} backup --tablets 0 --links 0 --big"
-STORE = f"{BENCH} store --files 8 --rounds 1"
 RECOVERY = "tests/bench/recovery"
 FLEET = "tests/bench/fleet"
 MEASURING_TEST = "cargo test -p coffer-fe-backup --lib -- --ignored --nocapture"
@@ -64,6 +63,4 @@ ALL = [
     Section("many", f"{SCENARIOS} many", "local"),
     Section("overwrite", f"{SCENARIOS} overwrite --overwrite-size 32MiB --overwrite-runs 50 --peers restic", "local"),
     Section("small-files", f"{BENCH} backup --big 0 --tablets 1000 --links 10000 --peers rclone", "s3", True),
-    Section("store-s3", f"{STORE} --size 32MiB --small 500 --many-streams 50 --peers s5cmd,rclone", "s3", True),
-    Section("store-hdfs", f"{STORE} --small 0 --many-streams 0 --peers rclone", "hdfs", True),
 ]
