@@ -1,6 +1,5 @@
 """Shortens a benchmark's tables for the page. A row that has a target is never left out."""
 
-import itertools
 import re
 
 from tables import FIGURES, Row, Table
@@ -11,8 +10,6 @@ MINOR = re.compile(
     r"rows (restored.*|checked)|restored commits|snapshots retained|compactions on one backend|first BACKUP, .*"
     r"|repository, packs only|downloaded / copied from peers / reused|fe-\d+|.*, ratio to the rate with neither"
 )
-# The first columns of `cofferctl bench store`, which prints one table per workload.
-CONTENDERS = ["who", "seconds"]
 # This table is shown only where it has a target.
 CPU = "CPU seconds per GiB"
 WARM_UP_TIMES = re.compile(r", which took [\d. ]+ s")
@@ -26,18 +23,6 @@ def without_constant_size(table: Table) -> Table:
     return Table([table.header[0], *table.header[2:]], rows, f"{table.rows[0].cells[1]}:")
 
 
-def contenders(table: Table) -> list[str]:
-    """Empty unless the table compares programs on one workload, without a target."""
-    is_comparison = table.header[:2] == CONTENDERS and not any(row.shown_target() for row in table.rows)
-    return [row.cells[0] for row in table.rows] if is_comparison else []
-
-
-def side_by_side(names: list[str], workloads: list[Table]) -> Table:
-    """One row per workload. Rates follow from its size and the time."""
-    rows = [Row([table.caption.rstrip(":"), *(row.cells[1] for row in table.rows)]) for table in workloads]
-    return Table(["seconds", *names], rows)
-
-
 def shorten(tables: list[Table]) -> list[Table]:
     tables = [table for table in tables if table.header[:1] != [CPU] or any(row.target for row in table.rows)]
     for table in tables:
@@ -45,11 +30,10 @@ def shorten(tables: list[Table]) -> list[Table]:
             row.cells = [WARM_UP_TIMES.sub("", cell) for cell in row.cells]
         table.rows = [row for row in table.rows if row.shown_target() or not MINOR.fullmatch(row.cells[0])]
     short: list[Table] = []
-    for names, group in itertools.groupby((table for table in tables if table.rows), contenders):
-        for table in [side_by_side(names, list(group))] if names else map(without_constant_size, group):
-            has_own_caption = table.caption.rstrip(":").lower() not in ("", table.rows[0].cells[0])
-            if short and short[-1].header == table.header == FIGURES and not has_own_caption:
-                short[-1].rows += table.rows
-            else:
-                short.append(table)
+    for table in (without_constant_size(table) for table in tables if table.rows):
+        has_own_caption = table.caption.rstrip(":").lower() not in ("", table.rows[0].cells[0])
+        if short and short[-1].header == table.header == FIGURES and not has_own_caption:
+            short[-1].rows += table.rows
+        else:
+            short.append(table)
     return short

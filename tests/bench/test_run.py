@@ -137,11 +137,6 @@ class Tables(unittest.TestCase):
         output = "what  size  seconds\na     1 MB  2\nb     1 MB  3\n"
         self.assertEqual(convert(output, True), "1 MB:\n\n- a: 2\n- b: 3")
 
-    def test_workloads_share_one_table(self) -> None:
-        output = "".join(f"{name}\nwho  seconds  rate\na    {time}        9\nb    3        8\n\n" for time, name in enumerate(["up", "down"]))
-        expected = ["| seconds | a | b |", "|---|---|---|", "| Up | 0 | 3 |", "| Down | 1 | 3 |"]
-        self.assertEqual(convert(output, True).splitlines(), expected)
-
     def test_the_output_of_a_test_program_is_read(self) -> None:
         expected = "- time: 3 s"
         self.assertEqual(convert("running 1 test\n| time | 3 s |\ntest result: ok. 1 passed\n", False), expected)
