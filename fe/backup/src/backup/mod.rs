@@ -363,7 +363,7 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
     let open = parts.iter().filter(|(_, part)| part.done.is_none()).map(|(number, part)| (*number, part));
     let unmade = |part: &UploadPart| part.tablets.iter().any(|id| !memory.links.has(*id, part.backend));
     let mut missing: BTreeMap<BackendId, Vec<TabletId>> = BTreeMap::new();
-    let mut slots: BTreeMap<BackendId, usize> = BTreeMap::new();
+    let mut running = memory.running_by_backend();
     for (number, part) in open {
         match facts.health(part.backend) {
             Health::Up => {}
@@ -376,17 +376,15 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
             Health::Gone => continue,
         }
         let key = Key::Upload(number);
-        let slots = slots
-            .entry(part.backend)
-            .or_insert_with(|| common::TASKS_PER_BACKEND.saturating_sub(memory.running_on(part.backend)));
+        let running = running.entry(part.backend).or_default();
         match memory.readiness(key, facts.now_ms) {
             Readiness::Running | Readiness::Done => continue,
             Readiness::After(at) => {
                 actions.push(Action::WakeAt(at));
                 continue;
             }
-            Readiness::Ready if *slots == 0 => continue,
-            Readiness::Ready => *slots -= 1,
+            Readiness::Ready if *running >= common::TASKS_PER_BACKEND => continue,
+            Readiness::Ready => *running += 1,
         }
         if unmade(part) {
             // A tablet whose replica on this backend is bad waits for `reassign_parts` to move it.

@@ -113,6 +113,15 @@ impl Memory {
         self.tasks.values().filter(|task| task.running && task.backend == Some(backend)).count()
     }
 
+    /// [`Memory::running_on`] for every backend that has a running task, in one pass over the tasks.
+    pub(crate) fn running_by_backend(&self) -> BTreeMap<BackendId, usize> {
+        let mut running = BTreeMap::new();
+        for backend in self.tasks.values().filter(|task| task.running).filter_map(|task| task.backend) {
+            *running.entry(backend).or_default() += 1;
+        }
+        running
+    }
+
     /// Messages about the replicas that this job skipped.
     pub fn passed_over(&self) -> Vec<String> {
         // Report a replica that is merely at another version (`Conflict`) only if the tablet has too few snapshots.

@@ -30,7 +30,6 @@ use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_proto::ids::BackendId;
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 /// After this many failures of a download, the other replicas stop waiting for it and read the repository themselves.
@@ -132,7 +131,7 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
         facts.up(placement.backend(task)) && !fails_alone
     };
     let mut actions = Vec::new();
-    let mut slots: BTreeMap<BackendId, usize> = BTreeMap::new();
+    let mut running = memory.running_by_backend();
     let mut open = false;
     for (number, part) in (1..).zip(&placement.parts) {
         let key = Key::Download(number);
@@ -150,14 +149,12 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
         if !facts.up(part.backend) {
             continue;
         }
-        let slots = slots
-            .entry(part.backend)
-            .or_insert_with(|| common::TASKS_PER_BACKEND.saturating_sub(memory.running_on(part.backend)));
+        let running = running.entry(part.backend).or_default();
         let ready = memory.readiness(key, facts.now_ms) == Readiness::Ready;
-        if ready && (*slots == 0 || placement.waits(number, serves, bringing)) {
+        if ready && (*running >= common::TASKS_PER_BACKEND || placement.waits(number, serves, bringing)) {
             continue;
         }
-        *slots -= usize::from(ready);
+        *running += usize::from(ready);
         let task = || Task { key, backend: Some(part.backend), tablets: part.tablets.clone() };
         common::start_with(memory, facts, key, task, &mut actions);
     }

@@ -68,7 +68,8 @@ fn checkpoint(job: &VerifyJob, listing: &Listing, memory: &Memory) -> Option<Che
 /// Starts batches in order on the least busy backends. A batch that failed goes to another backend if there is one.
 fn check(listing: &Listing, memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) {
     let live = facts.backends.keys().copied().filter(|backend| facts.up(*backend));
-    let mut load: BTreeMap<BackendId, usize> = live.map(|backend| (backend, memory.running_on(backend))).collect();
+    let mut load: BTreeMap<BackendId, usize> = live.map(|backend| (backend, 0)).collect();
+    load.extend(memory.running_by_backend().into_iter().filter(|(backend, _)| facts.up(*backend)));
     for number in (0..listing.batches.len() as u32).filter(|number| !memory.verifying.checked.contains(number)) {
         let key = Key::Check(number);
         match memory.readiness(key, facts.now_ms) {
