@@ -39,6 +39,7 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 pub use damage::is_missing_block;
 use futures::future::ready;
+use futures::stream::TryChunksError;
 use futures::{StreamExt, TryStreamExt, stream};
 use hdfs_native::client::FileStatus;
 use hdfs_native::file::FileReader;
@@ -62,7 +63,7 @@ use walk::{Depth, Walk};
 const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// Bytes requested from a DataNode at a time when read-ahead memory cannot be reserved.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
-/// Maximum HDFS packets (64 KiB each) joined into one chunk. Copying them costs less than sending each separately.
+/// HDFS packets (64 KiB each) that are joined into one chunk. Copying them costs less than sending each separately.
 const PACKETS_PER_CHUNK: usize = 4;
 /// Number of joined chunks that may be queued for the consumer.
 const BATCHES_AHEAD: usize = 1;
@@ -264,48 +265,32 @@ impl RangeReader {
     async fn next_piece(&mut self, batches: &mpsc::Sender<Result<Bytes>>) -> Result<(), Option<Error>> {
         let length = (self.rest.end - self.rest.start).min(self.piece_bytes);
         let piece = self.reader.read_range_stream(self.rest.start as usize, length as usize);
-        let piece = piece.ready_chunks(PACKETS_PER_CHUNK);
+        let piece = piece.try_chunks(PACKETS_PER_CHUNK);
         tokio::pin!(piece);
         loop {
             let next = tokio::time::timeout(STALL_TIMEOUT, piece.next()).await;
             let doing = |at: u64| format!("get {} at {at}", self.place.url_of(&self.path));
             let settings = &self.place.cluster.settings;
-            match next {
-                Ok(Some(packets)) => {
-                    let (mut batch, mut fault, start) = (Vec::with_capacity(packets.len()), None, self.rest.start);
-                    for packet in packets {
-                        match packet {
-                            Ok(chunk) => {
-                                self.rest.start += chunk.len() as u64;
-                                batch.push(chunk);
-                            }
-                            // Stop at the error: later packets would not be contiguous with the earlier ones.
-                            Err(error) => {
-                                fault = Some(error);
-                                break;
-                            }
-                        }
-                    }
-                    if !batch.is_empty() {
-                        self.place.cluster.note_read(&self.path, start);
-                        let joined = if batch.len() == 1 { batch.remove(0) } else { batch.concat().into() };
-                        batches.send(Ok(joined)).await.map_err(|_| None)?;
-                    }
-                    if let Some(error) = fault {
-                        let read = damage::FailedRead {
-                            cluster: &self.place.cluster,
-                            path: &self.path,
-                            rest: self.rest.clone(),
-                        };
-                        return Err(Some(read.classify(&doing(self.rest.start), error).await));
-                    }
-                }
+            let (packets, fault) = match next {
+                Ok(Some(Ok(packets))) => (packets, None),
+                Ok(Some(Err(TryChunksError(packets, error)))) => (packets, Some(error)),
                 Ok(None) => return Ok(()),
                 Err(_) => {
                     let (doing, name, seconds) = (doing(self.rest.start), settings.name(), STALL_TIMEOUT.as_secs());
                     let text = format!("{doing}: DataNodes of {name} sent no data for {seconds} s");
                     return Err(Some(Error::timeout(text)));
                 }
+            };
+            if !packets.is_empty() {
+                self.place.cluster.note_read(&self.path, self.rest.start);
+                let joined = Bytes::from(packets.concat());
+                self.rest.start += joined.len() as u64;
+                batches.send(Ok(joined)).await.map_err(|_| None)?;
+            }
+            if let Some(error) = fault {
+                let read =
+                    damage::FailedRead { cluster: &self.place.cluster, path: &self.path, rest: self.rest.clone() };
+                return Err(Some(read.classify(&doing(self.rest.start), error).await));
             }
         }
     }
