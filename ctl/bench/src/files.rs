@@ -217,6 +217,17 @@ mod tests {
         assert!(Files::link_current(&roots, &links).is_err());
     }
 
+    #[test]
+    fn eviction_skips_special_files_but_needs_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("blocks")).unwrap();
+        std::fs::write(dir.path().join("blocks/1"), b"abc").unwrap();
+        std::os::unix::fs::symlink(dir.path(), dir.path().join("blocks/loop")).unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("admin")).unwrap();
+        evict(dir.path()).unwrap();
+        assert_eq!(evict(&dir.path().join("mistyped")).unwrap_err().kind(), ErrorKind::NotFound);
+    }
+
     #[tokio::test]
     async fn files_are_found_and_copied() {
         let dir = tempfile::tempdir().unwrap();

@@ -149,6 +149,7 @@ async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Contender
         store: &**root,
         source: &load.files.dir,
         amount: Amount { files: load.files.count as u64, bytes: load.files.bytes },
+        stored: args.storage.location.strip_prefix("file://").map(|dir| Path::new(dir).join(&load.run)),
         target: dir.join("down"),
         cluster: &[],
         limit: Duration::MAX,

@@ -5,7 +5,7 @@ use super::tree::Tree;
 use crate::cli::BackupBenchArgs;
 use crate::common::{self, reset_peak_memory, settle};
 use crate::cpu::Cpu;
-use crate::files::{self, Amount};
+use crate::files::Amount;
 use crate::store::peers::Peer;
 use crate::store::transfers::{Streams, Transfers};
 use crate::timing::Timing;
@@ -70,7 +70,7 @@ impl Stage<'_> {
     pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Timing> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
         let show = client::show_backup(DATABASE, label);
-        tree.cache()?;
+        self.transfers(tree).cache_source()?;
         self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
     }
 
@@ -96,7 +96,7 @@ impl Stage<'_> {
              \"force_download\" = \"true\")"
         );
         let show = client::show_restore(DATABASE, label);
-        self.evict_backups().await?;
+        self.transfers(tree).evict_stored().await?;
         self.transfer(&format!("RESTORE {label}"), &statement, &show, tree).await
     }
 
@@ -161,7 +161,6 @@ impl Stage<'_> {
     }
 
     pub(super) async fn peer_up(&self, peer: &Peer, tree: &Tree, folder: &str, streams: &Streams) -> Result<Timing> {
-        tree.cache()?;
         let timing = self.transfers(tree).upload(peer, &self.folder(folder), streams.up.count).await?;
         print_row(&format!("{}, up", peer.name), &timing, tree);
         Ok(timing)
@@ -170,20 +169,10 @@ impl Stage<'_> {
     /// Times a competing tool's download of `tree`, and removes both copies.
     pub(super) async fn peer_down(&self, peer: &Peer, tree: &Tree, folder: &str, streams: &Streams) -> Result<Timing> {
         let (transfers, folder) = (self.transfers(tree), self.folder(folder));
-        self.evict_backups().await?;
         let timing = transfers.download(peer, &folder, streams.down.count).await?;
         print_row(&format!("{}, down", peer.name), &timing, tree);
         transfers.remove(&folder).await?;
         Ok(timing)
-    }
-
-    /// Drops the stored files from the page cache, if they are on this machine. A real restore reads from the disk, and how
-    /// much stays cached depends on the tool that wrote them and on the time since.
-    async fn evict_backups(&self) -> Result<()> {
-        let local = self.args.storage.location.strip_prefix("file://").map(|dir| Path::new(dir).join(&self.run));
-        let Some(dir) = local.or_else(|| self.args.server_dir.clone()) else { return Ok(()) };
-        settle().await?;
-        files::evict(&dir)
     }
 
     fn folder(&self, folder: &str) -> String {
@@ -191,10 +180,12 @@ impl Stage<'_> {
     }
 
     fn transfers<'a>(&'a self, tree: &'a Tree) -> Transfers<'a> {
+        let local = self.args.storage.location.strip_prefix("file://").map(|dir| Path::new(dir).join(&self.run));
         Transfers {
             store: &*self.root,
             source: &tree.dir,
             amount: Amount { files: tree.files, bytes: tree.bytes },
+            stored: self.args.server_dir.clone().or(local),
             target: self.dir("down"),
             cluster: &self.state.processes,
             limit: Duration::from_secs(self.args.peer_limit),

@@ -1,6 +1,5 @@
 //! A table's files as a directory of hard links, for competing tools to copy. Omits the tablets' meta files.
 
-use crate::files::Files;
 use coffer_ctl::sql::Session;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Result, fsx};
@@ -34,11 +33,6 @@ impl Tree {
             }
         }
         Ok(tree)
-    }
-
-    /// Reads the files into the page cache, so that no tool profits from running right after another.
-    pub(super) fn cache(&self) -> Result<()> {
-        Files::find(std::slice::from_ref(&self.dir))?.cache()
     }
 
     fn add(&mut self, from: &Path, to: &Path) -> Result<()> {

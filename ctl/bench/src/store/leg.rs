@@ -58,7 +58,10 @@ impl Contender {
         streams: &Streams,
     ) -> Result<Timing> {
         match self {
-            Contender::Ours { store, .. } => Ok(Timing::of(&[], None, ours::upload(store, load, folder)).await?.1),
+            Contender::Ours { store, .. } => {
+                transfers.cache_source()?;
+                Ok(Timing::of(&[], None, ours::upload(store, load, folder)).await?.1)
+            }
             Contender::Peer(peer) => transfers.upload(peer, folder, streams.up.count).await,
         }
     }
@@ -74,6 +77,7 @@ impl Contender {
             Contender::Ours { store, .. } => {
                 let target = transfers.target.as_path();
                 fsx::create_dir(target)?;
+                transfers.evict_stored().await?;
                 Ok(Timing::of(&[], Some(target), ours::download(store, load, folder, target)).await?.1)
             }
             Contender::Peer(peer) => transfers.download(peer, folder, streams.down.count).await,

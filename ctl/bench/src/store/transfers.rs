@@ -1,8 +1,8 @@
 //! Times an external tool's uploads and downloads, checks that the files arrived, and finds its best concurrency.
 
 use super::peers::{Direction, Peer};
-use crate::common::seconds;
-use crate::files::Amount;
+use crate::common::{seconds, settle};
+use crate::files::{self, Amount, Files};
 use crate::timing::Timing;
 use coffer_ctl::cluster::state::Node;
 use coffer_ctl::screen;
@@ -18,6 +18,8 @@ pub(crate) struct Transfers<'a> {
     pub(crate) source: &'a Path,
     /// What `source` holds.
     pub(crate) amount: Amount,
+    /// The directory in which the storage keeps the uploads, if it is on this machine.
+    pub(crate) stored: Option<PathBuf>,
     /// The directory for downloads.
     pub(crate) target: PathBuf,
     /// The processes whose CPU time is recorded.
@@ -27,12 +29,26 @@ pub(crate) struct Transfers<'a> {
 }
 
 impl Transfers<'_> {
+    /// Reads the source into the page cache, so that no contender profits from running right after another.
+    pub(crate) fn cache_source(&self) -> Result<()> {
+        Files::find(&[self.source.to_owned()])?.cache()
+    }
+
+    /// Drops the uploads from the page cache. A real restore reads from the disk, and how much stays cached depends on the
+    /// tool that wrote them and on the time since.
+    pub(crate) async fn evict_stored(&self) -> Result<()> {
+        let Some(dir) = &self.stored else { return Ok(()) };
+        settle().await?;
+        files::evict(dir)
+    }
+
     pub(crate) async fn upload(&self, peer: &Peer, folder: &str, streams: usize) -> Result<Timing> {
         // Create the parent folder by writing a marker object, because some tools do not create it.
         if let Some((parent, _)) = folder.rsplit_once('/') {
             self.store.put(&format!("{parent}/begun"), from_bytes("x"), PutOptions::default()).await?;
         }
         peer.prepare(folder).await?;
+        self.cache_source()?;
         let call = self.within_limit(peer.call(Direction::Up, self.source, folder, streams));
         let (output, timing) = Timing::of(self.cluster, peer.local_storage(), call).await?;
         // An incomplete upload is an error, because it cannot be downloaded afterwards.
@@ -44,6 +60,7 @@ impl Transfers<'_> {
     /// Downloads into `target`. A tool that exceeds `limit` is stopped, and the limit is a lower bound of its time.
     pub(crate) async fn download(&self, peer: &Peer, folder: &str, streams: usize) -> Result<Timing> {
         fsx::create_dir(&self.target)?;
+        self.evict_stored().await?;
         let call = self.within_limit(peer.call(Direction::Down, &self.target, folder, streams));
         let (output, timing) = Timing::of(self.cluster, Some(self.target.as_path()), call).await?;
         if output.is_none() {
@@ -145,6 +162,7 @@ mod tests {
             store: &*store,
             source: &source,
             amount: Amount { files: 1, bytes: 3 },
+            stored: Some(storage.path().to_owned()),
             target: dir.path().join("down"),
             cluster: &[],
             limit: Duration::MAX,
