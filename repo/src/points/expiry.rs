@@ -2,29 +2,68 @@
 
 use super::bases::{self, Base};
 use crate::archive::segment::{Segment, Segments};
-use crate::format::layout::PackPrefix;
+use crate::format::layout::{PackPrefix, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An interval between two segments that exceeds this, and twice the usual one, is a clock jump or an outage.
 const MIN_JUMP_MS: u64 = 8 * 86_400_000;
 
 /// The segments to delete, oldest first.
-pub(crate) fn expired(segments: &Segments, base: impl Fn(&Segment) -> Base) -> Vec<PackPrefix> {
+pub(super) fn expired(segments: &Segments, base: impl Fn(&Segment) -> Base) -> Vec<PackPrefix> {
     let state = |segment: &&Segment| match base(segment) {
         Base::Absent if segment.previous.is_some_and(|link| segments.unreadable.contains(&link.segment)) => {
             Base::Doubtful
         }
         state => state,
     };
-    let mut by_schedule: BTreeMap<_, Vec<&Segment>> = BTreeMap::new();
-    for segment in &segments.readable {
-        by_schedule.entry((segment.head.source(), &segment.head.schedule_id)).or_default().push(segment);
-    }
     let mut kept = segments.reachable(|segment| base(segment) == Base::Leased);
-    for series in by_schedule.values() {
-        kept.extend(needed(series, &Vec::from_iter(series.iter().map(state))).into_iter().map(|at| series[at].head.id));
+    for series in by_schedule(segments) {
+        kept.extend(
+            needed(&series, &Vec::from_iter(series.iter().map(state))).into_iter().map(|at| series[at].head.id),
+        );
     }
     segments.readable.iter().map(|segment| segment.head.id).filter(|id| !kept.contains(id)).collect()
+}
+
+/// What [`expired`] finds if only the `confirmed` snapshots count as intact.
+pub(crate) struct Expiry {
+    pub(crate) expired: Vec<PackPrefix>,
+    /// The snapshots to confirm next, because more segments expire if they are intact.
+    pub(crate) awaited: BTreeSet<SnapshotId>,
+}
+
+/// Like [`expired`], but no segment is given up for a snapshot that merely looks intact in a listing.
+pub(crate) fn confirmed_expiry(
+    segments: &Segments,
+    base: impl Fn(&Segment) -> Base,
+    confirmed: &BTreeSet<SnapshotId>,
+) -> Expiry {
+    let is_assumed = |segment: &Segment| base(segment).is_intact() && !confirmed.contains(&segment.head.snapshot);
+    let likely = BTreeSet::from_iter(expired(segments, &base));
+    let mut certain = expired(segments, |segment| if is_assumed(segment) { Base::Doubtful } else { base(segment) });
+    certain.retain(|id| likely.contains(id));
+    let (disputed, mut awaited) = (&likely - &certain.iter().copied().collect(), BTreeSet::new());
+    for series in by_schedule(segments).filter(|series| series.iter().any(|one| disputed.contains(&one.head.id))) {
+        let mut needs_successor = false;
+        for segment in series {
+            let replaces = needs_successor && !likely.contains(&segment.head.id);
+            if is_assumed(segment) && (replaces || base(segment) == Base::Held) {
+                awaited.insert(segment.head.snapshot.clone());
+                needs_successor &= !replaces;
+            }
+            needs_successor |= disputed.contains(&segment.head.id);
+        }
+    }
+    Expiry { expired: certain, awaited }
+}
+
+/// The segments of each database and schedule.
+fn by_schedule(segments: &Segments) -> impl Iterator<Item = Vec<&Segment>> {
+    let mut all: BTreeMap<_, Vec<&Segment>> = BTreeMap::new();
+    for segment in &segments.readable {
+        all.entry((segment.head.source(), &segment.head.schedule_id)).or_default().push(segment);
+    }
+    all.into_values()
 }
 
 /// The indexes of the segments of one database and schedule that stay.

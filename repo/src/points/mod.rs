@@ -16,7 +16,7 @@ mod survey;
 
 pub(crate) use bases::Base;
 pub use database::{DatabasePoints, RecoveryPoints};
-pub(crate) use expiry::expired;
+pub(crate) use expiry::confirmed_expiry;
 pub use misdated::WrongClock;
 pub use model::{Condition, RecoveryPoint};
 pub use survey::Scope;

@@ -5,14 +5,16 @@ use super::report::{Reason, Tally};
 use crate::archive::segment::{Segment, Segments};
 use crate::delete::collector::Scan;
 use crate::format::layout::Layout;
-use crate::format::layout::{ObjectKind, PackPrefix};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::format::stray::is_litter;
-use crate::points::{Base, expired};
+use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
-use crate::repository::objects::concurrently;
+use crate::repository::objects::{concurrently, unless_transient};
+use crate::write::writer::check_complete;
 use coffer_stdx::{ErrorKind, Result};
 use coffer_store::Entry;
 use futures::FutureExt;
+use std::collections::BTreeSet;
 
 /// Segments that are deleted together. The paths of their objects are in memory, up to some 40,000 for each.
 pub(super) const SEGMENTS_AT_ONCE: usize = 16;
@@ -38,12 +40,13 @@ impl Repository {
         }
         let (health, holds) = (self.health().await?, self.holds().await?);
         let leases = || leases().filter_map(|found| found.content.as_ref().ok());
-        let base = |segment: &Segment| {
+        let base = |segment: &Segment, unreadable: &BTreeSet<SnapshotId>| {
             let id = &segment.head.snapshot;
             let has =
                 |kind| scan.snapshots.get(id).is_some_and(|objects| objects.keys().any(|object| object.kind == kind));
             let is_damaged = health.snapshots.get(id).is_some_and(|known| known.damage().is_some())
-                || self.suspect_labels.contains_key(id.label());
+                || self.suspect_labels.contains_key(id.label())
+                || unreadable.contains(id);
             let is_written = leases().any(|lease| lease.writes.as_ref().is_some_and(|new| new.snapshot == *id));
             let is_open = self.open_segments.iter().any(|(head, _)| head.id == segment.head.id);
             match (has(ObjectKind::Info), has(ObjectKind::Drop)) {
@@ -56,9 +59,30 @@ impl Repository {
                 _ => Base::Absent,
             }
         };
-        found.extend(expired(segments, base));
-        // An unmounted file system lists no snapshots.
-        self.check_there().await.map(|()| found)
+        let (mut confirmed, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
+        loop {
+            let expiry = confirmed_expiry(segments, |segment| base(segment, &unreadable), &confirmed);
+            if expiry.awaited.is_empty() {
+                found.extend(expiry.expired);
+                // An unmounted file system lists no snapshots.
+                return self.check_there().await.map(|()| found);
+            }
+            let check = |id: SnapshotId| async move { Ok((self.is_readable_now(&id, scan).await?, id)) }.boxed();
+            for (is_readable, id) in concurrently(Vec::from_iter(expiry.awaited), check).await? {
+                if is_readable { &mut confirmed } else { &mut unreadable }.insert(id);
+            }
+        }
+    }
+
+    /// Whether the storage delivers a snapshot's only info now, and `scan` shows the meta and parts that it names.
+    async fn is_readable_now(&self, id: &SnapshotId, scan: &Scan) -> Result<bool> {
+        let objects = scan.snapshots.get(id).into_iter().flatten();
+        let folder = Vec::from_iter(objects.map(|(object, stat)| (object.clone(), stat.bytes)));
+        let infos = Vec::from_iter(folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info));
+        let [(info, _)] = infos[..] else { return Ok(false) };
+        let read = unless_transient(self.read_listed(id, info).await)?;
+        let checked = read.and_then(|stored| check_complete(&stored.info, &folder));
+        Ok(checked.inspect_err(|error| tracing::warn!(%id, %error, "the archive before this snapshot is kept")).is_ok())
     }
 
     /// Counts the objects of expired segments, and returns the segments that are not locked. `clock` caches the store's time.

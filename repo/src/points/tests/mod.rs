@@ -4,12 +4,14 @@ mod histories;
 mod world;
 
 use super::Base::{self, Absent, Doubtful, Held, Intact, Leased};
+use super::compute;
+use super::expiry::{confirmed_expiry, expired};
 use super::model::{RecoveryPoint, Surveyed};
-use super::{compute, expired};
 use crate::archive::segment::{Segment, Segments};
 use crate::format::checksum::Checksum;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::record::{Link, SegmentHead};
+use std::collections::BTreeSet;
 
 const MONTHS: u64 = 90 * 86_400_000;
 
@@ -44,6 +46,42 @@ fn the_window_starts_at_an_intact_snapshot_before_the_retention() {
     assert_eq!(count(starts, [Held, Absent, Absent, Absent, Intact]), 4);
     assert_eq!(count(starts, [Held, Absent, Absent, Absent, Absent]), 0);
     assert_eq!(count([0, 1, 2, MONTHS, MONTHS + 1], [Intact; 5]), 0);
+}
+
+/// Confirms each awaited snapshot. Returns them, and the segments that then expire.
+fn confirm(segments: &Segments, bases: [Base; 5]) -> (BTreeSet<SnapshotId>, Vec<PackPrefix>) {
+    let mut confirmed = BTreeSet::new();
+    loop {
+        let expiry = confirmed_expiry(segments, |segment| bases[segment.head.job as usize], &confirmed);
+        if expiry.awaited.is_empty() {
+            return (confirmed, expiry.expired);
+        }
+        assert!(expiry.awaited.is_disjoint(&confirmed));
+        confirmed.extend(expiry.awaited);
+    }
+}
+
+#[test]
+fn confirming_the_awaited_snapshots_expires_as_much_as_trusting_all() {
+    // The timeline breaks before segment `gap`, if there is one.
+    for gap in 1..=5 {
+        let mut segments = Segments::default();
+        for job in 0..5 {
+            let next = segment(job, job * 10, segments.readable.last().filter(|_| job != gap));
+            segments.readable.push(Segment { is_closed: job < 4 && job + 1 != gap, ..next });
+        }
+        for digits in 0..5usize.pow(5) {
+            let bases = [1, 5, 25, 125, 625].map(|unit| [Absent, Doubtful, Intact, Held, Leased][digits / unit % 5]);
+            let trusting = expired(&segments, |segment| bases[segment.head.job as usize]);
+            let (confirmed, found) = confirm(&segments, bases);
+            assert_eq!(found, trusting, "{gap} {bases:?}");
+            assert!(confirmed.is_empty() || !found.is_empty(), "{gap} {bases:?}");
+        }
+        if gap == 5 {
+            assert_eq!(Vec::from_iter(confirm(&segments, [Intact; 5]).0.iter().map(SnapshotId::label)), ["s2"]);
+            assert!(confirm(&segments, [Absent, Absent, Absent, Absent, Intact]).0.is_empty());
+        }
+    }
 }
 
 /// A timeline of one segment, which starts at the first of `times`.
