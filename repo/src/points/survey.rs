@@ -77,16 +77,24 @@ impl Repository {
         let markers = self.list_small(&self.layout.renames()).await?;
         let marked: BTreeSet<_> =
             markers.iter().filter_map(|marker| self.layout.parse_rename_marker(&marker.path)).collect();
-        let read = |(id, number)| {
-            let names =
-                move |read| Ok((id, unless_outage(read)?.map(|(record, _)| renames_in(&record)).unwrap_or_default()));
-            self.read_record(id, number).map(names).boxed()
-        };
+        let read = |(id, number)| async move { Ok((id, self.renames_of(id, number).await?)) }.boxed();
         let mut all = Renames::new();
         for (id, renames) in concurrently(Vec::from_iter(marked), read).await? {
             all.entry(id).or_default().extend(renames);
         }
         Ok(all)
+    }
+
+    /// The renames in a record; none if it is unreadable.
+    async fn renames_of(&self, segment: PackPrefix, number: u64) -> Result<Vec<(u64, String)>> {
+        let cache = self.summary_cache.as_ref();
+        if let Some(known) = cache.and_then(|cache| cache.renames(segment, number)) {
+            return Ok(known);
+        }
+        let Ok((record, _)) = unless_outage(self.read_record(segment, number).await)? else { return Ok(Vec::new()) };
+        let found = renames_in(&record);
+        cache.inspect(|cache| cache.record_renames(segment, number, &found));
+        Ok(found)
     }
 
     /// `None` if a PRUNE has deleted the segment.

@@ -29,6 +29,9 @@ const SUMMARY_BYTES: usize = 768;
 pub(crate) const SMALL_BYTES: usize = 160;
 /// Maximum segment heads of all repositories, at about 500 bytes each.
 const MAX_HEADS: usize = 100_000;
+/// Maximum records of all repositories whose renames are kept, and maximum renames of each.
+const MAX_RENAME_RECORDS: usize = 10_000;
+const MAX_RENAMES_PER_RECORD: usize = 16;
 
 /// A bounded cache for [`crate::Repository::with_summary_cache`]. Clones share their entries.
 #[derive(Clone, Default)]
@@ -49,11 +52,16 @@ pub(crate) struct Described {
 /// A segment's head, and the record before the segment. Neither ever changes.
 pub(crate) type Head = (SegmentHead, Option<Link>);
 
+/// The times at which a database was renamed, with its new names.
+pub(crate) type Renames = Vec<(u64, String)>;
+
 struct Entries {
     infos: Shelf<Arc<Described>>,
     parts: Shelf<Arc<[PackId]>>,
     /// By repository and segment, each with the least [`Source`] that accepts it.
     heads: BTreeMap<(u64, PackPrefix), (Head, Source)>,
+    /// By repository, segment and record number.
+    renames: BTreeMap<(u64, PackPrefix, u64), Renames>,
     /// By repository: it had at least this many packs when they were last listed.
     packs: BTreeMap<u64, usize>,
     /// Oldest first.
@@ -71,8 +79,15 @@ struct Replayed {
 
 impl Default for Entries {
     fn default() -> Entries {
-        let (heads, packs, replayed) = Default::default();
-        Entries { infos: Shelf::new(MAX_INFO_BYTES), parts: Shelf::new(MAX_PART_BYTES), heads, packs, replayed }
+        let (heads, renames, packs, replayed) = Default::default();
+        Entries {
+            infos: Shelf::new(MAX_INFO_BYTES),
+            parts: Shelf::new(MAX_PART_BYTES),
+            heads,
+            renames,
+            packs,
+            replayed,
+        }
     }
 }
 
@@ -156,7 +171,21 @@ impl SummaryCache {
     }
 
     pub(crate) fn retain_heads(&self, listed: &BTreeSet<PackPrefix>) {
-        self.lock().heads.retain(|(repository, id), _| *repository != self.repository || listed.contains(id));
+        let (mut entries, stays) =
+            (self.lock(), |repository, id| repository != self.repository || listed.contains(&id));
+        entries.heads.retain(|(repository, id), _| stays(*repository, *id));
+        entries.renames.retain(|(repository, id, _), _| stays(*repository, *id));
+    }
+
+    pub(crate) fn renames(&self, segment: PackPrefix, record: u64) -> Option<Renames> {
+        self.lock().renames.get(&(self.repository, segment, record)).cloned()
+    }
+
+    pub(crate) fn record_renames(&self, segment: PackPrefix, record: u64, found: &Renames) {
+        let renames = &mut self.lock().renames;
+        if renames.len() < MAX_RENAME_RECORDS && found.len() <= MAX_RENAMES_PER_RECORD {
+            renames.insert((self.repository, segment, record), found.clone());
+        }
     }
 
     /// An estimate, for choosing the cheapest way to list packs.

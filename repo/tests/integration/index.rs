@@ -154,6 +154,63 @@ async fn the_snapshots_of_a_renamed_database_are_read_under_its_new_name() {
 }
 
 #[tokio::test]
+async fn the_renames_of_other_databases_are_read_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = indexed(dir.path()).await;
+    let (mut record, mut rename) = (add_snapshot(&repository, "old", 50).await, Change::default());
+    (rename.at_ms, rename.database) = (START + 10, Some("renamed".to_owned()));
+    record.changes.push(rename);
+    let segment = repository.append_record(record).await.unwrap().1.segment.to_string();
+    repository.update_index().await.unwrap();
+
+    let (leader, reads) = cold(dir.path()).await;
+    for _ in 0..2 {
+        let listed = leader.begin_listing().await.unwrap().for_restore("d7", u64::MAX).await.unwrap().0;
+        leader.recovery_points(&listed, Scope::Named("d7")).await.unwrap();
+    }
+    assert_eq!(reads.lock().unwrap().iter().filter(|path| path.contains(&segment)).count(), 1);
+}
+
+#[tokio::test]
+async fn a_segment_expires_only_if_the_snapshot_that_replaces_it_is_readable() {
+    let flip: fn(&Path) = |path| fs::write(path, vec![b' '; fs::read(path).unwrap().len()]).unwrap();
+    let truncate: fn(&Path) = |path| fs::write(path, b"{").unwrap();
+    let remove: fn(&Path) = |path| fs::remove_file(path).unwrap();
+    for (object, damage, segments_left) in
+        [("", flip, 2), ("/__info_", flip, 3), ("/__info_", truncate, 3), ("/__meta_", remove, 3)]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let repository = Repository::create(store(dir.path()), "golden", START).await.unwrap().0;
+        // The archive keeps one second. That is in the segment of `s1`, which `s0` also leads to.
+        let mut previous = None;
+        for (label, after_ms) in [("s0", 0), ("s1", 100), ("s2", 5_000)] {
+            let mut head = add_snapshot(&repository, label, 7).await.segment;
+            (head.job, head.start_ms) = (after_ms, START + after_ms);
+            previous = Some(repository.append_record(Record::after(previous, head)).await.unwrap().1);
+        }
+        let objects = repository.objects(&SnapshotId::new("s1", "2022-04-08-15-52-29").unwrap()).await.unwrap();
+        let paths = Vec::from_iter(objects.iter().map(|(path, _)| dir.path().join(path)));
+        let backdate = || {
+            for file in paths.iter().flat_map(fs::File::open) {
+                file.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(1)).unwrap();
+            }
+        };
+        backdate();
+        let leader = cold(dir.path()).await.0;
+        leader.cached_overview().await.unwrap();
+        paths
+            .iter()
+            .filter(|path| !object.is_empty() && path.to_str().unwrap().contains(object))
+            .for_each(|path| damage(path));
+        backdate();
+
+        leader.prune(&Remover::default(), false).await.unwrap();
+        let segments = fs::read_dir(dir.path().join("__coffer_repository_golden/archive")).unwrap();
+        assert_eq!(segments.count(), segments_left, "{object}");
+    }
+}
+
+#[tokio::test]
 async fn an_entry_that_differs_from_its_info_is_replaced_once_the_info_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let repository = indexed(dir.path()).await;
