@@ -130,8 +130,9 @@ impl Repository {
         let packs = self.check_references(&info, &references, &unusable, Listing::default());
         let own_folder = async {
             let folder = self.folder(&info.label).await?;
-            if let Some(written) = &written {
-                self.withdraw_unless_alone(&info, written, &folder).await?;
+            match &written {
+                Some(written) => self.withdraw_unless_alone(&info, written, &folder).await?,
+                None => check_one_info(&info, &folder)?,
             }
             self.check_own_folder(&info, &folder).await?;
             // Only now is it certain that no other info names the uploaded parts.
@@ -318,4 +319,16 @@ impl Repository {
         }
         Ok(markers)
     }
+}
+
+/// A snapshot with two infos cannot be restored. The attempt that wrote the second one withdraws it.
+fn check_one_info(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
+    if folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info).count() <= 1 {
+        return Ok(());
+    }
+    Err(Error::unavailable(format!(
+        "cannot commit snapshot '{}': two leaders wrote an info file for it. If this persists, cancel the backup and run it \
+         again",
+        info.label
+    )))
 }

@@ -161,6 +161,9 @@ async fn a_late_commit_of_an_old_leader_keeps_the_parts_of_the_finished_snapshot
     repository.commit(info.clone(), Origin::default(), &[]).await.unwrap();
     store.put(&path, from_bytes(bytes), PutOptions::default()).await.unwrap();
 
+    // Until the old leader withdraws it, a repeated commit must neither succeed nor delete parts.
+    let repeated = publish(&repository, info.clone(), 0, true).await.unwrap();
+    assert_eq!(repository.confirm(repeated).await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(repository.confirm(late).await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(repository.read_info(&id("s0")).await.unwrap().manifests, info.manifests);
     let mut reader = repository.manifest(&id("s0"), &info.manifests[0].name).await.unwrap();
