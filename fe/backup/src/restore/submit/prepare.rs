@@ -296,6 +296,10 @@ fn planned(
     options: &Options,
     warnings: &mut Vec<String>,
 ) -> Result<Planned> {
+    // RESTORE ALL DATABASES chose this database while it was empty, which may be minutes ago.
+    if wanted.is_recovery && database.tables.len() + database.views.len() > 0 {
+        return Err(Error::conflict("a table or view was created in it meanwhile, so it is left alone"));
+    }
     let mut after = RestoreOptions {
         allow_load: options.allow_load,
         clean_partitions: options.clean_partitions,
@@ -432,4 +436,22 @@ async fn read(
         Ok::<_, Error>(SnapshotMetadata { open, info, meta, listed })
     };
     within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restore::submit::properties;
+    use coffer_fe_meta::fixtures::{database, table};
+
+    #[test]
+    fn a_cluster_recovery_leaves_alone_a_database_that_has_gained_a_table() {
+        let options = properties::read(&BTreeMap::new(), 86_400).unwrap();
+        let is_planned = |tables, is_recovery| {
+            let wanted = Wanted { from: "d", tables: &[], views: &[], is_recovery };
+            planned(&State::default(), &database(tables), &wanted, Vec::new(), &options, &mut Vec::new()).is_ok()
+        };
+        assert!(is_planned(Vec::new(), true) && is_planned(vec![table("t", &["t"])], false));
+        assert!(!is_planned(vec![table("t", &["t"])], true));
+    }
 }
