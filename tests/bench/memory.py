@@ -8,6 +8,8 @@ from tables import FIGURES, Row, Table
 
 FIGURE = re.compile(r"peak memory of (.*?)(?: in MiB .*| \((.*)\))?")
 NODE = re.compile(r"(fe|be|broker)-\d+")
+# The other form, as in `memory, idle: 55 MiB now, 59 MiB at most`.
+AT_MOST = re.compile(r"memory(?:, | of )(.*): (?:.* now, )?(.*) at most")
 # The numbered label of a job, as in `BACKUP big_1`.
 LABEL = re.compile(r",? \S+_\d+$")
 
@@ -23,6 +25,8 @@ def peak(table: Table, row: Row) -> Peak | None:
         process, during, size = row.cells[:3]
     elif found := FIGURE.fullmatch(row.cells[0]):
         process, during, size = found[1], found[2] or "", row.cells[1]
+    elif found := AT_MOST.fullmatch(": ".join(row.cells)):
+        process, during, size = found[1], "", found[2]
     else:
         return None
     return Peak(float(size.split()[0]), NODE.sub(r"coffer-\1", process), LABEL.sub("", during))
