@@ -204,7 +204,9 @@ async fn a_segment_expires_only_if_the_snapshot_that_replaces_it_is_readable() {
             .for_each(|path| damage(path));
         backdate();
 
-        leader.prune(&Remover::default(), false).await.unwrap();
+        let problems = leader.prune(&Remover::default(), false).await.unwrap().problems;
+        let is_reported = problems.iter().any(|problem| problem.contains("changes before snapshot 's1'"));
+        assert_eq!(is_reported, !object.is_empty(), "{object}: {problems:?}");
         let segments = fs::read_dir(dir.path().join("__coffer_repository_golden/archive")).unwrap();
         assert_eq!(segments.count(), segments_left, "{object}");
     }

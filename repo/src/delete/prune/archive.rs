@@ -10,14 +10,21 @@ use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
-use crate::write::writer::check_complete;
-use coffer_stdx::{ErrorKind, Result};
+use crate::write::writer::missing_object;
+use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
 /// Segments that are deleted together. The paths of their objects are in memory, up to some 40,000 for each.
 pub(super) const SEGMENTS_AT_ONCE: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Expired {
+    pub(super) segments: Vec<PackPrefix>,
+    /// The damaged snapshots because of which older segments stay.
+    pub(super) problems: Vec<String>,
+}
 
 pub(super) struct ListedSegment {
     id: PackPrefix,
@@ -26,14 +33,14 @@ pub(super) struct ListedSegment {
 
 impl Repository {
     /// The segments to delete. `scan` must be newer than `segments`, so that it shows the backup of each.
-    pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan) -> Result<Vec<PackPrefix>> {
+    pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan) -> Result<Expired> {
         let leases = || scan.leases.iter().filter(|found| !found.has_ended);
         if !scan.strays.is_empty() || leases().any(|found| found.content.is_err()) {
-            return Ok(Vec::new());
+            return Ok(Expired::default());
         }
-        let mut found = Vec::new();
+        let mut found = Expired::default();
         for id in &segments.unreadable {
-            found.extend(self.is_expired(*id).await?.then_some(*id));
+            found.segments.extend(self.is_expired(*id).await?.then_some(*id));
         }
         if segments.readable.is_empty() {
             return Ok(found);
@@ -63,26 +70,35 @@ impl Repository {
         loop {
             let expiry = confirmed_expiry(segments, |segment| base(segment, &unreadable), &confirmed);
             if expiry.awaited.is_empty() {
-                found.extend(expiry.expired);
+                found.segments.extend(expiry.expired);
                 // An unmounted file system lists no snapshots.
                 return self.check_there().await.map(|()| found);
             }
-            let check = |id: SnapshotId| async move { Ok((self.is_readable_now(&id, scan).await?, id)) }.boxed();
-            for (is_readable, id) in concurrently(Vec::from_iter(expiry.awaited), check).await? {
-                if is_readable { &mut confirmed } else { &mut unreadable }.insert(id);
+            let check = |id: SnapshotId| {
+                async move { Ok((unless_transient(self.check_readable(&id, scan).await)?, id)) }.boxed()
+            };
+            for (checked, id) in concurrently(Vec::from_iter(expiry.awaited), check).await? {
+                // NotFound means that it was dropped since the scan.
+                if let Some(error) = checked.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
+                    found.problems.push(format!(
+                        "the archived changes before snapshot {id} are kept, because it cannot be restored: {error}. Repair or \
+                         drop it"
+                    ));
+                }
+                if checked.is_ok() { &mut confirmed } else { &mut unreadable }.insert(id);
             }
         }
     }
 
-    /// Whether the storage delivers a snapshot's only info now, and `scan` shows the meta and parts that it names.
-    async fn is_readable_now(&self, id: &SnapshotId, scan: &Scan) -> Result<bool> {
+    /// Fails unless the storage delivers a snapshot's only info now, and `scan` shows the meta and parts that it names.
+    async fn check_readable(&self, id: &SnapshotId, scan: &Scan) -> Result<()> {
         let objects = scan.snapshots.get(id).into_iter().flatten();
         let folder = Vec::from_iter(objects.map(|(object, stat)| (object.clone(), stat.bytes)));
         let infos = Vec::from_iter(folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info));
-        let [(info, _)] = infos[..] else { return Ok(false) };
-        let read = unless_transient(self.read_listed(id, info).await)?;
-        let checked = read.and_then(|stored| check_complete(&stored.info, &folder));
-        Ok(checked.inspect_err(|error| tracing::warn!(%id, %error, "the archive before this snapshot is kept")).is_ok())
+        let [(info, _)] = infos[..] else { return Err(Error::corrupt("it has more than one info file")) };
+        let stored = self.read_listed(id, info).await?;
+        let missing = missing_object(&stored.info, &folder);
+        missing.map_or(Ok(()), |(name, _)| Err(Error::corrupt(format!("'{name}' is missing or has the wrong size"))))
     }
 
     /// Counts the objects of expired segments, and returns the segments that are not locked. `clock` caches the store's time.

@@ -40,7 +40,7 @@ struct PrunePlan<'a> {
     /// Whether any segment has a rename marker.
     has_renames: bool,
     kept: Tally,
-    /// Why held snapshots cannot be restored.
+    /// Why snapshots that are held, or that should replace a segment, cannot be restored.
     losses: Vec<String>,
 }
 
@@ -160,18 +160,18 @@ impl Repository {
             // belong to ended jobs.
             garbage.objects.clear();
         }
-        let segments = self.expired_segments(&archive, &scan).await?;
+        let expired = self.expired_segments(&archive, &scan).await?;
         Ok(PrunePlan {
             repository: self,
             collector,
             scan,
             orphans,
             garbage,
-            segments,
+            segments: expired.segments,
             has_marks: archive.has_misdated,
             has_renames: archive.has_renames,
             kept,
-            losses: losses.into_iter().map(|(_, problem)| problem).collect(),
+            losses: losses.into_iter().map(|(_, problem)| problem).chain(expired.problems).collect(),
         })
     }
 
