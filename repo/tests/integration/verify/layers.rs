@@ -149,17 +149,36 @@ async fn write_golden_files() {
     three_snapshots(golden_store()).await;
 }
 
+/// Returns the snapshot's info and the old leader's unfinished commit.
+async fn commit_with_two_leaders(store: &Arc<dyn Store>, repository: &Repository) -> (SnapshotInfo, Published) {
+    let info = upload(store, repository, 0).await.unwrap();
+    let late = publish(repository, info.clone(), 0, true).await.unwrap();
+    // The old leader's info arrives only after the new leader has committed the uploaded parts as they are.
+    let (path, bytes) = objects_of(&**store).await.into_iter().find(|(path, _)| path.contains("/__info_")).unwrap();
+    store.delete(&path, false).await.unwrap();
+    repository.commit(info.clone(), Origin::default(), &[]).await.unwrap();
+    store.put(&path, from_bytes(bytes), PutOptions::default()).await.unwrap();
+    (info, late)
+}
+
+#[tokio::test]
+async fn cancelling_a_backup_with_two_infos_frees_its_label() {
+    let store = store_of(&Objects::new()).await;
+    let (repository, _) = Repository::create(store.clone(), "golden", 1).await.unwrap();
+    drop(commit_with_two_leaders(&store, &repository).await);
+
+    repository.withdraw(&id("s0"), &data_pack(0).prefix(), &meta(0), &Remover::default()).await.unwrap();
+    let left = Vec::from_iter(objects_of(&*store).await.into_keys().filter(|path| path.contains("/__info_")));
+    assert!(left.is_empty(), "{left:?}");
+    back_up(&store, 0, true).await.unwrap();
+    restore(&repository, 0).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_late_commit_of_an_old_leader_keeps_the_parts_of_the_finished_snapshot() {
     let store = store_of(&Objects::new()).await;
     let (repository, _) = Repository::create(store.clone(), "golden", 1).await.unwrap();
-    let info = upload(&store, &repository, 0).await.unwrap();
-    let late = publish(&repository, info.clone(), 0, true).await.unwrap();
-    // The old leader's info arrives only after the new leader has committed the uploaded parts as they are.
-    let (path, bytes) = objects_of(&*store).await.into_iter().find(|(path, _)| path.contains("/__info_")).unwrap();
-    store.delete(&path, false).await.unwrap();
-    repository.commit(info.clone(), Origin::default(), &[]).await.unwrap();
-    store.put(&path, from_bytes(bytes), PutOptions::default()).await.unwrap();
+    let (info, late) = commit_with_two_leaders(&store, &repository).await;
 
     // Until the old leader withdraws it, a repeated commit must neither succeed nor delete parts.
     let repeated = publish(&repository, info.clone(), 0, true).await.unwrap();
