@@ -100,7 +100,7 @@ impl Repository {
         let folders = self.entries_in(&self.layout.archive(), false).await?;
         let ids: Vec<PackPrefix> =
             folders.iter().filter_map(|entry| entry.path().rsplit('/').next()?.parse().ok()).collect();
-        self.summary_cache.iter().for_each(|cache| cache.retain_heads(&ids.iter().copied().collect()));
+        self.summary_cache.iter().for_each(|cache| cache.retain_segments(&ids.iter().copied().collect()));
         let heads = concurrently(ids.clone(), |id| self.read_head(id, source).boxed()).await?;
         let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
         for (head, last) in self.open_segments.iter() {

@@ -8,6 +8,7 @@ use crate::format::layout::PackPrefix;
 use crate::format::record::{Record, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present};
+use crate::repository::summary_cache::Renames;
 use crate::summary::Listed;
 use coffer_stdx::Result;
 use futures::{FutureExt, StreamExt};
@@ -25,7 +26,7 @@ pub enum Scope<'a> {
     Listed,
 }
 
-type Renames = BTreeMap<PackPrefix, Vec<(u64, String)>>;
+type RenamesBySegment = BTreeMap<PackPrefix, Renames>;
 
 impl Repository {
     /// The recovery points of the `listed` snapshots and of the archive.
@@ -33,7 +34,7 @@ impl Repository {
     /// With a [summary cache](Repository::with_summary_cache), a repeated call reads no segment outside `scope`.
     pub async fn recovery_points(&self, listed: &[Listed], scope: Scope<'_>) -> Result<RecoveryPoints> {
         let all = self.cached_segments().await?;
-        let mut renames = if all.has_renames { self.marked_renames().await? } else { Renames::new() };
+        let mut renames = if all.has_renames { self.marked_renames().await? } else { RenamesBySegment::new() };
         let is_wanted = selection(scope, listed, &all.readable, &renames);
         let wanted = all.readable.iter().filter(|segment| is_wanted(&segment.head)).cloned().collect();
         let surveyed = concurrently(wanted, |segment| self.survey_segment(segment).boxed()).await?;
@@ -73,12 +74,12 @@ impl Repository {
         Ok(sources_named(name, &segments.readable, &renames).map(|(cluster, id)| (cluster.to_owned(), id)).collect())
     }
 
-    async fn marked_renames(&self) -> Result<Renames> {
+    async fn marked_renames(&self) -> Result<RenamesBySegment> {
         let markers = self.list_small(&self.layout.renames()).await?;
         let marked: BTreeSet<_> =
             markers.iter().filter_map(|marker| self.layout.parse_rename_marker(&marker.path)).collect();
         let read = |(id, number)| async move { Ok((id, self.renames_of(id, number).await?)) }.boxed();
-        let mut all = Renames::new();
+        let mut all = RenamesBySegment::new();
         for (id, renames) in concurrently(Vec::from_iter(marked), read).await? {
             all.entry(id).or_default().extend(renames);
         }
@@ -86,7 +87,7 @@ impl Repository {
     }
 
     /// The renames in a record; none if it is unreadable.
-    async fn renames_of(&self, segment: PackPrefix, number: u64) -> Result<Vec<(u64, String)>> {
+    async fn renames_of(&self, segment: PackPrefix, number: u64) -> Result<Renames> {
         let cache = self.summary_cache.as_ref();
         if let Some(known) = cache.and_then(|cache| cache.renames(segment, number)) {
             return Ok(known);
@@ -198,7 +199,11 @@ fn renames_in(record: &Record) -> Vec<(u64, String)> {
     record.changes.iter().filter_map(|change| Some((change.at_ms, change.database.clone()?))).collect()
 }
 
-fn sources_named<'a>(name: &str, segments: &'a [Segment], renames: &Renames) -> impl Iterator<Item = (&'a str, u64)> {
+fn sources_named<'a>(
+    name: &str,
+    segments: &'a [Segment],
+    renames: &RenamesBySegment,
+) -> impl Iterator<Item = (&'a str, u64)> {
     let has_name = move |head: &&SegmentHead| {
         head.database == name || renames.get(&head.id).into_iter().flatten().any(|(_, new)| new == name)
     };
@@ -210,7 +215,7 @@ fn selection<'a>(
     scope: Scope<'_>,
     listed: &'a [Listed],
     segments: &'a [Segment],
-    renames: &Renames,
+    renames: &RenamesBySegment,
 ) -> Box<dyn Fn(&SegmentHead) -> bool + Send + Sync + 'a> {
     let summaries = listed.iter().filter_map(|one| one.summary.as_ref());
     match scope {

@@ -170,7 +170,8 @@ impl SummaryCache {
         self.lock().heads.remove(&(self.repository, segment));
     }
 
-    pub(crate) fn retain_heads(&self, listed: &BTreeSet<PackPrefix>) {
+    /// Forgets the heads and renames of the segments that are no longer listed.
+    pub(crate) fn retain_segments(&self, listed: &BTreeSet<PackPrefix>) {
         let (mut entries, stays) =
             (self.lock(), |repository, id| repository != self.repository || listed.contains(&id));
         entries.heads.retain(|(repository, id), _| stays(*repository, *id));
