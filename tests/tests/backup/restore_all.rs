@@ -168,6 +168,8 @@ async fn archived_changes_are_restored_without_a_global_snapshot() -> Outcome {
     db.run("DELETE FROM t WHERE k >= 0").await?;
     db.wait_for_archive().await?;
     let there = attach(&db, &other).await?;
+    let newest = format!("{:?}", other.cluster.sql().query(&format!("EXPLAIN {RESTORE}")).await?);
+    assert!(newest.contains("as of 2") && !newest.contains("last record"), "{newest}");
     assert_eq!(recover(&other, &format!("{RESTORE} AS OF '{}'", before.time)).await?, ["RESTORE d"]);
     assert_eq!(contents(there.sql()).await?, before.rows);
     assert!(format!("{:?}", there.sql().query(RESTORE).await?).contains("no global snapshot"));

@@ -6,7 +6,7 @@ use crate::global::Change;
 use crate::restore::submit::prepare::Loaded;
 use crate::restore::submit::request::RestoreRequest;
 use crate::restore::submit::search::{Found, Rules, Search};
-use crate::restore::submit::{prepare, propose};
+use crate::restore::submit::{prepare, propose, shortfall};
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::history::exact_time;
@@ -34,8 +34,27 @@ pub(super) enum Step<'a> {
     Restore(Box<Loaded<'a>>),
 }
 
+/// Why the statement leaves a database of this cluster alone, if it does.
+fn reason_to_keep(state: &State, name: &str) -> Option<String> {
+    let database = state.find_database(name)?;
+    if database.tables.len() + database.views.len() > 0 {
+        return Some("it has tables or views here; RESTORE DATABASE would overwrite them".to_owned());
+    }
+    let job = state.restores.values().find(|job| job.db == database.id && !job.state.is_over())?;
+    Some(format!("job {} is restoring it", job.id))
+}
+
+/// Turns a database's row into KEEP if its step was refused and it has got a table or a job since the plan. Otherwise
+/// returns the error.
+fn keep_instead(state: &State, name: &str, error: Error, changes: &mut [Change]) -> Result<()> {
+    let Some(reason) = reason_to_keep(state, name).filter(|_| !error.kind().is_transient()) else { return Err(error) };
+    let is_planned = |row: &&mut Change| row.kind == "DATABASE" && row.name == name && row.action != "WARNING";
+    changes.iter_mut().filter(is_planned).for_each(|row| *row = change("KEEP", "DATABASE", name, &reason));
+    Ok(())
+}
+
 /// Creates the databases and their jobs, which then run side by side. Each plan sees the replicas of those before it.
-pub(super) async fn start(context: &Context, mut steps: Vec<(String, Step<'_>)>) -> Result<()> {
+pub(super) async fn start(context: &Context, mut steps: Vec<(String, Step<'_>)>, changes: &mut [Change]) -> Result<()> {
     let explain = |name: &str, error: Error| {
         let lead = format!("Cannot restore database '{name}'; repeat the statement to continue with it and the rest");
         Error::new(error.kind(), format!("{lead}: {error}"))
@@ -47,7 +66,8 @@ pub(super) async fn start(context: &Context, mut steps: Vec<(String, Step<'_>)>)
                 Step::Create(database) => context.meta.propose(Command::Define(database)).await.map(|_| None),
                 Step::Restore(loaded) => propose::record(context, *loaded).boxed().await.map(Some),
             };
-            match recorded {
+            let keep = |error| context.meta.view(|state| keep_instead(state, &name, error, changes)).map(|()| None);
+            match recorded.or_else(keep) {
                 Ok(None) => {}
                 Ok(Some(job)) => {
                     confirmations.push(job.confirm(context).map_err(move |error| explain(&name, error)).boxed())
@@ -170,20 +190,14 @@ impl<'a> Source<'a> {
         newest: Result<Option<Found>>,
     ) -> Result<Decision<'a>> {
         let (state, name) = (self.search.context.meta.view(State::clone), &database.name);
-        let existing = state.find_database(name);
-        if existing.is_some_and(|found| found.tables.len() + found.views.len() > 0) {
-            return Ok(Decision::nothing("KEEP", "it has tables or views here; RESTORE DATABASE would overwrite them"));
-        }
-        if let Some(job) =
-            existing.and_then(|found| state.restores.values().find(|job| job.db == found.id && !job.state.is_over()))
-        {
-            return Ok(Decision::nothing("KEEP", format!("job {} is restoring it", job.id)));
+        if let Some(reason) = reason_to_keep(&state, name) {
+            return Ok(Decision::nothing("KEEP", reason));
         }
         let (newest, listed_ms) = (newest?, cluster.catalog().map_or(0, |(_, at_ms)| at_ms));
         if let Some(saved) =
             database.saved.filter(|saved| saved.empty && newest.as_ref().is_none_or(|one| one.at_ms() <= listed_ms))
         {
-            let step = existing.is_none().then(|| {
+            let step = state.find_database(name).is_none().then(|| {
                 Step::Create(Definition::CreateDatabase { name: name.clone(), properties: saved.properties.clone() })
             });
             let action = if step.is_some() { "CREATE" } else { "UNCHANGED" };
@@ -215,13 +229,36 @@ impl<'a> Source<'a> {
                 "database '{name}' comes back older than the accounts; another repository may have a newer snapshot"
             )
         });
-        let warnings =
-            new.warnings.into_iter().chain(older).map(|text| change("WARNING", "SNAPSHOT", &new.label, text));
+        // The database's own row gives that time, and a warning per database would hide the others.
+        let routine = self.search.until_ms.is_none().then(|| shortfall::ends_at_last_record(at_ms));
+        let warnings = new.warnings.into_iter().filter(|text| Some(text) != routine.as_ref());
+        let warnings = warnings.chain(older).map(|text| change("WARNING", "SNAPSHOT", &new.label, text));
         Ok(Decision {
             action: "RESTORE",
             detail,
             step: Some(Step::Restore(Box::new(loaded))),
             warnings: warnings.collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_meta::fixtures::{database, table};
+
+    #[test]
+    fn a_refused_step_becomes_a_keep_row_only_if_the_database_has_got_a_table() {
+        let actions = |tables, error| {
+            let (mut state, database) = (State::default(), database(tables));
+            state.databases.insert(database.id, database);
+            let mut rows = [("RESTORE", "d"), ("WARNING", "d"), ("RESTORE", "e")]
+                .map(|(action, name)| change(action, "DATABASE", name, ""));
+            keep_instead(&state, "d", error, &mut rows).ok().map(|()| rows.map(|row| row.action))
+        };
+        assert_eq!(actions(vec![table("t", &["t"])], Error::conflict("")), Some(["KEEP", "WARNING", "RESTORE"]));
+        assert_eq!(actions(Vec::new(), Error::conflict("")), None);
+        // After a timeout the job may have been recorded.
+        assert_eq!(actions(vec![table("t", &["t"])], Error::timeout("")), None);
     }
 }

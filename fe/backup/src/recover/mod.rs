@@ -100,7 +100,7 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
         check_complete(&changes)?;
     }
     context.meta.propose(accounts).await?;
-    databases::start(context, steps).boxed().await?;
+    databases::start(context, steps, &mut changes).boxed().await?;
     Ok(changes)
 }
 

@@ -17,7 +17,7 @@ pub mod readers;
 pub mod request;
 pub(crate) mod search;
 pub mod select;
-mod shortfall;
+pub(crate) mod shortfall;
 pub mod sizes;
 pub mod warnings;
 

@@ -16,6 +16,11 @@ use std::collections::BTreeSet;
 /// A commit that is dated further ahead of the clock shows that the clock went back.
 const MAX_AHEAD_MS: u64 = 2_000;
 
+/// The warning of a restore that takes the whole archive, when no later change is known.
+pub(crate) fn ends_at_last_record(at_ms: u64) -> String {
+    format!("restores up to {}, the archive's last record", exact_time(at_ms))
+}
+
 pub(super) struct Shortfall<'a> {
     /// The metadata when the statement began. Later commits are not owed to it.
     pub(super) asked: &'a State,
@@ -90,7 +95,7 @@ impl Shortfall<'_> {
                 } else {
                     ""
                 };
-                Ok(Some(format!("restores up to {at}, the archive's last record{more}")))
+                Ok(Some(ends_at_last_record(located.at_ms) + more))
             }
         }
     }
