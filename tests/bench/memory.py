@@ -8,8 +8,8 @@ from tables import FIGURES, Row, Table
 
 FIGURE = re.compile(r"peak memory of (.*?)(?: in MiB .*| \((.*)\))?")
 NODE = re.compile(r"(fe|be|broker)-\d+")
-# The other form, as in `memory, idle: 55 MiB now, 59 MiB at most`.
-AT_MOST = re.compile(r"memory(?:, | of )(.*): (?:.* now, )?(.*) at most")
+# The other form, as in `memory of be-1, idle: 55 MiB now, 59 MiB at most`.
+AT_MOST = re.compile(r"memory of (.*): (?:.* now, )?(.*) at most")
 # The numbered label of a job, as in `BACKUP big_1`.
 LABEL = re.compile(r",? \S+_\d+$")
 

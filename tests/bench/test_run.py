@@ -128,12 +128,16 @@ class Tables(unittest.TestCase):
         output = "time: 1 s\npeak memory of coffer-be: 9 MiB\npeak memory of coffer-fe (a, b): 256 MiB, target under 256 MiB: MISSED"
         expected = "- peak memory: 256 MiB, coffer-fe (a, b) (target: under 256 MiB, **missed**)"
         self.assertEqual(convert(output, False).splitlines(), ["- time: 1 s", expected])
-        output = "memory, filled: 197 MiB now, 235 MiB at most\nmemory of the backend: 99 MiB at most"
-        self.assertEqual(convert(output, False), "- peak memory: 235 MiB, filled")
+        output = "memory of fe-1, filled: 197 MiB now, 235 MiB at most\nmemory of the backend: 99 MiB at most"
+        self.assertEqual(convert(output, False), "- peak memory: 235 MiB, coffer-fe, filled")
 
     def test_checks_are_left_out_unless_they_have_a_target(self) -> None:
         output = "rows checked: 5\nsnapshots retained: 8, target at most 7: MISSED\n"
         self.assertEqual(convert(output, False), "- snapshots retained: 8 (target: at most 7, **missed**)")
+
+    def test_settings_become_a_list(self) -> None:
+        output = "setting           of      value\nparallel uploads  rclone  24\nparallel uploads  cp      1\n"
+        self.assertEqual(convert(output, True), "- rclone, parallel uploads: 24")
 
     def test_a_shared_size_becomes_the_caption(self) -> None:
         output = "what  size  seconds\na     1 MB  2\nb     1 MB  3\n"

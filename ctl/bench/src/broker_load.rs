@@ -7,7 +7,7 @@
 use crate::cli::BrokerLoadArgs;
 use crate::common::{self, Target, median};
 use crate::files::Files;
-use crate::report;
+use crate::report::{self, Peaks};
 use coffer_ctl::cluster::state::{Home, Role, State};
 use coffer_ctl::sql::{Login, Row, Session};
 use coffer_ctl::tour::load::{Loader, Part};
@@ -65,9 +65,12 @@ async fn measure(args: &BrokerLoadArgs, home: &Home, state: &State) -> Result<()
     let clients = CLIENTS_PER_BACKEND * usize::from(args.backends);
     let contenders = [Contender::Broker, Contender::Stream { clients: 1 }, Contender::Stream { clients }];
     let mut times: [Vec<Duration>; 3] = Default::default();
+    let mut peaks = Peaks::default();
     for round in 0..args.rounds as usize {
         for at in (0..contenders.len()).map(|turn| (turn + round) % contenders.len()) {
+            common::reset_peak_memory(state)?;
             times[at].push(stage.timed(contenders[at], &expected).await?);
+            peaks.record(state, "a load and its check");
         }
     }
     let [broker, serial, parallel] = &times;
@@ -82,6 +85,7 @@ async fn measure(args: &BrokerLoadArgs, home: &Home, state: &State) -> Result<()
         Target::AtLeast(1.0),
     );
     report::changed_settings(&[common::NO_COMPACTION]);
+    peaks.print();
     Ok(())
 }
 

@@ -4,6 +4,7 @@
 use crate::cli::CatalogArgs;
 use crate::load::{self, Commit, ms, percentile};
 use crate::metrics::FrontendMetrics;
+use crate::report;
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster::state::{Home, Node, Role, State};
 use coffer_ctl::sql::{Login, Session};
@@ -42,12 +43,12 @@ pub(crate) async fn run(args: &CatalogArgs) -> Result<()> {
 
 async fn measure(args: &CatalogArgs, home: &Home, state: &mut State) -> Result<()> {
     fill(args, frontend(state)?).await?;
-    memory(frontend(state)?, "filled");
+    report::memory(frontend(state)?, "filled");
     commits_and_snapshots(args, frontend(state)?).await?;
-    memory(frontend(state)?, "after snapshots");
+    report::memory(frontend(state)?, "after snapshots");
     for (signal, how) in [(Signal::TERM, "stop and start"), (Signal::KILL, "kill -9 and start")] {
         restart(home, state, signal, how).await?;
-        memory(frontend(state)?, "restarted");
+        report::memory(frontend(state)?, "restarted");
     }
     let tablets = count_tablets(frontend(state)?).await?;
     screen::line(&format!("{tablets} tablets after the last restart"));
@@ -95,11 +96,6 @@ fn create_table(args: &CatalogArgs, table: u64) -> String {
         args.buckets,
         args.replicas
     )
-}
-
-fn memory(node: &Node, when: &str) {
-    let mib = |field| node.process.map_or(0, |process| process.memory(field)) as f64 / f64::from(1 << 20);
-    screen::line(&format!("memory, {when}: {:.0} MiB now, {:.0} MiB at most", mib("VmRSS"), mib("VmHWM")));
 }
 
 /// Commits small changes from many clients until `--snapshots` Raft snapshots are written. Reports the latencies during

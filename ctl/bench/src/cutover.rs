@@ -7,6 +7,7 @@ mod writer;
 
 use crate::cli::{CutoverArgs, Size};
 use crate::common::{self, Target, mebibytes};
+use crate::report::Peaks;
 use crate::{report, rows};
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster::process::find_program;
@@ -69,8 +70,9 @@ struct Stage<'a> {
 
 impl Stage<'_> {
     async fn measure(&self) -> Result<()> {
-        let small = self.measure_size("small", self.args.small).await?;
-        let large = self.measure_size("large", self.args.large).await?;
+        let mut peaks = Peaks::default();
+        let small = self.measure_size("small", self.args.small, &mut peaks).await?;
+        let large = self.measure_size("large", self.args.large, &mut peaks).await?;
         progress::chapter("result");
         for (size, times) in [(self.args.small, &small), (self.args.large, &large)] {
             report::times(&format!("first pass, {}", mebibytes(size.0)), &times.first_pass);
@@ -82,10 +84,11 @@ impl Stage<'_> {
             Target::AtMost(0.1),
         );
         report::target("pause, large / small", report::time_ratio(&large.pause, &small.pause), Target::AtMost(2.0));
+        peaks.print();
         Ok(())
     }
 
-    async fn measure_size(&self, database: &str, size: Size) -> Result<Times> {
+    async fn measure_size(&self, database: &str, size: Size, peaks: &mut Peaks) -> Result<Times> {
         progress::chapter(&format!("{database} database, {}", mebibytes(size.0)));
         let (mut source, mut target) = (session(self.source)?, session(self.target)?);
         source.query(&format!("CREATE DATABASE {database}")).await?;
@@ -101,7 +104,11 @@ impl Stage<'_> {
             self.attach(&repository).await?;
             common::settle().await?;
             let before = count(&mut source, database).await?;
+            common::wait_for_stable_memory(self.source).await;
+            [self.source, self.target].into_iter().try_for_each(common::reset_peak_memory)?;
             let (report, written) = writer.write_during(self.cut_over(database, &repository)).await?;
+            peaks.record(self.source, "source");
+            peaks.record(self.target, "target");
             let (found, expected) = (count(&mut target, database).await?, before + written.rows);
             if found != expected {
                 return Err(Error::corrupt(format!("the target has {found} rows, but {expected} were acknowledged")));

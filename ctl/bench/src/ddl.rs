@@ -2,9 +2,9 @@
 //! The result is compared with the fsync rate for small writes in the same directory.
 
 use crate::cli::DdlArgs;
-use crate::fsync;
 use crate::load::{self, ClientResults, ms, percentile};
 use crate::metrics::FrontendMetrics;
+use crate::{fsync, report};
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster::state::{Home, Role, State};
 use coffer_ctl::sql::{Login, Session};
@@ -67,6 +67,7 @@ async fn measure(args: &DdlArgs, home: &Home, state: &State) -> Result<()> {
         synced.push((node.name.clone(), after.get("log_fsyncs").saturating_sub(before.get("log_fsyncs"))));
     }
     print(done, took, before_disk, after_disk, &synced);
+    frontends.iter().for_each(|node| report::memory(node, "after the commits"));
     Ok(())
 }
 

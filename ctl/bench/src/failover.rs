@@ -3,7 +3,8 @@
 //! restarted and the cluster recovers fully.
 
 use crate::cli::FailoverArgs;
-use coffer_ctl::cluster::state::{Home, Role, State};
+use crate::common;
+use coffer_ctl::cluster::state::{Home, Node, Role, State};
 use coffer_ctl::cluster::{self, join};
 use coffer_ctl::sql::{DATABASE_EXISTS, Login, Session};
 use coffer_ctl::{UpArgs, interrupt, screen};
@@ -30,6 +31,10 @@ pub(crate) async fn run(args: &FailoverArgs) -> Result<()> {
     };
     let (home, mut state) = cluster::create(&up, false).await?;
     let measured = interrupt::run_until_signal(measure(args, &home, &mut state)).await;
+    let peak = |node: &Node| node.process.map_or(0, |process| process.memory("VmHWM"));
+    let memory = Vec::from_iter(
+        state.processes.iter().map(|node| common::memory_row(&node.name, "since its last start", peak(node))),
+    );
     cluster::destroy(&home, &state).await?;
     let mut times = measured?;
     times.sort();
@@ -43,6 +48,7 @@ pub(crate) async fn run(args: &FailoverArgs) -> Result<()> {
         ms(worst),
     ]];
     screen::line(&screen::table(&["frontends", "rounds", "best", "median", "worst"], &rows));
+    screen::line(&format!("\n{}", screen::table(&["process", "during", "peak", "wanted", ""], &memory)));
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Prints measurements, and whether they meet their performance targets.
 
 use crate::common::{MEMORY_LIMIT, Target, mebibytes, median};
-use coffer_ctl::cluster::state::State;
+use coffer_ctl::cluster::state::{Node, State};
 use coffer_ctl::screen;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,6 +51,12 @@ pub(crate) fn ratio(one: u64, other: u64) -> f64 {
 
 pub(crate) fn time_ratio(one: &[Duration], other: &[Duration]) -> f64 {
     median(one).as_secs_f64() / median(other).as_secs_f64()
+}
+
+/// Prints a process's memory now, and its peak since it started.
+pub(crate) fn memory(node: &Node, when: &str) {
+    let size = |field| mebibytes(node.process.map_or(0, |process| process.memory(field)));
+    screen::line(&format!("memory of {}, {when}: {} now, {} at most", node.name, size("VmRSS"), size("VmHWM")));
 }
 
 /// The highest resident memory of each process during the measured statements.

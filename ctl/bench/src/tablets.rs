@@ -4,6 +4,7 @@
 use crate::cli::TabletsArgs;
 use crate::common::median;
 use crate::load::run_all;
+use crate::report;
 use coffer_ctl::client::progress;
 use coffer_ctl::cluster::state::{Home, Node, Role, State};
 use coffer_ctl::sql::{Login, Session};
@@ -70,7 +71,7 @@ async fn measure(args: &TabletsArgs, home: &Home, state: &mut State) -> Result<(
         restart(home, state, signal, how, &mut session, tables).await?;
     }
     tokio::time::sleep(IDLE).await;
-    memory(backend(state)?, "idle");
+    report::memory(backend(state)?, "idle");
     Ok(())
 }
 
@@ -87,11 +88,6 @@ fn create_table(table: u64) -> String {
         partitions.join(", "),
         TABLE.1
     )
-}
-
-fn memory(node: &Node, when: &str) {
-    let mib = |field| node.process.map_or(0, |process| process.memory(field)) as f64 / f64::from(1 << 20);
-    screen::line(&format!("memory, {when}: {:.0} MiB now, {:.0} MiB at most", mib("VmRSS"), mib("VmHWM")));
 }
 
 /// Stop and restart the backend, then wait until the first and the last table can be queried.
@@ -122,7 +118,7 @@ async fn restart(
         }
     }
     screen::line(&format!("{how}: all tablets answer after {:.2} s", begun.elapsed().as_secs_f64()));
-    memory(backend(state)?, "restarted");
+    report::memory(backend(state)?, "restarted");
     Ok(())
 }
 
