@@ -9,6 +9,7 @@ from tables import FIGURES, Row, Table
 MINOR = re.compile(
     r"rows (restored.*|checked)|restored commits|snapshots retained|compactions on one backend|first BACKUP, .*"
     r"|repository, packs only|downloaded / copied from peers / reused|fe-\d+|.*, ratio to the rate with neither"
+    r"|.* at [\d,]+ / at [\d,]+|cp, parallel .*"
 )
 # This table is shown only where it has a target.
 CPU = "CPU seconds per GiB"
@@ -23,8 +24,15 @@ def without_constant_size(table: Table) -> Table:
     return Table([table.header[0], *table.header[2:]], rows, f"{table.rows[0].cells[1]}:")
 
 
+def settings_as_list(table: Table) -> Table:
+    if table.header != ["setting", "of", "value"]:
+        return table
+    cells = (row.cells for row in table.rows)
+    return Table(FIGURES, [Row([f"{of}, {name.removesuffix(', big tablets')}", value]) for name, of, value in cells])
+
+
 def shorten(tables: list[Table]) -> list[Table]:
-    tables = [table for table in tables if table.header[:1] != [CPU] or any(row.target for row in table.rows)]
+    tables = [settings_as_list(table) for table in tables if table.header[:1] != [CPU] or any(row.target for row in table.rows)]
     for table in tables:
         for row in table.rows:
             row.cells = [WARM_UP_TIMES.sub("", cell) for cell in row.cells]

@@ -61,8 +61,9 @@ def write(docs: Path, section: Section, result: Result, output: str) -> None:
     judge(section, found)
     if section.name in HEADLINES:
         write_headline(docs, section.name, result, found)
-    is_usual_machine = USUAL_MACHINE.format(result.hardware) in (docs / DETAILS).read_text()
-    build = f"{result.commit}, {result.profile}" + ("" if is_usual_machine else f", {result.hardware}")
+    hardware = re.sub(r"\(R\)| Processor @", "", result.hardware)
+    is_usual_machine = USUAL_MACHINE.format(hardware) in (docs / DETAILS).read_text()
+    build = f"{result.commit}, {result.profile}" + ("" if is_usual_machine else f", {hardware}")
     anchor = f'<a id="bench-{section.name}"></a>' if section.name in HEADLINES else ""
     source = f"{anchor}`{result.command}`{PLACES[section.storage]}{' failed' if result.error else ''} ({build})"
     start, end = f"<!-- bench:{section.name} -->", "<!-- /bench -->"

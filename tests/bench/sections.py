@@ -51,7 +51,6 @@ ALL = [
     Section("protection", f"{BENCH} protection --size 256MiB --rounds 3 --peers restic", "s3"),
     Section("growth", f"{SCENARIOS} growth --growth-size 128MiB --peers restic", "s3"),
     Section("restore", f"{SCENARIOS} restore --peers restic", "s3"),
-    Section("local", f"{BENCH} --scale 1", only_tables=True),
     Section("ddl", f"{BENCH} ddl --frontends 3"),
     Section("failover", f"{BENCH} failover", only_tables=True),
     Section("catalog", f"{BENCH} catalog --tablets 1000000"),
