@@ -90,12 +90,14 @@ impl References {
     /// Packs that are missing, truncated, damaged or about to be deleted.
     /// The result is free of races only if `known` was read before `stored`.
     pub(crate) fn unusable(&self, known: &Unusable, stored: &Packs) -> BTreeSet<PackId> {
-        let is_usable = |pack, usage: &Usage| {
-            !known.deletions.covers(pack)
-                && !known.health.packs.contains_key(pack)
-                && stored.get(pack).is_some_and(|stat| usage.fits(stat.bytes))
-        };
-        self.packs.iter().filter(|(pack, usage)| !is_usable(*pack, usage)).map(|(pack, _)| *pack).collect()
+        let is_rejected = |pack: &PackId| known.deletions.covers(pack) || known.health.packs.contains_key(pack);
+        self.packs.keys().copied().filter(is_rejected).chain(self.missing(stored)).collect()
+    }
+
+    /// Packs that are missing or truncated.
+    pub(crate) fn missing(&self, stored: &Packs) -> BTreeSet<PackId> {
+        let is_stored = |pack, usage: &Usage| stored.get(pack).is_some_and(|stat| usage.fits(stat.bytes));
+        self.packs.iter().filter(|(pack, usage)| !is_stored(*pack, usage)).map(|(pack, _)| *pack).collect()
     }
 }
 

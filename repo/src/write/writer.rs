@@ -201,16 +201,15 @@ fn label_taken_error(info: &SnapshotInfo) -> Error {
 
 /// Checks that the `__meta_` object and all manifest parts named by `info` exist with the right sizes.
 pub(crate) fn check_complete(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
-    let Some((name, bytes)) = missing_object(info, folder) else { return Ok(()) };
-    Err(Error::corrupt(format!(
-        "snapshot '{}' cannot be completed: '{name}' is not in the repository with its {bytes} bytes",
-        info.label
-    )))
-}
-
-/// The name and size of the first part or meta of `info` that `folder` does not have with that size.
-pub(crate) fn missing_object<'a>(info: &'a SnapshotInfo, folder: &Folder) -> Option<(&'a String, u64)> {
     let sizes: HashMap<String, u64> = folder.iter().map(|(object, bytes)| (object.name(), *bytes)).collect();
     let parts = info.manifests.iter().map(|part| (&part.name, part.bytes));
-    parts.chain([(&info.meta.name, info.meta.bytes)]).find(|(name, bytes)| sizes.get(*name) != Some(bytes))
+    for (name, bytes) in parts.chain([(&info.meta.name, info.meta.bytes)]) {
+        if sizes.get(name) != Some(&bytes) {
+            return Err(Error::corrupt(format!(
+                "snapshot '{}' cannot be completed: '{name}' is not in the repository with its {bytes} bytes",
+                info.label
+            )));
+        }
+    }
+    Ok(())
 }

@@ -176,9 +176,13 @@ async fn a_segment_expires_only_if_the_snapshot_that_replaces_it_is_readable() {
     let flip: fn(&Path) = |path| fs::write(path, vec![b' '; fs::read(path).unwrap().len()]).unwrap();
     let truncate: fn(&Path) = |path| fs::write(path, b"{").unwrap();
     let remove: fn(&Path) = |path| fs::remove_file(path).unwrap();
-    for (object, damage, segments_left) in
-        [("", flip, 2), ("/__info_", flip, 3), ("/__info_", truncate, 3), ("/__meta_", remove, 3)]
-    {
+    for (object, damage, segments_left) in [
+        ("", flip, 2),
+        ("/__info_", flip, 3),
+        ("/__info_", truncate, 3),
+        ("/__meta_", remove, 3),
+        ("/__meta_", flip, 3),
+    ] {
         let dir = tempfile::tempdir().unwrap();
         let repository = Repository::create(store(dir.path()), "golden", START).await.unwrap().0;
         // The archive keeps one second. That is in the segment of `s1`, which `s0` also leads to.

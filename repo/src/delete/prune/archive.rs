@@ -5,19 +5,27 @@ use super::report::{Reason, Tally};
 use crate::archive::segment::{Segment, Segments};
 use crate::delete::collector::Scan;
 use crate::format::layout::Layout;
-use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
 use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
-use crate::repository::objects::{concurrently, unless_transient};
-use crate::write::writer::missing_object;
+use crate::repository::objects::{Packs, concurrently, unless_transient};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream, try_join};
 use std::collections::BTreeSet;
 
 /// Segments that are deleted together. The paths of their objects are in memory, up to some 40,000 for each.
 pub(super) const SEGMENTS_AT_ONCE: usize = 16;
+/// Snapshots whose metadata is in memory together.
+const CHECKED_AT_ONCE: usize = 8;
+
+/// What reading a snapshot that should replace earlier segments has shown.
+enum Successor {
+    Complete,
+    Damaged(Error),
+    Dropped,
+}
 
 #[derive(Default)]
 pub(super) struct Expired {
@@ -33,7 +41,7 @@ pub(super) struct ListedSegment {
 
 impl Repository {
     /// The segments to delete. `scan` must be newer than `segments`, so that it shows the backup of each.
-    pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan) -> Result<Expired> {
+    pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan, packs: &Packs) -> Result<Expired> {
         let leases = || scan.leases.iter().filter(|found| !found.has_ended);
         if !scan.strays.is_empty() || leases().any(|found| found.content.is_err()) {
             return Ok(Expired::default());
@@ -74,31 +82,42 @@ impl Repository {
                 // An unmounted file system lists no snapshots.
                 return self.check_there().await.map(|()| found);
             }
-            let check = |id: SnapshotId| {
-                async move { Ok((unless_transient(self.check_readable(&id, scan).await)?, id)) }.boxed()
-            };
-            for (checked, id) in concurrently(Vec::from_iter(expiry.awaited), check).await? {
-                // NotFound means that it was dropped since the scan.
-                if let Some(error) = checked.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
+            let check = |id: SnapshotId| async move { Ok((self.successor(&id, scan, packs).await?, id)) }.boxed();
+            let checks = Vec::from_iter(expiry.awaited.into_iter().map(check));
+            let checked: Result<Vec<_>> = stream::iter(checks).buffered(CHECKED_AT_ONCE).boxed().try_collect().await;
+            for (successor, id) in checked? {
+                if let Successor::Damaged(error) = &successor {
                     found.problems.push(format!(
-                        "the archived changes before snapshot {id} are kept, because it cannot be restored: {error}. Repair or \
-                         drop it"
+                        "Cannot expire the archived changes before snapshot {id}, because it is damaged: {error}. Drop it, \
+                         or replace it with COPY SNAPSHOT from another repository"
                     ));
                 }
-                if checked.is_ok() { &mut confirmed } else { &mut unreadable }.insert(id);
+                if matches!(successor, Successor::Complete) { &mut confirmed } else { &mut unreadable }.insert(id);
             }
         }
     }
 
-    /// Fails unless the storage delivers a snapshot's only info now, and `scan` shows the meta and parts that it names.
-    async fn check_readable(&self, id: &SnapshotId, scan: &Scan) -> Result<()> {
-        let objects = scan.snapshots.get(id).into_iter().flatten();
-        let folder = Vec::from_iter(objects.map(|(object, stat)| (object.clone(), stat.bytes)));
-        let infos = Vec::from_iter(folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info));
-        let [(info, _)] = infos[..] else { return Err(Error::corrupt("it has more than one info file")) };
-        let stored = self.read_listed(id, info).await?;
-        let missing = missing_object(&stored.info, &folder);
-        missing.map_or(Ok(()), |(name, _)| Err(Error::corrupt(format!("'{name}' is missing or has the wrong size"))))
+    async fn successor(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<Successor> {
+        Ok(match unless_transient(self.check_restorable(id, scan, packs).await)? {
+            Ok(()) => Successor::Complete,
+            Err(error) if self.has_info(id).await? => Successor::Damaged(error),
+            Err(_) => Successor::Dropped,
+        })
+    }
+
+    /// Reads all metadata of a snapshot from the storage, and checks the sizes of its packs, but not their content.
+    async fn check_restorable(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<()> {
+        let objects = scan.snapshots.get(id).into_iter().flat_map(|objects| objects.keys());
+        let infos = Vec::from_iter(objects.filter(|object| object.kind == ObjectKind::Info));
+        let [info] = infos[..] else { return Err(Error::corrupt("it has more than one info file")) };
+        let info = self.read_listed(id, info).await?.info;
+        let (_, references) = try_join!(self.read_meta(&info).map_ok(drop), self.references_in(&info))?;
+        // `packs` may be older than the snapshot.
+        let doubtful = references.missing(packs);
+        let relisted = self.packs_of(&doubtful.iter().map(PackId::prefix).collect()).await?;
+        let lost = &doubtful & &references.missing(&relisted);
+        lost.first()
+            .map_or(Ok(()), |pack| Err(Error::corrupt(format!("'{}' is missing or truncated", self.layout.pack(pack)))))
     }
 
     /// Counts the objects of expired segments, and returns the segments that are not locked. `clock` caches the store's time.

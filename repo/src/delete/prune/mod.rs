@@ -145,6 +145,7 @@ impl Repository {
         let (holds, mut kept) = (self.holds().await?, Tally::default());
         let complete: BTreeSet<&SnapshotId> = collector.roots.keys().map(|(id, _)| id).collect();
         let losses = self.lost_holds(&holds, |id| complete.contains(id)).await?;
+        let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
         collector.mark(&scan, &mut garbage).await?;
         for (id, objects) in &scan.snapshots {
@@ -160,7 +161,6 @@ impl Repository {
             // belong to ended jobs.
             garbage.objects.clear();
         }
-        let expired = self.expired_segments(&archive, &scan).await?;
         Ok(PrunePlan {
             repository: self,
             collector,

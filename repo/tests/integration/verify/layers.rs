@@ -1,6 +1,8 @@
 //! Snapshots of format version 6, which share manifest layers: damage, repair, deletion and the golden repository.
 
+use crate::archive::{START, head};
 use crate::verify::fixture::{Objects, Replica, everything, id, objects_of, run_job, store_of};
+use coffer_repo::archive::Record;
 use coffer_repo::pack::{self, BlobEntry};
 use coffer_repo::verify::{Request, Scope};
 use coffer_repo::{
@@ -187,6 +189,38 @@ async fn a_late_commit_of_an_old_leader_keeps_the_parts_of_the_finished_snapshot
     assert_eq!(repository.read_info(&id("s0")).await.unwrap().manifests, info.manifests);
     let mut reader = repository.manifest(&id("s0"), &info.manifests[0].name).await.unwrap();
     assert_eq!(reader.next().await.unwrap(), Some(record(0, 0)));
+}
+
+#[tokio::test]
+async fn a_segment_stays_if_the_snapshot_that_replaces_it_has_a_bad_part_or_pack() {
+    let store = store_of(&three_snapshots(store_of(&Objects::new()).await).await).await;
+    let (repository, mut previous) = (Repository::open(store.clone(), "golden").await.unwrap(), None);
+    // The archive keeps one second. That is in the segment of `s1`, which `s0` also leads to.
+    for (number, after_ms) in [0, 100, 5_000].into_iter().enumerate() {
+        let mut head = head(&data_pack(number).prefix().to_string(), id(LABELS[number]), START + after_ms);
+        head.job = after_ms;
+        previous = Some(repository.append_record(Record::after(previous, head)).await.unwrap().1);
+    }
+    let (intact, pack) = (objects_of(&*store).await, repository.layout().pack(&data_pack(1)));
+    let part = intact.keys().find(|path| path.contains("__ss_s1/__manifest")).unwrap().clone();
+    let blanked = |path: &String| Some(vec![0; intact[path].len()]);
+    let cases = [
+        (&part, Some(intact[&part].to_vec()), false),
+        (&part, blanked(&part), true),
+        (&part, None, true),
+        (&pack, Some(vec![0; 20]), true),
+        (&pack, None, true),
+    ];
+    for (path, content, stays) in cases {
+        let mut objects = intact.clone();
+        objects.remove(path);
+        objects.extend(content.map(|content| (path.clone(), content.into())));
+        let (store, repository) = open(&objects).await;
+        let problems = repository.prune(&Remover::default(), false).await.unwrap().problems;
+        let first = format!("/archive/{}/", data_pack(0).prefix());
+        assert_eq!(objects_of(&*store).await.keys().any(|path| path.contains(&first)), stays, "{path}");
+        assert_eq!(problems.iter().any(|text| text.contains("before snapshot 's1'")), stays, "{problems:?}");
+    }
 }
 
 #[tokio::test]
