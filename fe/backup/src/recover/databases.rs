@@ -155,7 +155,11 @@ impl<'a> Source<'a> {
         while let Some((name, decided)) = decisions.next().await {
             let decision = match decided {
                 Err(error) if error.kind().is_transient() && error.kind() != ErrorKind::Limit => return Err(error),
-                decided => decided.unwrap_or_else(|error| Decision::nothing(FAIL, error.to_string())),
+                Err(error) => match self.search.context.meta.view(|state| reason_to_keep(state, &name)) {
+                    Some(reason) => Decision::nothing("KEEP", reason),
+                    None => Decision::nothing(FAIL, error.to_string()),
+                },
+                Ok(decision) => decision,
             };
             changes.extend(decision.warnings);
             changes.push(change(decision.action, "DATABASE", &name, decision.detail));

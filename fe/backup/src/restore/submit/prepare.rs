@@ -114,6 +114,7 @@ impl Loaded<'_> {
         let RestoreRequest { repository, snapshot, target, objects, options, mut warnings, is_recovery, .. } = request;
         let (label, sizes) = (snapshot.label(), listing.as_ref().map(sizes::by_tablet));
         let mut catalog = context.meta.view(State::clone);
+        let target = if is_recovery { target.refreshed(&catalog) } else { target };
         let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
         let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
         warnings.extend(yielding_backup(&catalog, db, label)?);

@@ -84,6 +84,14 @@ pub(super) enum Target {
     Missing(String),
 }
 
+impl Target {
+    /// Takes a database that was missing, if someone has created it since.
+    pub(super) fn refreshed(self, state: &State) -> Target {
+        let Target::Missing(name) = &self else { return self };
+        state.find_database(name).map_or(self, |found| Target::Existing(found.id))
+    }
+}
+
 /// Resolves RESTORE SNAPSHOT in a session whose database is `current`.
 pub async fn by_label<'a>(
     context: &Context,
