@@ -88,8 +88,8 @@ impl Repository {
             for (successor, id) in checked? {
                 if let Successor::Damaged(error) = &successor {
                     found.problems.push(format!(
-                        "Cannot expire the archived changes before snapshot {id}, because it is damaged: {error}. Drop it, \
-                         or replace it with COPY SNAPSHOT from another repository"
+                        "Cannot expire the archived changes before snapshot {id}, because it is damaged: {error}. Use \
+                         REPAIR SNAPSHOT for a pack, or COPY SNAPSHOT and VERIFY for other files, or drop the snapshot"
                     ));
                 }
                 if matches!(successor, Successor::Complete) { &mut confirmed } else { &mut unreadable }.insert(id);
