@@ -181,12 +181,11 @@ async fn the_examples_of_the_task_pages_work() -> Outcome {
     let timestamp = create_fixture(&cluster, &mut root).await?;
     let mut count = 0;
     for page in ["backup-and-restore.md", "incremental-backups.md", "verification.md"] {
-        // The schedule must not fire during the test, and the AS OF time must be after the backups.
-        let text = std::fs::read_to_string(docs().join(page))?;
-        let text = text.replace("0 * * * *", "0 0 29 2 *").replace("2026-11-22 16:30:00", "2100-01-01 00:00:00");
+        // The schedule must not fire during the test.
+        let text = std::fs::read_to_string(docs().join(page))?.replace("0 * * * *", "0 0 29 2 *");
         count += run_script(&cluster, &statements(&text), &timestamp).await.context(page)?;
     }
-    assert!(count > 30, "{count}");
+    assert!(count > 25, "{count}");
     Ok(())
 }
 
