@@ -23,14 +23,15 @@ const CHECKED_AT_ONCE: usize = 8;
 /// What reading a snapshot that should replace earlier segments has shown.
 enum Successor {
     Complete,
-    Damaged(Error),
+    /// It is damaged, or the storage refuses to deliver it.
+    Failed(Error),
     Dropped,
 }
 
 #[derive(Default)]
 pub(super) struct Expired {
     pub(super) segments: Vec<PackPrefix>,
-    /// The damaged snapshots because of which older segments stay.
+    /// One for each failed check of a snapshot, which keeps the segments before it.
     pub(super) problems: Vec<String>,
 }
 
@@ -86,10 +87,10 @@ impl Repository {
             let checks = Vec::from_iter(expiry.awaited.into_iter().map(check));
             let checked: Result<Vec<_>> = stream::iter(checks).buffered(CHECKED_AT_ONCE).boxed().try_collect().await;
             for (successor, id) in checked? {
-                if let Successor::Damaged(error) = &successor {
+                if let Successor::Failed(error) = &successor {
                     found.problems.push(format!(
-                        "Cannot expire the archived changes before snapshot {id}, because it is damaged: {error}. Use \
-                         REPAIR SNAPSHOT for a pack, or COPY SNAPSHOT and VERIFY for other files, or drop the snapshot"
+                        "Cannot expire the archived changes before snapshot {id}, because its check failed: {error}. If a \
+                         pack is damaged, use REPAIR SNAPSHOT; for other files, COPY SNAPSHOT and VERIFY; or drop it"
                     ));
                 }
                 if matches!(successor, Successor::Complete) { &mut confirmed } else { &mut unreadable }.insert(id);
@@ -100,7 +101,7 @@ impl Repository {
     async fn successor(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<Successor> {
         Ok(match unless_transient(self.check_restorable(id, scan, packs).await)? {
             Ok(()) => Successor::Complete,
-            Err(error) if self.has_info(id).await? => Successor::Damaged(error),
+            Err(error) if self.has_info(id).await? => Successor::Failed(error),
             Err(_) => Successor::Dropped,
         })
     }
