@@ -17,10 +17,11 @@ use coffer_fe_meta::error::syntax;
 use coffer_fe_sql::ast::ObjectName;
 use coffer_fe_sql::grammar::{Grammar, MAX_QUERY_NESTING};
 use coffer_fe_sql::time_travel;
+use coffer_fe_sql::walk;
 use coffer_stdx::{Error, Result};
 use datafusion::execution::session_state::SessionState;
 use datafusion::sql::parser::{DFParserBuilder, Statement};
-use datafusion::sql::sqlparser::ast::{self as sql, Expr, ObjectNamePart, SelectItem, SetExpr, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self as sql, Expr, ObjectNamePart, SelectItem, SetExpr, VisitorMut};
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 
@@ -66,16 +67,16 @@ impl Parsed {
 
     pub(super) fn into_statement(mut self) -> Statement {
         if let Some(inner) = query_of(&mut self.statement) {
-            let _ = inner.visit(&mut Wildcards);
-            let _ = inner.visit(&mut Having);
-            let _ = inner.visit(&mut VolatileCalls::default());
-            let _ = inner.visit(&mut Subqueries::default());
-            let _ = inner.visit(&mut Rows);
-            let _ = inner.visit(&mut Exponents);
-            let _ = inner.visit(&mut Functions);
-            let _ = inner.visit(&mut SortedCasts);
-            let _ = inner.visit(&mut Operands);
-            let _ = inner.visit(&mut WrittenGroups);
+            let _ = walk(inner, &mut Wildcards);
+            let _ = walk(inner, &mut Having);
+            let _ = walk(inner, &mut VolatileCalls::default());
+            let _ = walk(inner, &mut Subqueries::default());
+            let _ = walk(inner, &mut Rows);
+            let _ = walk(inner, &mut Exponents);
+            let _ = walk(inner, &mut Functions);
+            let _ = walk(inner, &mut SortedCasts);
+            let _ = walk(inner, &mut Operands);
+            let _ = walk(inner, &mut WrittenGroups);
         }
         self.statement
     }
@@ -91,7 +92,7 @@ impl Parsed {
 
     pub(super) fn visit(&mut self, visitor: &mut impl VisitorMut<Break = ()>) {
         if let Some(inner) = query_of(&mut self.statement) {
-            let _ = inner.visit(visitor);
+            let _ = walk(inner, visitor);
         }
     }
 
@@ -100,15 +101,15 @@ impl Parsed {
         let mut parts = BTreeMap::new();
         if let Some(inner) = query_of(&mut self.statement) {
             let mut partitions = Partitions::default();
-            if let ControlFlow::Break(error) = inner.visit(&mut partitions) {
+            if let ControlFlow::Break(error) = walk(inner, &mut partitions) {
                 return Err(error);
             }
             parts = partitions.parts;
-            if let ControlFlow::Break(error) = inner.visit(&mut RejectUnsupported) {
+            if let ControlFlow::Break(error) = walk(inner, &mut RejectUnsupported) {
                 return Err(error);
             }
-            let _ = inner.visit(&mut Dual);
-            let _ = inner.visit(&mut FoldCatalog);
+            let _ = walk(inner, &mut Dual);
+            let _ = walk(inner, &mut FoldCatalog);
         }
         let references = state.resolve_table_references(&self.statement).map_err(|error| from_engine(&error))?;
         let mut wanted = References { names: Vec::new(), parts, catalog: false };

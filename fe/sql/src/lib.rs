@@ -51,9 +51,11 @@ mod update;
 mod verify;
 mod view;
 pub mod view_text;
+mod walk;
 
 pub use compat::*;
 pub use session::TransactionStep;
+pub use walk::walk;
 
 use ast::{AnyStatement, Statement, TableStatement};
 use coffer_fe_meta::error::{Error, Result, number, syntax};

@@ -2,11 +2,12 @@
 
 pub use crate::compat::in_view_text::*;
 use crate::grammar::{Grammar, MAX_QUERY_NESTING};
+use crate::walk::walk;
 use coffer_fe_meta::definition::{NewText, NewTexts};
 use coffer_fe_meta::error::{Error, Result, syntax};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use sqlparser::ast::{self as sql, ObjectNamePart, SelectItem, SelectItemQualifiedWildcardKind, VisitMut, VisitorMut};
+use sqlparser::ast::{self as sql, ObjectNamePart, SelectItem, SelectItemQualifiedWildcardKind, VisitorMut};
 use sqlparser::parser::Parser;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -23,7 +24,7 @@ fn parse(text: &str) -> Result<sql::Statement> {
 /// Prints a query, and fails unless the text parses back to the same query. Privileges are checked on the parsed form
 /// but the text is stored, so any difference would bypass the check.
 pub fn print(query: &mut sql::Statement) -> Result<String> {
-    let _ = query.visit(&mut QuoteBeforePartition);
+    let _ = walk(query, &mut QuoteBeforePartition);
     let text = with_escapes(query.clone());
     if parse(&text).is_ok_and(|again| again == *query) {
         return Ok(text);
@@ -36,7 +37,7 @@ pub fn print(query: &mut sql::Statement) -> Result<String> {
 
 /// A statement as text in which every string literal keeps its value.
 pub fn with_escapes(mut statement: sql::Statement) -> String {
-    let _ = statement.visit(&mut Escapes);
+    let _ = walk(&mut statement, &mut Escapes);
     statement.to_string()
 }
 
@@ -92,7 +93,7 @@ pub fn in_database(query: &str, from: &str, to: &str) -> Result<String> {
 
 fn rename_database(query: &str, from: &str, to: &str) -> Result<String> {
     let mut parsed = parse(query)?;
-    let _ = parsed.visit(&mut RenameDatabase { from: from.to_owned(), to: to.to_owned() });
+    let _ = walk(&mut parsed, &mut RenameDatabase { from: from.to_owned(), to: to.to_owned() });
     print(&mut parsed)
 }
 
@@ -170,7 +171,7 @@ pub fn named(query: &str) -> BTreeSet<(String, String)> {
     }
     let Ok(mut parsed) = parse(query) else { return BTreeSet::new() };
     let mut find = Find(BTreeSet::new());
-    let _ = parsed.visit(&mut find);
+    let _ = walk(&mut parsed, &mut find);
     find.0
 }
 

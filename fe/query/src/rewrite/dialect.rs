@@ -367,7 +367,7 @@ fn standard_type(name: &str, arguments: &[String]) -> Option<DataType> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use datafusion::sql::sqlparser::ast::VisitMut;
+    use coffer_fe_sql::walk;
     use datafusion::sql::sqlparser::dialect::MySqlDialect;
     use datafusion::sql::sqlparser::parser::Parser;
 
@@ -409,8 +409,8 @@ mod tests {
             ("SELECT 1 FROM dual, dual2", "SELECT 1 FROM dual, dual2"),
         ] {
             let mut statements = Parser::parse_sql(&MySqlDialect {}, sql).unwrap();
-            let _ = statements[0].visit(&mut Functions);
-            let _ = statements[0].visit(&mut Dual);
+            let _ = walk(&mut statements[0], &mut Functions);
+            let _ = walk(&mut statements[0], &mut Dual);
             assert_eq!(statements[0].to_string(), expected);
         }
     }
@@ -433,7 +433,7 @@ mod tests {
         ] {
             let mut statements = Parser::parse_sql(&MySqlDialect {}, sql).unwrap();
             let mut found = Partitions::default();
-            let refused = statements[0].visit(&mut found).is_break();
+            let refused = walk(&mut statements[0], &mut found).is_break();
             assert_eq!((!refused).then(|| statements[0].to_string()).as_deref(), expected, "{sql}");
             assert_eq!(!found.parts.is_empty(), sql.contains("PARTITION (p") && !refused, "{sql}");
         }

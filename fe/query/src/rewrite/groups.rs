@@ -86,7 +86,8 @@ fn resolve_ordinal(group: &mut Expr, selected: &[SelectItem]) {
 mod tests {
     use super::*;
     use coffer_fe_sql::grammar::Grammar;
-    use datafusion::sql::sqlparser::ast::{SetExpr, Statement, VisitMut};
+    use coffer_fe_sql::walk;
+    use datafusion::sql::sqlparser::ast::{SetExpr, Statement};
     use datafusion::sql::sqlparser::parser::Parser;
 
     #[test]
@@ -102,7 +103,7 @@ mod tests {
             ("SELECT a FROM t", "SELECT a FROM t"),
         ] {
             let mut statements = Parser::parse_sql(&Grammar, sql).unwrap();
-            let _ = VisitMut::visit(&mut statements, &mut Loose);
+            let _ = walk(&mut statements, &mut Loose);
             assert_eq!(statements[0].to_string(), expected);
         }
         let mode = |mode: &str| BTreeMap::from([("sql_mode".to_owned(), mode.to_owned())]);

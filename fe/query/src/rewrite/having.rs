@@ -5,11 +5,10 @@ use super::dialect::engine_name;
 use super::macros::filled;
 use super::volatile::VOLATILE;
 use crate::functions::checksum::Checksum;
+use coffer_fe_sql::walk;
 use datafusion::functions_aggregate::all_default_aggregate_functions;
 use datafusion::logical_expr::AggregateUDFImpl;
-use datafusion::sql::sqlparser::ast::{
-    Expr, GroupByExpr, Query, Select, SelectItem, Visit, VisitMut, Visitor, VisitorMut,
-};
+use datafusion::sql::sqlparser::ast::{Expr, GroupByExpr, Query, Select, SelectItem, Visit, Visitor, VisitorMut};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
@@ -38,7 +37,7 @@ impl VisitorMut for Having {
             return ControlFlow::Continue(());
         }
         if let Some(mut condition) = select.having.take() {
-            let _ = VisitMut::visit(
+            let _ = walk(
                 &mut condition,
                 &mut AliasExpander { selected: &select.projection, depth: 0, bytes_left: MAX_COPIED_BYTES },
             );
@@ -158,7 +157,7 @@ mod tests {
 
     fn rewritten(sql: &str) -> String {
         let mut statements = Parser::parse_sql(&Grammar, sql).unwrap();
-        let _ = VisitMut::visit(&mut statements, &mut Having);
+        let _ = walk(&mut statements, &mut Having);
         statements[0].to_string()
     }
 }

@@ -2,8 +2,9 @@
 
 use super::shapes::{call, reshape, text_of};
 use coffer_fe_sql::grammar::Grammar;
+use coffer_fe_sql::walk;
 use coffer_table::date_format::with_specifiers;
-use datafusion::sql::sqlparser::ast::{Expr, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{Expr, VisitorMut};
 use datafusion::sql::sqlparser::parser::Parser;
 use std::ops::ControlFlow;
 
@@ -155,13 +156,13 @@ fn has_time(form: &Expr) -> bool {
 /// inserted as syntax trees, because printing and reparsing them could change their string literals.
 pub fn filled(text: &str, arguments: &[Expr]) -> Option<Expr> {
     let mut expr = parsed(text)?;
-    let _ = expr.visit(&mut Arguments(arguments));
+    let _ = walk(&mut expr, &mut Arguments(arguments));
     Some(expr)
 }
 
 fn parsed(text: &str) -> Option<Expr> {
     let mut expr = Parser::new(&Grammar).try_with_sql(text).ok()?.parse_expr().ok()?;
-    let _ = expr.visit(&mut Shapes);
+    let _ = walk(&mut expr, &mut Shapes);
     Some(expr)
 }
 

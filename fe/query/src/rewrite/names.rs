@@ -6,8 +6,9 @@
 //! Result headings show aliases as written and columns as declared.
 
 use super::wildcards::{known_as, suffixes_match};
+use coffer_fe_sql::walk;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, Query, Select, SelectItem, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, Query, Select, SelectItem, VisitorMut};
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
@@ -41,9 +42,9 @@ impl Names {
             Statement::CreateExternalTable(_) | Statement::CopyTo(_) | Statement::Reset(_) => return,
         };
         let mut aliases = Aliases::default();
-        let _ = inner.visit(&mut aliases);
+        let _ = walk(inner, &mut aliases);
         aliases.names.iter().for_each(|name| self.add(name));
-        let _ = inner.visit(&mut self);
+        let _ = walk(inner, &mut self);
     }
 
     /// Pads a subquery's reference to an outer table, `t.k` or `db.t.k`, to four parts with empty names. Otherwise
