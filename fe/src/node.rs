@@ -25,6 +25,7 @@ use coffer_stdx::net::Listener;
 use coffer_stdx::notify;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
+use futures::future::BoxFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -79,6 +80,15 @@ impl Node {
 
     /// Serves until `shutdown` begins, or until a listener or the metadata log fails.
     pub async fn serve(self, shutdown: Shutdown) -> Result<()> {
+        self.boxed(shutdown).await
+    }
+
+    /// An unboxed future is compiled again, with all that it awaits, in each crate that awaits it.
+    fn boxed(self, shutdown: Shutdown) -> BoxFuture<'static, Result<()>> {
+        Box::pin(self.open_and_serve(shutdown))
+    }
+
+    async fn open_and_serve(self, shutdown: Shutdown) -> Result<()> {
         let Node { config, mysql, http, grpc, query_workers } = self;
         let config = Arc::new(config);
         // Joining a cluster may take a while, so let shutdown cancel it.

@@ -20,34 +20,43 @@ use coffer_fe_sql::ast::{
     RepositoryStatement, ResilienceStatement, Rewrite, SessionStatement, Statement, TableLock, TableStatement,
     UndoStatement, ViewStatement,
 };
+use futures::future::BoxFuture;
 
 /// Checks the session's privileges and runs one statement.
 pub async fn execute(context: &Context, session: &mut Session, statement: Statement) -> Result<Answer> {
     execute_any(context, session, AnyStatement::Base(statement)).await
 }
 
-pub(crate) async fn execute_any(context: &Context, session: &mut Session, statement: AnyStatement) -> Result<Answer> {
-    privilege::check_any(context, session, &statement)?;
-    match statement {
-        AnyStatement::Base(statement) => {
-            let author = Author { user: session.user.clone(), kind: load_kind(&statement).to_owned() };
-            authored_by(author, Box::pin(run(context, session, statement))).await
+/// The future is boxed for the build time: the compiler would otherwise prove that every executor is `Send` again in each
+/// `async_trait` method that awaits it.
+pub(crate) fn execute_any<'a>(
+    context: &'a Context,
+    session: &'a mut Session,
+    statement: AnyStatement,
+) -> BoxFuture<'a, Result<Answer>> {
+    Box::pin(async move {
+        privilege::check_any(context, session, &statement)?;
+        match statement {
+            AnyStatement::Base(statement) => {
+                let author = Author { user: session.user.clone(), kind: load_kind(&statement).to_owned() };
+                authored_by(author, Box::pin(run(context, session, statement))).await
+            }
+            AnyStatement::ShowRecoveryPoints { repository, database, filter, .. } => {
+                let rows = recovery_points::show(context, &repository, database.as_deref()).await?;
+                filter::apply(rows, &filter).map(Answer::Rows)
+            }
+            AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
+            AnyStatement::ShowBackupLog { repository, filter, .. } => {
+                backup_log::show(context, &repository, &filter).await.map(Answer::Rows)
+            }
+            AnyStatement::RestoreLostTablets(statement) => {
+                lost_tablets::restore(context, &statement).await.map(Answer::Rows)
+            }
+            AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
+            AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
+            _ => Err(Error::bug("a statement has no executor")),
         }
-        AnyStatement::ShowRecoveryPoints { repository, database, filter, .. } => {
-            let rows = recovery_points::show(context, &repository, database.as_deref()).await?;
-            filter::apply(rows, &filter).map(Answer::Rows)
-        }
-        AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
-        AnyStatement::ShowBackupLog { repository, filter, .. } => {
-            backup_log::show(context, &repository, &filter).await.map(Answer::Rows)
-        }
-        AnyStatement::RestoreLostTablets(statement) => {
-            lost_tablets::restore(context, &statement).await.map(Answer::Rows)
-        }
-        AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
-        AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
-        _ => Err(Error::bug("a statement has no executor")),
-    }
+    })
 }
 
 /// How SHOW HISTORY names the statement's load, if it has one.

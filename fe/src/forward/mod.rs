@@ -29,6 +29,7 @@ use coffer_fe_sql::ast::{AnyStatement, BackupStatement, SessionStatement, Statem
 use coffer_mysql::Column;
 use coffer_proto::messages::{CATALOG_NOT_READY, LEADER_LOST};
 use deadline::WaitBudget;
+use futures::future::BoxFuture;
 use route::Place;
 use tokio::time::Instant;
 
@@ -51,51 +52,60 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
 }
 
 /// Like [`run`], for every statement. Those that [`Statement`] lacks run on the leader.
-pub(crate) async fn run_any(
-    context: &Context,
-    session: &mut Session,
-    text: &str,
+pub(crate) fn run_any<'a>(
+    context: &'a Context,
+    session: &'a mut Session,
+    text: &'a str,
     statement: AnyStatement,
-) -> Result<Answer> {
-    match statement {
-        AnyStatement::Base(statement) => run(context, session, text, statement).await,
-        statement => Box::pin(at_leader(context, session, text, statement)).await,
-    }
+) -> BoxFuture<'a, Result<Answer>> {
+    Box::pin(async move {
+        match statement {
+            AnyStatement::Base(statement) => run(context, session, text, statement).await,
+            statement => at_leader(context, session, text, statement).await,
+        }
+    })
 }
 
-async fn run_routed(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
-    match route::of(&statement) {
-        Place::Here => exec::execute(context, session, statement).await,
-        Place::Connections => connections::run(context, session, text, statement).await,
-        Place::HereAndLeader => {
-            let own = exec::execute(context, session, statement.clone()).await?;
-            if !matches!(context.meta.leader(), Leader::At(..)) {
-                return Ok(own);
-            }
-            match (own, at_leader(context, session, text, AnyStatement::Base(statement)).await?) {
-                (Answer::Rows(own), Answer::Rows(leader)) => {
-                    Ok(Answer::Rows(exec::settings::with_those_of_the_leader(own, &leader)))
+fn run_routed<'a>(
+    context: &'a Context,
+    session: &'a mut Session,
+    text: &'a str,
+    statement: Statement,
+) -> BoxFuture<'a, Result<Answer>> {
+    Box::pin(async move {
+        match route::of(&statement) {
+            Place::Here => exec::execute(context, session, statement).await,
+            Place::Connections => connections::run(context, session, text, statement).await,
+            Place::HereAndLeader => {
+                let own = exec::execute(context, session, statement.clone()).await?;
+                if !matches!(context.meta.leader(), Leader::At(..)) {
+                    return Ok(own);
                 }
-                (own, _) => Ok(own),
+                match (own, at_leader(context, session, text, AnyStatement::Base(statement)).await?) {
+                    (Answer::Rows(own), Answer::Rows(leader)) => {
+                        Ok(Answer::Rows(exec::settings::with_those_of_the_leader(own, &leader)))
+                    }
+                    (own, _) => Ok(own),
+                }
+            }
+            Place::Reader => {
+                catch_up(context, session).await?;
+                exec::execute(context, session, statement).await
+            }
+            Place::Leader => {
+                // Global variables are read without a barrier.
+                let sets_variable = matches!(statement, Statement::Session(_));
+                let answer = at_leader(context, session, text, AnyStatement::Base(statement)).await?;
+                // Wait until this frontend has applied the write, so that a session with stale reads sees its own writes.
+                if (sets_variable || !route::wants_consistent_reads(session))
+                    && let Err(error) = context.meta.barrier().await
+                {
+                    tracing::debug!(%error, "a statement is done; this frontend has not heard of it yet");
+                }
+                Ok(answer)
             }
         }
-        Place::Reader => {
-            catch_up(context, session).await?;
-            exec::execute(context, session, statement).await
-        }
-        Place::Leader => {
-            // Global variables are read without a barrier.
-            let sets_variable = matches!(statement, Statement::Session(_));
-            let answer = at_leader(context, session, text, AnyStatement::Base(statement)).await?;
-            // Wait until this frontend has applied the write, so that a session with stale reads sees its own writes.
-            if (sets_variable || !route::wants_consistent_reads(session))
-                && let Err(error) = context.meta.barrier().await
-            {
-                tracing::debug!(%error, "a statement is done; this frontend has not heard of it yet");
-            }
-            Ok(answer)
-        }
-    }
+    })
 }
 
 async fn catch_up(context: &Context, session: &Session) -> Result<()> {
