@@ -64,7 +64,7 @@ async fn a_bucket_that_fills_up_ends_the_job_with_the_cause() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_hdfs_folder_that_fills_up_ends_the_job_with_the_cause() -> Outcome {
     let test = "full_storage::an_hdfs_folder_that_fills_up_ends_the_job_with_the_cause";
-    let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     hdfs.folder("/few")?;
     // Leave room for two open files of one block each: a backup writes its lease and its first pack at the same time.
     hdfs.tell("admin -setSpaceQuota 2560k /few")?;

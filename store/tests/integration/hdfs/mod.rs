@@ -1,4 +1,4 @@
-//! Tests of the HDFS store. Tests that stop processes, set quotas or need several DataNodes start their own cluster.
+//! Tests of the HDFS store. Tests that stop processes, enter safe mode or need several DataNodes start their own cluster.
 
 mod a_bad_network;
 mod a_loss_unnoticed;
@@ -61,19 +61,23 @@ async fn names(store: &dyn Store) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hdfs_passes_the_contract_suite() -> Result<()> {
-    let Some(hdfs) = &Hdfs::start("hdfs_passes_the_contract_suite", THREE_DATANODES)? else { return Ok(()) };
+    let Some(hdfs) = &Hdfs::shared("hdfs_passes_the_contract_suite")? else { return Ok(()) };
     // The big object spans several blocks. Smaller blocks would be flaky: HDFS allocates a block only after the
     // second-to-last one is reported, and a busy DataNode may report too late.
-    let properties = [("username", "root"), ("dfs.replication", "1"), ("dfs.blocksize", "16m")];
+    let properties = [("username", "root"), ("dfs.replication", "2"), ("dfs.blocksize", "16m")];
     let contract = store(hdfs, "/contract/r", &properties)?;
     let stranger = store(hdfs, "/contract/r", &[("username", "bob")])?;
     contract.put("one", from_bytes("x"), ANY).await?;
     let shown = hdfs.tell("web GET /contract/r/one op=GETFILESTATUS")?;
-    assert!(shown.contains("\"replication\":1") && shown.contains("\"blockSize\":16777216"), "{shown}");
+    assert!(shown.contains("\"replication\":2") && shown.contains("\"blockSize\":16777216"), "{shown}");
     contract.delete("one", false).await?;
     Suite::new(contract, "suite").denied(stranger, false).run().await?;
     // The location may also be the HDFS root, and the Hadoop configuration may come from `conf_dir`.
-    let access = LocalAccess { conf_dir: Some(hdfs.fact("conf").into()), ..LocalAccess::default() };
+    let conf = tempfile::tempdir()?;
+    std::fs::copy(format!("{}/core-site.xml", hdfs.fact("conf")), conf.path().join("core-site.xml"))?;
+    let site = "<configuration><property><name>dfs.replication</name><value>3</value></property></configuration>";
+    std::fs::write(conf.path().join("hdfs-site.xml"), site)?;
+    let access = LocalAccess { conf_dir: Some(conf.path().into()), ..LocalAccess::default() };
     let spec = StorageSpec { location: "hdfs:///".to_owned(), ..StorageSpec::default() };
     let root = open(&spec, &access)?;
     root.put("at-the-root/a b", from_bytes("x"), ANY).await?;
