@@ -138,6 +138,8 @@ pub enum Reason {
     BlockMissing,
     /// A restore needs an object that is missing or damaged. [`Error::damaged`] may say which.
     SnapshotDamaged,
+    /// The HDFS NameNode is in safe mode, and refuses every change until that ends.
+    SafeMode,
 }
 
 impl Reason {
@@ -152,6 +154,7 @@ impl Reason {
         Reason::EncryptionKey,
         Reason::BlockMissing,
         Reason::SnapshotDamaged,
+        Reason::SafeMode,
     ];
 
     /// The stable code used on the wire.
@@ -166,6 +169,7 @@ impl Reason {
             Reason::EncryptionKey => "ENCRYPTION_KEY",
             Reason::BlockMissing => "BLOCK_MISSING",
             Reason::SnapshotDamaged => "SNAPSHOT_DAMAGED",
+            Reason::SafeMode => "SAFE_MODE",
         }
     }
 

@@ -26,9 +26,13 @@ pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) 
         other => (String::new(), other.to_string()),
     };
     let (kind, cause) = classify(cluster, error);
-    // Detect a failed block placement by its text, because the NameNode reports it as a plain IOException.
-    let not_placed = kind == ErrorKind::NoSpace && text.contains("minReplication");
-    let error = Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced));
+    let reason = match kind {
+        // Detect a failed block placement by its text, because the NameNode reports it as a plain IOException.
+        ErrorKind::NoSpace if text.contains("minReplication") => Some(Reason::BlockNotPlaced),
+        ErrorKind::Unavailable if is_safe_mode(&class, &text) => Some(Reason::SafeMode),
+        _ => None,
+    };
+    let error = Error::new(kind, format!("{doing}: {cause}")).with_reason(reason);
     match lead(kind, &class, &text) {
         Some(lead) => error.with_lead(lead),
         None => error,
@@ -76,9 +80,15 @@ pub(super) fn parent_is_file(error: &HdfsError) -> bool {
     matches!(error, HdfsError::RPCError(class, _) if class.ends_with(".ParentNotDirectoryException"))
 }
 
+/// Whether the store itself should repeat a failed call. Safe mode can last for hours, so it goes to the caller at once:
+/// retries here would multiply with the caller's, and hide the cause from the operator for minutes.
+pub(super) fn is_retryable(error: &Error) -> bool {
+    error.kind().is_transient() && error.reason() != Some(Reason::SafeMode)
+}
+
 /// Whether retrying the write, possibly on other DataNodes, may succeed.
 pub(super) fn is_retryable_write(error: &Error) -> bool {
-    error.kind().is_transient() || error.reason() == Some(Reason::BlockNotPlaced)
+    is_retryable(error) || error.reason() == Some(Reason::BlockNotPlaced)
 }
 
 fn classify(cluster: &ClusterSettings, error: HdfsError) -> (ErrorKind, String) {

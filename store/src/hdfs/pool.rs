@@ -195,7 +195,7 @@ impl Cluster {
                 Err(error)
                     if error.kind() == ErrorKind::Denied
                         && first_client.take().is_some_and(|first| first != self.generation()) => {}
-                Err(error) if error.kind().is_transient() && begun.elapsed() + pause < timeout => {
+                Err(error) if failure::is_retryable(&error) && begun.elapsed() + pause < timeout => {
                     retry::note(&error);
                     tracing::debug!(%error, "asking again");
                 }

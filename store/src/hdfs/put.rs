@@ -8,6 +8,9 @@
 //! Later attempts write a single replica, so that one dead DataNode cannot break a pipeline of several, and the
 //! NameNode adds the other replicas. If the bytes are gone, the error is transient and the caller retries. To help that
 //! retry succeed, files are written as a single block until the NameNode must have noticed the dead DataNode.
+//!
+//! A put does not wait for safe mode to end. That can take hours, and hdfs-native forgets the last block once the NameNode
+//! has refused to complete the file. The error is transient, so the job reports it and writes the file again.
 
 use super::pool::{CALL_TIMEOUT, Cluster, io};
 use super::replay::Replay;
@@ -223,7 +226,7 @@ impl Put {
             if error.kind() == ErrorKind::AlreadyExists {
                 return Err(exists(&self.place, &self.target));
             }
-            if tries >= RENAME_RETRY.attempts || !error.kind().is_transient() {
+            if tries >= RENAME_RETRY.attempts || !failure::is_retryable(&error) {
                 return Err(error);
             }
             tries += 1;
@@ -291,7 +294,7 @@ impl OpenFile<'_> {
                 Admitted::Probe(_) if moved.elapsed() > STALL_TIMEOUT => return Err(self.stalled(STALL_TIMEOUT)),
                 Admitted::Probe(piece) => {
                     probes += 1;
-                    debug_assert!(piece.len() <= PROBE_BYTES);
+                    assert!(piece.len() <= PROBE_BYTES);
                     piece
                 }
             };

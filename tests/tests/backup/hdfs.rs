@@ -108,7 +108,7 @@ async fn until_half_written(hdfs: &Hdfs, datanode: &str, since: SystemTime) -> O
 async fn a_backup_survives_a_namenode_failover() -> Outcome {
     let test = "hdfs::a_backup_survives_a_namenode_failover";
     let Some(hdfs) = Hdfs::start(test, "ha")? else { return Ok(()) };
-    let (_cluster, mut sql, before) = loaded().await?;
+    let (cluster, mut sql, before) = loaded().await?;
     let properties = [
         ("username", "root"),
         ("dfs.replication", "1"),
@@ -127,7 +127,17 @@ async fn a_backup_survives_a_namenode_failover() -> Outcome {
     until_half_written(&hdfs, "dn1", begun).await?;
     hdfs.tell("kill nn1")?;
     hdfs.tell("active nn2")?;
+    // The new NameNode is in safe mode, so it refuses to complete the open file. The job waits and writes it again.
+    let safe_mode = |action: &str| hdfs.tell(&format!("admin -fs hdfs://{} -safemode {action}", hdfs.fact("nn2")));
+    safe_mode("enter")?;
     sql.run("ALTER REPOSITORY r SET PROPERTIES (\"max_upload_bytes_per_second\" = \"0\")").await?;
+    eventually("the job reports safe mode", Duration::from_secs(120), || async {
+        let job = cluster.sql().query("SHOW BACKUP FROM d").await?.pop().context("no job")?;
+        anyhow::ensure!(job.get("State") == "UPLOADING" && format!("{job:?}").contains("safe mode"), "{job:?}");
+        Ok(())
+    })
+    .await?;
+    safe_mode("leave")?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     let restore = "RESTORE SNAPSHOT d.s FROM r ON (t AS u)";
