@@ -1,5 +1,7 @@
 //! The current binaries open the metadata, tablets and repositories that each release wrote (`tests/golden`).
 
+mod d6c8b4d8;
+
 use anyhow::{Context, ensure};
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::http::StreamLoad;
