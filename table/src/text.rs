@@ -98,6 +98,7 @@ impl BatchBuilder {
     }
 
     /// Complete the current row.
+    #[allow(clippy::disallowed_macros, reason = "`dev` has debug assertions in this crate")]
     pub fn end_row(&mut self) {
         self.rows += 1;
         debug_assert!(self.columns.iter().all(|column| column.len() == self.rows), "a column was not filled");

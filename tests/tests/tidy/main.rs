@@ -163,7 +163,7 @@ fn testing_one_crate_selects_the_features_of_the_workspace() {
     let workspace = compiled("--workspace");
     let mut selections: Vec<String> =
         ALLOWED_DEPENDENCIES.iter().map(|(name, _)| format!("-p coffer-{name}")).collect();
-    // Also check the package selection with which `tests/run` builds the binaries.
+    // Also check the package selection with which `cargo programs` builds the binaries.
     selections.push("--workspace --edges no-dev".to_owned());
     let mut faults = Vec::new();
     for selection in selections {
@@ -177,6 +177,15 @@ fn testing_one_crate_selects_the_features_of_the_workspace() {
         }
     }
     none(&faults);
+}
+
+#[test]
+fn no_profile_setting_compiles_a_dependency_twice() {
+    let dev = |file: &str| toml::from_str::<toml::Table>(&read(&root().join(file))).unwrap()["profile"]["dev"].clone();
+    assert_eq!(dev("Cargo.toml").get("lto"), None, "see the comment on the profile");
+    let simulation = dev("tests/simulation/optimised.toml");
+    let mut overridden = simulation["package"].as_table().unwrap().keys();
+    assert_eq!(overridden.find(|name| !name.starts_with("coffer-")), None);
 }
 
 #[test]
