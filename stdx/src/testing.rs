@@ -1,16 +1,27 @@
-//! Test helpers for external dependencies: the servers that `tests/run` starts and announces in environment variables.
+//! Test helpers for external dependencies: the servers that `tests/run` provides and describes in variables.
 //!
 //! A test whose server is missing is skipped, and reported on standard error and in the file named by
 //! `COFFER_TEST_SKIPS`, which `tests/run` prints at the end. With `CI=true` the test fails instead.
 
 use std::io::Write;
+use std::process::{Command, Stdio};
 
-/// Returns the environment variable `variable`, which is set when a server starts. If unset, reports `test` as skipped.
+/// A variable that describes a server, such as `COFFER_TEST_S3_KEY`. If the environment lacks it, it comes from the script
+/// that `tests/run` names in `COFFER_TEST_SERVERS`, which starts each server when a test first asks for it.
+pub fn server_variable(name: &str) -> Option<String> {
+    let from_script = || {
+        let mut script = Command::new(std::env::var_os("COFFER_TEST_SERVERS")?);
+        String::from_utf8(script.args(["get", name]).stderr(Stdio::inherit()).output().ok()?.stdout).ok()
+    };
+    std::env::var(name).ok().or_else(from_script).filter(|value| !value.is_empty())
+}
+
+/// Returns a [`server_variable`]. If there is none, reports `test` as skipped.
 ///
 /// # Panics
 /// With `CI=true`, if the variable is not set.
 pub fn server(variable: &str, test: &str) -> Option<String> {
-    if let Some(value) = std::env::var(variable).ok().filter(|value| !value.is_empty()) {
+    if let Some(value) = server_variable(variable) {
         return Some(value);
     }
     skip_outside_ci(test, &format!("no server: {variable} is not set (tests/run starts the servers)"));

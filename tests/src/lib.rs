@@ -2,7 +2,7 @@
 //!
 //! A typical test starts a [`Cluster`], runs SQL through [`Sql`], loads files with [`http::StreamLoad`], injects a
 //! fault into a [`Node`], and waits for the result with [`eventually`]. The binaries come from `COFFER_BIN_DIR`, or
-//! else from the running test's target directory (run `cargo build --workspace --bins` first, as `tests/run` does).
+//! else from the running test's target directory (run `cargo programs` first, as `tests/run` does).
 
 pub mod cluster;
 pub mod data;

@@ -140,7 +140,7 @@ pub fn program(name: &str) -> anyhow::Result<PathBuf> {
         }
     };
     let path = dir.join(name);
-    anyhow::ensure!(path.is_file(), "no {}: run `cargo build --workspace --bins` first", path.display());
+    anyhow::ensure!(path.is_file(), "no {}: run `cargo programs` first", path.display());
     Ok(path)
 }
 

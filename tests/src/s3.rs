@@ -1,4 +1,4 @@
-//! The S3 server that `tests/run` starts, as described by environment variables.
+//! The S3 server that `tests/run` provides.
 
 use coffer_stdx::testing;
 
@@ -18,7 +18,7 @@ impl S3 {
     /// The server, or `None` after reporting the named test as skipped.
     pub fn of(test: &str) -> Option<S3> {
         let endpoint = testing::server("COFFER_TEST_S3", test)?;
-        let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
+        let variable = |name: &str| testing::server_variable(&format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
         let (bucket, full_bucket) = (variable("BUCKET"), variable("FULL_BUCKET"));
         Some(S3 { endpoint, bucket, full_bucket, key: variable("KEY"), secret: variable("SECRET") })
     }

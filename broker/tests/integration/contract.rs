@@ -96,7 +96,7 @@ async fn s3_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let wire = Arc::new(Wire::to(&broker.address).await?);
-    let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
+    let variable = |name: &str| testing::server_variable(&format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
     let folder = dir.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
     let at = |broker: &str, login: &str| {
         let properties = [
@@ -271,7 +271,7 @@ async fn unbuffered_uploads_run_concurrently_and_s3_verifies_them() -> Result<()
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
-    let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
+    let variable = |name: &str| testing::server_variable(&format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
     let properties = [
         ("s3.endpoint", endpoint),
         ("s3.access_key", variable("KEY")),

@@ -120,7 +120,7 @@ async fn two_hundred_streams_stay_within_the_budget() -> Result<()> {
 async fn two_hundred_streams_of_s3_stay_within_the_budget() -> Result<()> {
     let test = "broker memory::two_hundred_streams_of_s3_stay_within_the_budget";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
-    let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
+    let variable = |name: &str| testing::server_variable(&format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
     let properties = properties(&[
         ("s3.endpoint", &endpoint),
         ("s3.access_key", &variable("KEY")),

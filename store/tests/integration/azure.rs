@@ -13,7 +13,7 @@ use tokio::sync::Barrier;
 const BLOCK: usize = 8 << 20;
 
 fn variable(name: &str) -> String {
-    std::env::var(format!("COFFER_TEST_AZURE_{name}")).unwrap_or_default()
+    testing::server_variable(&format!("COFFER_TEST_AZURE_{name}")).unwrap_or_default()
 }
 
 /// A new prefix in the test container.

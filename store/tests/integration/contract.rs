@@ -44,14 +44,14 @@ async fn memory_behind_a_network_that_drops_every_third_read() -> Result<()> {
 }
 
 fn s3(endpoint: &str, login: &str, prefix: &str) -> Result<Arc<dyn Store>> {
-    let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{login}{name}")).unwrap_or_default();
+    let variable = |name: &str| testing::server_variable(&format!("COFFER_TEST_S3_{login}{name}")).unwrap_or_default();
     let properties = [
         ("s3.endpoint", endpoint.to_owned()),
         ("s3.access_key", variable("KEY")),
         ("s3.secret_key", variable("SECRET")),
         ("use_path_style", "true".to_owned()),
     ];
-    let bucket = std::env::var("COFFER_TEST_S3_BUCKET").unwrap_or_default();
+    let bucket = testing::server_variable("COFFER_TEST_S3_BUCKET").unwrap_or_default();
     let spec = StorageSpec {
         location: format!("s3://{bucket}/{prefix}"),
         properties: properties.map(|(key, value)| (key.to_owned(), value)).into(),

@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn variable(name: &str) -> String {
-    std::env::var(format!("COFFER_TEST_S3{name}")).unwrap_or_default()
+    testing::server_variable(&format!("COFFER_TEST_S3{name}")).unwrap_or_default()
 }
 
 fn spec(endpoint: &str, keys: bool, prefix: &str) -> StorageSpec {

@@ -33,10 +33,10 @@ impl Hdfs {
         Hdfs::spawn(Command::new(script()).arg("run").args(variant.split(' '))).map(Some)
     }
 
-    /// Attach to the HDFS that `tests/run` started for all tests, or else start one with one NameNode and one DataNode.
+    /// Attach to the HDFS that `tests/run` provides for all tests, or else start one with one NameNode and one DataNode.
     /// The test must use only its own folder, and cannot stop or reconfigure processes.
     pub fn shared(test: &str) -> std::io::Result<Option<Hdfs>> {
-        match std::env::var_os("COFFER_TEST_HDFS") {
+        match coffer_stdx::testing::server_variable("COFFER_TEST_HDFS") {
             Some(dir) => Hdfs::spawn(Command::new(script()).args(["attach", "--dir"]).arg(dir)).map(Some),
             None => Hdfs::start(test, "simple"),
         }

@@ -136,7 +136,8 @@ async fn starrocks_names_work_through_a_broker() -> Outcome {
         "--property",
         &format!("azure.blob.endpoint={endpoint}"),
     ]);
-    let output = list.args(["--property-env", "azure.blob.sas_token=COFFER_TEST_AZURE_SAS"]).output().await?;
+    list.env("SAS_TOKEN", &azure.sas);
+    let output = list.args(["--property-env", "azure.blob.sas_token=SAS_TOKEN"]).output().await?;
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(&timestamp), "{output:?}");
 
     sql.run(&format!("CREATE READ ONLY REPOSITORY unbrokered WITH BROKER {place}")).await?;

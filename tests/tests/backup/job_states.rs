@@ -338,7 +338,7 @@ async fn revoked_permissions_end_the_job_with_the_cause_s3() -> Outcome {
     let test = "job_states::revoked_permissions_end_the_job_with_the_cause_s3";
     let Some(s3) = S3::of(test) else { return Ok(()) };
     // Locate the S3 server's ceph.conf, which its admin tool needs.
-    let authority = std::env::var("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
+    let authority = coffer_stdx::testing::server_variable("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
     let home = Path::new(&authority).parent().and_then(Path::parent).context("a home")?.join("ceph.conf");
     let admin = |arguments: &[&str]| {
         let mut program = Command::new("radosgw-admin");

@@ -16,7 +16,7 @@ fn s3(test: &str) -> Option<S3> {
 
 /// Run the S3 server's admin tool, `radosgw-admin`. Its `ceph.conf` is next to the CA certificate's folder.
 fn admin(arguments: &[&str]) -> Outcome {
-    let authority = std::env::var("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
+    let authority = coffer_stdx::testing::server_variable("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
     let config = Path::new(&authority).parent().and_then(Path::parent).context("a home")?.join("ceph.conf");
     let mut program = Command::new("radosgw-admin");
     let output = program.arg("-c").arg(&config).args(["-n", "client.rgw.a"]).args(arguments).output();

@@ -76,7 +76,9 @@ impl Bucket {
         let arguments =
             ["--fail", "-X", "PUT", "-H", "Content-Type: application/json", "--data-binary", &policy.to_string()];
         self.curl("?policy=", &arguments).await?;
-        let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_STRANGER_{name}"));
+        let variable = |name: &str| {
+            coffer_stdx::testing::server_variable(&format!("COFFER_TEST_S3_STRANGER_{name}")).context("no second user")
+        };
         Ok(statement.replace(&self.s3.key, &variable("KEY")?).replace(&self.s3.secret, &variable("SECRET")?))
     }
 
