@@ -348,7 +348,7 @@ impl OpenFile<'_> {
                 return Ok(());
             }
             tokio::time::sleep(WRITE_RETRY.ceiling(next)).await;
-            if !stopped.error.kind().is_transient() || stopped.datanodes {
+            if !failure::is_retryable(&stopped.error) || stopped.datanodes {
                 break;
             }
         }
