@@ -12,8 +12,9 @@ STAND_IN = """#!/bin/bash
 call="${0#"$TREE"/} $*"
 echo "$call" >>"$TREE/calls"
 [[ -z $FAIL || $call != *"$FAIL"* ]] || exit 1
+[[ $FAIL != Ctrl-C || $call != *"nextest run"* ]] || { kill -INT "$COFFER_TEST_RUN_PID"; exit 100; }
 case $call in
-    "tests/select "*) echo "--package=$1" ;;
+    "tests/select "*) echo "--package=$1" && [ "$1" = coffer-repo ] && echo --lib || echo --test=all ;;
     "tests/servers/"*" up "*) dir=${*: -3:1} && mkdir "$dir" && echo COFFER_TEST_S3_KEY=key >"$dir/env" ;;
     "bin/cargo nextest run "*) for name in $ASK; do "$COFFER_TEST_SERVERS" get "$name" >>"$TREE/answers" & done; wait ;;
 esac
@@ -38,7 +39,9 @@ class Run(unittest.TestCase):
             (tree / "answers").touch()
             environment = {"PATH": f"{tree}/bin:{os.environ['PATH']}", "CARGO_TARGET_DIR": f"{tree}/target"}
             environment |= {"TREE": directory, "FAIL": fail, "ASK": ask}
-            done = subprocess.run([tree / "tests/run", *arguments], env=environment, capture_output=True, check=False)
+            # A background job inherits an ignored SIGINT, which a script cannot trap.
+            command = ["env", "--default-signal=INT", tree / "tests/run", *arguments]
+            done = subprocess.run(command, env=environment, capture_output=True, check=False)
             return done.returncode, (tree / "calls").read_text(), (tree / "answers").read_text()
 
     def test_a_failed_check_fails_the_run_and_skips_no_other(self):
@@ -47,6 +50,11 @@ class Run(unittest.TestCase):
                 code, calls, _ = self.run_script(fail=fail)
                 self.assertEqual(code, 1 if fail else 0)
                 self.assertEqual([check for check in CHECKS if check not in calls], [])
+
+    def test_an_interrupt_ends_the_run(self):
+        code, calls, _ = self.run_script(fail="Ctrl-C")
+        self.assertEqual(code, 130)
+        self.assertNotIn("simulate", calls)
 
     def test_old_programs_are_not_tested_after_a_failed_build(self):
         for arguments, fail in [([], "cargo build"), (["--quick"], "cargo build"), (["coffer-tests"], "cargo programs")]:
@@ -58,12 +66,12 @@ class Run(unittest.TestCase):
         code, calls, _ = self.run_script("coffer-repo")
         self.assertEqual(code, 0)
         self.assertRegex(calls, "nextest run .* --package=coffer-repo")
-        self.assertNotRegex(calls, "cargo programs|--workspace| up ")
+        self.assertNotRegex(calls, "cargo programs|--workspace| up |install tests")
 
     def test_a_server_starts_once_for_the_tests_that_ask_for_it(self):
         for fail, expected in [("", "keykeykey"), ("s3 up", "")]:
-            _, calls, answers = self.run_script("coffer-store", fail=fail, ask="COFFER_TEST_S3_KEY " * 3)
-            self.assertEqual((calls.count(" up "), answers), (1, expected))
+            code, calls, answers = self.run_script("coffer-store", fail=fail, ask="COFFER_TEST_S3_KEY " * 3)
+            self.assertEqual((code, calls.count(" up "), answers), (1 if fail else 0, 1, expected))
             self.assertEqual("s3 down" in calls, not fail)
 
 
@@ -73,7 +81,7 @@ class Select(unittest.TestCase):
         return done.returncode, done.stdout.split()
 
     def test_a_name_selects_its_program_alone(self):
-        found = self.select("--stress-count", "2", "main_path::a_dropped_table", "--no-capture")
+        found = self.select("-j", "2", "--no-capture", "main_path::a_dropped_table", "--color", "never")
         self.assertEqual(found, (0, ["--package=coffer-tests", "--test=backup"]))
 
     def test_a_misspelt_name_is_refused_beside_a_right_one(self):
