@@ -13,6 +13,7 @@ call="${0#"$TREE"/} $*"
 echo "$call" >>"$TREE/calls"
 [[ -z $FAIL || $call != *"$FAIL"* ]] || exit 1
 [[ $FAIL != Ctrl-C || $call != *"nextest run"* ]] || { kill -INT "$COFFER_TEST_RUN_PID"; exit 100; }
+[[ $call != *"nextest run"* || -z $COFFER_TEST_S3 ]] || exit 1
 case $call in
     "tests/select "*) echo "--package=$1" && [ "$1" = coffer-repo ] && echo --lib || echo --test=all ;;
     "tests/servers/"*" up "*) dir=${*: -3:1} && mkdir "$dir" && echo COFFER_TEST_S3_KEY=key >"$dir/env" ;;
@@ -38,7 +39,7 @@ class Run(unittest.TestCase):
                 shutil.copy(TESTS / name, tree / "tests" / name)
             (tree / "answers").touch()
             environment = {"PATH": f"{tree}/bin:{os.environ['PATH']}", "CARGO_TARGET_DIR": f"{tree}/target"}
-            environment |= {"TREE": directory, "FAIL": fail, "ASK": ask}
+            environment |= {"TREE": directory, "FAIL": fail, "ASK": ask, "COFFER_TEST_S3": "must not reach the tests"}
             # A background job inherits an ignored SIGINT, which a script cannot trap.
             command = ["env", "--default-signal=INT", tree / "tests/run", *arguments]
             done = subprocess.run(command, env=environment, capture_output=True, check=False)
@@ -86,6 +87,10 @@ class Select(unittest.TestCase):
 
     def test_a_misspelt_name_is_refused_beside_a_right_one(self):
         self.assertEqual(self.select("main_path::", "mian_path::"), (1, []))
+
+    def test_another_profile_is_refused(self):
+        for option in ["--release", "-r", "--cargo-profile=quick"]:
+            self.assertEqual(self.select("main_path::", option), (1, []))
 
     def test_an_expression_needs_every_program(self):
         self.assertEqual(self.select("-E", "test(main_path::)"), (0, ["--workspace"]))
