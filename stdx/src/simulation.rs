@@ -1,7 +1,8 @@
 //! The hooks through which `tests/simulation` runs many Coffer processes in one, on virtual time.
 //!
-//! Only [`crate::time`], [`crate::net`], [`crate::blocking`], [`crate::per_process`] and [`crate::fsx::space`] call the
-//! simulator. Without the `testing` feature none can be installed, and the compiler removes those branches.
+//! Only [`crate::time`], [`crate::net`], [`crate::blocking`], [`crate::per_process`], [`crate::fsx::space`] and
+//! [`is_planted`] call the simulator. Without the `testing` feature none can be installed, and the compiler removes
+//! those branches.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -42,6 +43,11 @@ pub trait Simulator: Send + Sync {
 
     /// The process's value for `key`, made on first use.
     fn per_process(&self, key: usize, make: &dyn Fn() -> Leaked) -> Leaked;
+
+    /// Whether this run has the planted fault of that name.
+    fn is_planted(&self, _fault: &str) -> bool {
+        false
+    }
 }
 
 #[cfg(feature = "testing")]
@@ -69,4 +75,11 @@ pub(crate) fn simulator() -> Option<&'static dyn Simulator> {
 #[inline]
 pub fn is_active() -> bool {
     simulator().is_some()
+}
+
+/// Whether the simulation wants Coffer to make this mistake, to prove that its checks notice it.
+/// `tests/simulation/src/planted/mod.rs` lists the names. Always false in deployed programs.
+#[inline]
+pub fn is_planted(fault: &str) -> bool {
+    simulator().is_some_and(|simulator| simulator.is_planted(fault))
 }

@@ -3,6 +3,7 @@
 //! Such rows stay as long as their transaction is known, because a replica that catches up may still publish them.
 
 use coffer_proto::ids::{BackendId, TransactionId};
+use coffer_stdx::simulation::is_planted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Has at most one entry for each backend and known transaction.
@@ -12,7 +13,7 @@ pub(super) struct Leftovers(BTreeSet<(BackendId, TransactionId)>);
 impl Leftovers {
     /// Records whether a backend may still have staged rows of a committed load.
     pub(super) fn set(&mut self, backend: BackendId, id: TransactionId, is_staged: bool) {
-        if is_staged {
+        if is_staged && !is_planted("replica-keeps-staged-rows") {
             self.0.insert((backend, id));
         } else {
             self.0.remove(&(backend, id));

@@ -11,6 +11,7 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 use coffer_repo::points::RecoveryPoints;
 use coffer_repo::{Listed, LostPartitions, SnapshotId, SnapshotSummary, Tally};
+use coffer_stdx::simulation::is_planted;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,8 +112,8 @@ fn owned_series(
         let Some((summary, tag)) = owned.get(&point.snapshot).zip(point.schedule.as_ref()) else { continue };
         let current =
             state.databases.get(&DbId(summary.database_id)).filter(|_| summary.cluster_id == state.cluster_id);
-        let current = current.map(|database| &database.name);
-        let database = schedule.spec.database.as_ref().or(current).unwrap_or(&point.database).clone();
+        let current = schedule.spec.database.as_ref().or(current.map(|database| &database.name));
+        let database = current.filter(|_| !is_planted("retention-ignores-rename")).unwrap_or(&point.database).clone();
         let all_deleted = ledger.is_some_and(|ledger| ledger.is_all_deleted(summary.id.label()));
         let has_rows = summary.new_bytes + summary.reused_bytes > 0 && !all_deleted;
         let candidate = Candidate {
