@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = LOSSES;
+pub const KNOWN: u32 = CLAIMS;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -63,6 +63,9 @@ pub const LIFE_CYCLE: u32 = 15;
 /// Lost tablets are recorded, left out of scheduled backups and restored. Repositories keep a log.
 /// The journal keeps the time at which a table was dropped.
 pub const LOSSES: u32 = 16;
+
+/// A schedule claims a global snapshot's label and sequence number before it writes it, and owns the copies that it gives up.
+pub const CLAIMS: u32 = 17;
 
 /// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {

@@ -63,7 +63,8 @@ pub fn after_listing(state: &State, schedule: &Schedule, listed: &[Listed]) -> O
     let ledger = state.ledger(schedule)?;
     let running = state.backups.values().filter(|job| !job.state.is_over()).map(|job| job.label.as_str());
     let present: BTreeSet<&str> = listed.iter().map(|one| one.entry.label.as_str()).chain(running).collect();
-    let gone = ledger.labels().filter(|label| !present.contains(label)).take(MAX_LEDGER_CHANGE);
+    let gone =
+        ledger.labels().filter(|label| !present.contains(label) && !ledger.is_claimed(label)).take(MAX_LEDGER_CHANGE);
     let gone: Vec<String> = gone.map(str::to_owned).collect();
     // Ignore snapshots of runs newer than `state`, which may have finished before the listing.
     let unowned = adoptable(state, schedule, listed, None).into_iter();

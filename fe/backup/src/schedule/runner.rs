@@ -8,8 +8,9 @@ use crate::context::Context;
 use crate::submit::backup;
 use crate::{global, lost};
 use coffer_fe_meta::catalog::schedule::GLOBAL;
-use coffer_fe_meta::command::{Command, ScheduleChange, VerifyChange};
+use coffer_fe_meta::command::{Command, LedgerChange, Outcome, ScheduleChange, VerifyChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_stdx::retry::Policy;
@@ -68,7 +69,14 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
     let state = context.meta.view(State::clone);
     let schedule = state.schedules.get(&task.schedule).ok_or_else(dropped)?;
     if database == GLOBAL {
-        let (label, tag) = statement::global(schedule, planned_ms, nonce);
+        let (label, mut tag) = statement::global(schedule, planned_ms, nonce);
+        if state.rules >= feature_version::CLAIMS {
+            let change = ScheduleChange::Ledger(LedgerChange::ClaimGlobal { ticket, label: label.clone() });
+            let claim = Command::Schedule { id: schedule.id.clone(), change, now_ms: planned_ms };
+            if let Outcome::Created(sequence) = context.meta.propose(claim).await? {
+                tag.sequence = sequence;
+            }
+        }
         let done = ScheduleChange::GlobalDone { ticket, label: label.clone(), sequence: tag.sequence };
         global::execute::write(
             context,

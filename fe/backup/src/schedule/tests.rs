@@ -1,5 +1,6 @@
 //! Timing, planning and retention against the real state machine, with a simulated clock.
 
+mod ledgers;
 mod retention_model;
 
 use super::planner::{MAX_JOBS_PER_SCHEDULE, Planner, Step, Task};
@@ -493,19 +494,40 @@ fn empty_and_damaged_snapshots_do_not_push_out_good_ones() {
     assert!(gone(&listed).unwrap_err().message().contains("older ones were kept"));
 }
 
+/// Steps of the clock cut the runs into stretches, and times alone cannot show which stretch was right. So each may keep
+/// what the policy would keep of it alone, and its first run, which the step may have caused. Once the newest stretch
+/// fills the policy without its first run, nothing older stays.
 #[test]
 fn retention_keeps_its_counts_whatever_the_clock_does() {
     for seed in seeds(100) {
-        let (mut rng, mut now_ms, mut listed, mut days) = (seed, DAY, Vec::new(), BTreeSet::new());
-        for sequence in 0..40 {
-            now_ms = if random(&mut rng, 5) == 0 { random(&mut rng, 30_000) * DAY } else { now_ms + 7 * HOUR };
-            days.insert(now_ms / DAY);
-            listed.push(snapshot(sequence, now_ms));
-            let gone = expired(&listed, sequence, &[(Period::Run, 3), (Period::Day, 5)], "UTC").unwrap();
-            assert!(gone.iter().all(|old| old + 3 <= sequence), "seed {seed}");
+        let (mut rng, mut now_ms, mut listed) = (seed, DAY, Vec::new());
+        // The day of each run, and the first run of each stretch.
+        let (mut days, mut starts) = (Vec::new(), vec![0]);
+        for run in 0..60 {
+            now_ms += 7 * HOUR;
+            if run < 40 && random(&mut rng, 5) == 0 {
+                now_ms = random(&mut rng, 30_000) * DAY;
+                starts.push(run);
+            }
+            days.push(now_ms / DAY);
+            listed.push(snapshot(run as u64, now_ms));
+            let gone = expired(&listed, run as u64, &[(Period::Run, 3), (Period::Day, 5)], "UTC").unwrap();
+            assert!(gone.iter().all(|old| old + 3 <= run as u64), "seed {seed}");
             listed.retain(|one| !gone.contains(&one.entry.label.parse::<u64>().unwrap()));
-            let kept: BTreeSet<&str> = listed.iter().map(|one| &one.entry.timestamp[..10]).collect();
-            assert!(kept.len() >= days.len().min(5), "seed {seed}");
+            let kept: Vec<usize> = listed.iter().map(|one| one.entry.label.parse().unwrap()).collect();
+            let count_days = |days: &[u64]| BTreeSet::from_iter(days).len();
+            let kept_days: Vec<u64> = kept.iter().map(|one| days[*one]).collect();
+            assert!(count_days(&kept_days) >= count_days(&days).min(5), "seed {seed}");
+
+            for one in kept.iter().copied().filter(|one| !starts.contains(one)) {
+                let later = &days[one + 1..starts.iter().copied().find(|start| *start > one).unwrap_or(run + 1)];
+                let is_selected = later.len() < 3 || (count_days(later) < 5 && !later.contains(&days[one]));
+                assert!(is_selected, "seed {seed}: after run {run}, {one} is among {kept:?}; steps at {starts:?}");
+            }
+            let newest = *starts.last().unwrap();
+            if count_days(&days[newest + 1..]) >= 5 {
+                assert!(kept[0] > newest && kept.len() <= 7, "seed {seed}: after run {run}, {kept:?}");
+            }
         }
     }
 }

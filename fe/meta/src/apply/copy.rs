@@ -5,10 +5,11 @@ use super::{archive_copy, backup_log, job_condition, notification};
 use crate::catalog::backup_log::{Entry, kind, outcome};
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO, CopyJob, CopySpec, GLOBAL_DB, ScheduleCopies};
 use crate::catalog::job::JobError;
-use crate::catalog::schedule::{Failure, GLOBAL};
+use crate::catalog::ledger::Ledger;
+use crate::catalog::schedule::{Failure, GLOBAL, Success};
 use crate::command::CopyEnd;
 use crate::error::{self, Error, ErrorKind, Result};
-use crate::feature_version::LOSSES;
+use crate::feature_version::{CLAIMS, LOSSES};
 use crate::limits::{MAX_ENDED_COPIES, MAX_PENDING_COPIES, MAX_RUNNING_COPIES};
 use crate::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -120,10 +121,7 @@ fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &Cop
     let Some(copies) = state.resilience.schedule_copies.get_mut(schedule) else { return };
     for (db, mut backups) in std::mem::take(&mut copies.pending) {
         for backup in backups.extract_if(.., |backup| end.copied.contains_key(&backup.label)) {
-            copies.ledger.record(&backup.label, backup.sequence);
-            if let Some(entry) = state.ledgers.get(schedule).and_then(|ledger| ledger.snapshots.get(&backup.label)) {
-                copies.ledger.snapshots.insert(backup.label.clone(), *entry);
-            }
+            own(copies, state.ledgers.get(schedule), &backup);
             if copies.newest.get(&db).is_none_or(|(newest, _)| newest.sequence < backup.sequence) {
                 let timestamp = end.copied[&backup.label].clone();
                 copies.newest.insert(db, (backup, timestamp));
@@ -131,9 +129,13 @@ fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &Cop
         }
         // A backup that cannot be copied is given up once a newer one has been.
         let newest = copies.newest.get(&db).map_or(0, |(newest, _)| newest.sequence);
-        backups.retain(|backup| {
-            !end.skipped.contains(&backup.label) && (backup.sequence > newest || !tried.contains(&backup.label))
-        });
+        let is_given_up = |backup: &mut Success| {
+            end.skipped.contains(&backup.label) || (backup.sequence <= newest && tried.contains(&backup.label))
+        };
+        // An interrupted attempt may have stored it all the same. If not, the next retention pass forgets its label.
+        for backup in backups.extract_if(.., is_given_up).filter(|_| state.rules >= CLAIMS) {
+            own(copies, state.ledgers.get(schedule), &backup);
+        }
         copies.pending.set(db, Some(backups).filter(|left| !left.is_empty()));
     }
     copies.newest.retain(|db, _| *db == GLOBAL_DB || state.databases.contains_key(db));
@@ -142,6 +144,14 @@ fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &Cop
     copies.error = end.error.as_ref().filter(|_| !copies.pending.is_empty()).map(failure);
     copies.is_retention_due |= has_retention && !end.copied.is_empty();
     copies.rotation.backups += if verifies { end.copied.len() as u64 } else { 0 };
+}
+
+/// Lets the schedule's retention expire the copy of a backup.
+fn own(copies: &mut ScheduleCopies, originals: Option<&Ledger>, backup: &Success) {
+    copies.ledger.record(&backup.label, backup.sequence);
+    if let Some(entry) = originals.and_then(|ledger| ledger.snapshots.get(&backup.label)) {
+        copies.ledger.snapshots.insert(backup.label.clone(), *entry);
+    }
 }
 
 /// Whether copies expire, or at least their archive.

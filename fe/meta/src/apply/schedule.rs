@@ -37,7 +37,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
         }
         ScheduleChange::Ledger(change) => {
             known(state, id)?;
-            change_ledger(state, id, change)?;
+            return change_ledger(state, id, change, now_ms);
         }
         ScheduleChange::Advance { revision, fire } => {
             if known(state, id)?.revision != *revision {
@@ -56,7 +56,10 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             let success = Success { had_tables: false, label: label.clone(), sequence: *sequence, finished_ms: now_ms };
             record_success(state, id, GLOBAL, success);
             copy::backup_finished(state, &id.to_owned(), GLOBAL);
-            with_ledger(state, id, |ledger| ledger.record(label, *sequence));
+            with_ledger(state, id, |ledger| {
+                ledger.record(label, *sequence);
+                ledger.claims.clear();
+            });
         }
         ScheduleChange::NotStarted { database, ticket, error, retry } => {
             let target = queued(known(state, id)?, database, *ticket)?;
@@ -195,9 +198,10 @@ fn with_ledger(state: &mut State, id: &str, change: impl FnOnce(&mut Ledger)) {
     }
 }
 
-fn change_ledger(state: &mut State, id: &str, change: &LedgerChange) -> Result<()> {
-    let Some(ledger) = state.ledgers.get_mut(&id.to_owned()) else { return Ok(()) };
+fn change_ledger(state: &mut State, id: &str, change: &LedgerChange, now_ms: u64) -> Result<Outcome> {
+    let Some(ledger) = state.ledgers.get_mut(&id.to_owned()) else { return Ok(Outcome::Done) };
     match change {
+        LedgerChange::ClaimGlobal { ticket, label } => return claim_global(state, id, *ticket, label, now_ms),
         LedgerChange::Adopt(snapshots) => {
             snapshots.iter().for_each(|(label, sequence)| ledger.record(label, *sequence));
             ledger.unowned = ledger.unowned.saturating_sub(snapshots.len() as u64);
@@ -221,7 +225,16 @@ fn change_ledger(state: &mut State, id: &str, change: &LedgerChange) -> Result<(
             news.iter().filter(|_| !is_repeated).for_each(|news| notification::shrunk(state, *job, news));
         }
     }
-    Ok(())
+    Ok(Outcome::Done)
+}
+
+fn claim_global(state: &mut State, id: &str, ticket: u64, label: &str, now_ms: u64) -> Result<Outcome> {
+    let schedule = known(state, id)?;
+    queued(schedule, GLOBAL, ticket)?;
+    schedule.sequence = now_ms.max(schedule.sequence + 1);
+    let sequence = schedule.sequence;
+    with_ledger(state, id, |ledger| ledger.claim(label, sequence));
+    Ok(Outcome::Created(sequence))
 }
 
 fn is_paused_by_recovery(state: &State, id: &str) -> bool {
@@ -314,7 +327,7 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     lost_tablets::leave_out(state, JobId(job));
     let may_skip = state.rules >= feature_version::RECOVERY_POINTS;
     let schedule = known(state, id)?;
-    // A global snapshot in progress may have the next number, and retention passes tell runs apart by their numbers.
+    // An unclaimed global snapshot may have the next number, and retention passes tell runs apart by their numbers.
     let skips = may_skip && schedule.targets.get(GLOBAL).is_some_and(|target| target.ticket.is_some());
     schedule.sequence = backup.now_ms.max(schedule.sequence + 1 + u64::from(skips));
     let run = ScheduledRun { id: id.to_owned(), name: schedule.spec.name.clone(), sequence: schedule.sequence };

@@ -6,6 +6,9 @@ use crate::limits;
 use coffer_proto::ids::DbId;
 use serde::{Deserialize, Serialize};
 
+/// The unfinished attempts at a global snapshot that a ledger remembers.
+const MAX_CLAIMS: usize = 16;
+
 /// The record of the snapshots that one schedule took or adopted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
@@ -21,6 +24,9 @@ pub struct Ledger {
     /// What each database's newest snapshot says about losses. Retention reads the snapshot itself.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) kept: Map<DbId, Vec<Kept>>,
+    /// The labels of the global snapshots that were begun since the last one finished. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) claims: Vec<String>,
 }
 
 /// A snapshot that `keep_after_loss` keeps.
@@ -95,6 +101,20 @@ impl Ledger {
 
     fn entry(&self, label: &str) -> Option<&Entry> {
         self.snapshots.get(&label.to_owned())
+    }
+
+    /// Whether a global snapshot with this label may be on its way, so that a listing without it proves nothing.
+    pub fn is_claimed(&self, label: &str) -> bool {
+        self.claims.iter().any(|claimed| claimed == label)
+    }
+
+    /// At the limit, each claim replaces the last, so that the attempts of a long outage push no snapshot out of the ledger.
+    pub(crate) fn claim(&mut self, label: &str, sequence: u64) {
+        for replaced in self.claims.split_off(self.claims.len().min(MAX_CLAIMS - 1)) {
+            self.snapshots.remove(&replaced);
+        }
+        self.claims.push(label.to_owned());
+        self.record(label, sequence);
     }
 
     /// Records a snapshot. At the limit, evicts the oldest entry, whose snapshot then never expires unless adopted.

@@ -39,4 +39,7 @@ pub enum LedgerChange {
     Listed { gone: Vec<String>, unowned: u64 },
     /// What the snapshot of backup `job` says about its database's losses. `news` describes those that it found itself.
     Losses { job: JobId, kept: Vec<Kept>, news: Option<String> },
+    /// Adds the global snapshot that the run with this ticket is about to write, so that it expires even if the leader
+    /// is lost before it reports the run. The outcome is the snapshot's sequence number.
+    ClaimGlobal { ticket: u64, label: String },
 }

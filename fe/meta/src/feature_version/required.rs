@@ -5,8 +5,8 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ADOPTION, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LOSSES, PROTECTION, RECOVERY, RECOVERY_POINTS, RESILIENCE,
-    STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
+    ADOPTION, CLAIMS, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LOSSES, PROTECTION, RECOVERY, RECOVERY_POINTS,
+    RESILIENCE, STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
 };
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO};
 use crate::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
@@ -185,6 +185,7 @@ fn global_version(restore: &GlobalRestore) -> u32 {
 
 fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
+        ScheduleChange::Ledger(LedgerChange::ClaimGlobal { .. }) => CLAIMS,
         ScheduleChange::Alter { properties, .. } if properties.contains_key(REPOSITORY) => LOSSES,
         ScheduleChange::Create(spec) if spec.properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,
         ScheduleChange::Alter { properties, .. } if properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,

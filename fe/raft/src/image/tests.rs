@@ -561,3 +561,4 @@ mod rules_13;
 mod rules_14;
 mod rules_15;
 mod rules_16;
+mod rules_17;
