@@ -45,6 +45,8 @@ pub(crate) struct Segments {
     pub(crate) has_renames: bool,
     /// The same for the markers of a corrected clock.
     pub(crate) has_misdated: bool,
+    /// The same for the markers of segments that a copy may have cut short.
+    pub(crate) has_cuts: bool,
 }
 
 impl Segments {
@@ -132,6 +134,7 @@ impl Repository {
             unreadable,
             has_renames: has(self.layout.renames()),
             has_misdated: has(self.layout.misdated()),
+            has_cuts: has(self.layout.cuts()),
         })
     }
 

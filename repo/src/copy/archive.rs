@@ -87,12 +87,30 @@ impl Archives<'_> {
         for segment in self.reachable(&BTreeSet::new(), &mut done).await? {
             by_database.entry((segment.head.cluster_id.clone(), segment.head.database_id)).or_default().push(segment);
         }
-        let copy =
-            |segments: Vec<Segment>| async move { self.copy(self.to_ends(segments).await?, mover).await }.boxed();
+        let ends = &if by_database.is_empty() { BTreeMap::new() } else { self.expired_ends().await? };
+        let copy = |segments: Vec<Segment>| {
+            async move {
+                let segments = self.to_ends(segments).await?;
+                // If the source has only the start of such a segment, its missing end must not look like damage.
+                for short in segments.iter().filter(|one| ends.get(&one.id).is_some_and(|end| one.last < *end)) {
+                    self.mark_cut(short.id).await?;
+                }
+                self.copy(segments, mover).await
+            }
+            .boxed()
+        };
         let each = stream::iter(by_database.into_values().collect::<Vec<_>>()).map(copy).buffer_unordered(DATABASES);
         let entries: Vec<ArchiveEntry> = each.try_collect().boxed().await?;
         entries.into_iter().for_each(|entry| done.add(entry));
         Ok(done)
+    }
+
+    /// The last record of each segment that is gone from the target, although one of its segments continues it.
+    async fn expired_ends(self) -> Result<BTreeMap<PackPrefix, u64>> {
+        let stored = self.target.cached_segments().await?.readable;
+        let ids = BTreeSet::from_iter(stored.iter().map(|segment| segment.head.id));
+        let links = stored.iter().filter_map(|segment| segment.previous);
+        Ok(links.filter(|link| !ids.contains(&link.segment)).map(|link| (link.segment, link.number)).collect())
     }
 
     async fn to_ends(self, segments: Vec<Segment>) -> Result<Vec<Wanted>> {

@@ -15,6 +15,8 @@ pub(crate) enum Base {
     Held,
     /// A job reads it.
     Leased,
+    /// A job reads it, and it is intact.
+    LeasedIntact,
 }
 
 impl Base {

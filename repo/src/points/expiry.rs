@@ -3,6 +3,7 @@
 use super::bases::{self, Base};
 use crate::archive::segment::{Segment, Segments};
 use crate::format::layout::{PackPrefix, SnapshotId};
+use coffer_stdx::simulation::is_planted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An interval between two segments that exceeds this, and twice the usual one, is a clock jump or an outage.
@@ -38,8 +39,16 @@ pub(crate) fn confirmed_expiry(
     base: impl Fn(&Segment) -> Base,
     confirmed: &BTreeSet<SnapshotId>,
 ) -> Expiry {
+    // A leased snapshot may go as soon as its job ends, so it replaces nothing. But a schedule keeps its newest one, which
+    // its copy job reads during almost every prune.
+    let newest = BTreeSet::from_iter(by_schedule(segments).filter_map(|series| Some(series.last()?.head.id)));
+    let base = |segment: &Segment| match base(segment) {
+        Base::LeasedIntact if newest.contains(&segment.head.id) => Base::Intact,
+        Base::LeasedIntact => Base::Leased,
+        state => state,
+    };
     let is_assumed = |segment: &Segment| base(segment).is_intact() && !confirmed.contains(&segment.head.snapshot);
-    let likely = BTreeSet::from_iter(expired(segments, &base));
+    let likely = BTreeSet::from_iter(expired(segments, base));
     let mut certain = expired(segments, |segment| if is_assumed(segment) { Base::Doubtful } else { base(segment) });
     certain.retain(|id| likely.contains(id));
     let (disputed, mut awaited) = (&likely - &certain.iter().copied().collect(), BTreeSet::new());
@@ -82,7 +91,11 @@ fn needed(series: &[&Segment], states: &[Base]) -> BTreeSet<usize> {
         let may_be_open = !series[at].is_closed
             && (last_intact <= Some(at) || newest_start_ms.abs_diff(series[at].head.start_ms) < retention_ms);
         let is_outlived = |base: usize| {
-            base != at && states[base] == Base::Held && ages[base] / 2 >= retention_ms && is_continued[at]
+            base != at
+                && states[base] == Base::Held
+                && ages[base] / 2 >= retention_ms
+                && is_continued[at]
+                && !is_planted("hold-keeps-whole-archive")
         };
         if bases[at].is_some_and(|base| leads_on[at] || may_be_open || is_recent && !is_outlived(base)) {
             found.insert(at);

@@ -6,12 +6,13 @@ use crate::verify::copies::copy;
 use crate::verify::fixture::everything;
 use coffer_repo::archive::{Ending, Link, Record};
 use coffer_repo::copy::{Copier, LocalMover};
-use coffer_repo::{Credential, Repository, SnapshotId};
+use coffer_repo::{Credential, Remover, Repository, SnapshotId};
 use coffer_stdx::{Error, Result};
 use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, SystemTime};
 
 /// A repository whose storage fails once `writes` is used up.
 async fn limited(credential: &Credential) -> (Repository, Arc<AtomicI64>) {
@@ -107,4 +108,36 @@ async fn a_segment_whose_end_never_arrives_is_a_gap_also_in_a_copy_of_the_copy()
     assert_eq!(copy(&target, &third, None).await.unwrap().error(), None);
     assert_eq!(third.verify(&everything(), &()).await.unwrap().findings, []);
     check(&third).await;
+}
+
+#[tokio::test]
+async fn an_expired_segment_that_comes_back_without_its_end_is_a_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((first, copied), (second, _)) = (write(dir.path()).await, limited(&Credential::None).await);
+    assert_eq!(copy(&first, &second, None).await.unwrap().error(), None);
+    let end = first.append_record(commits(Some(copied), &[7])).await.unwrap().1;
+    let segment = records(dir.path())[0].ancestors().nth(2).unwrap().to_owned();
+    let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
+    first.append_record(Record::after(Some(end), next)).await.unwrap();
+    std::fs::remove_dir_all(segment).unwrap();
+
+    assert_eq!(copy(&second, &first, None).await.unwrap().error(), None);
+    assert_eq!(first.verify(&everything(), &()).await.unwrap().findings, []);
+    let located = locate(&first, 90).await;
+    assert_eq!((located.ending, located.at_ms), (Ending::Gap(START + 100), START + 60));
+}
+
+#[tokio::test]
+async fn prune_deletes_an_old_cut_marker_whose_segment_never_arrived() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, last) = write(dir.path()).await;
+    let cuts = records(dir.path())[0].ancestors().nth(3).unwrap().join("cuts");
+    std::fs::create_dir(&cuts).unwrap();
+    let markers = [(last.segment.to_string(), 8), ("1".repeat(16), 6), ("2".repeat(16), 8)];
+    for (name, days) in &markers {
+        let written = SystemTime::now() - Duration::from_secs(days * 86_400);
+        std::fs::File::create(cuts.join(name)).unwrap().set_modified(written).unwrap();
+    }
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert_eq!(markers.map(|(name, _)| cuts.join(name).exists()), [true, true, false]);
 }

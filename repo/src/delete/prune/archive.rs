@@ -19,6 +19,8 @@ use std::collections::BTreeSet;
 pub(super) const SEGMENTS_AT_ONCE: usize = 16;
 /// Snapshots whose metadata is in memory together.
 const CHECKED_AT_ONCE: usize = 8;
+/// A copy writes a cut marker before the segment, so a younger one stays without its segment.
+const CUT_MARKER_GRACE_MS: u64 = 7 * 86_400_000;
 
 /// What reading a snapshot that should replace earlier segments has shown.
 enum Successor {
@@ -64,9 +66,11 @@ impl Repository {
                 || self.suspect_labels.contains_key(id.label())
                 || unreadable.contains(id);
             let is_written = leases().any(|lease| lease.writes.as_ref().is_some_and(|new| new.snapshot == *id));
+            let is_leased = leases().any(|lease| lease.reads.contains(id));
             let is_open = self.open_segments.iter().any(|(head, _)| head.id == segment.head.id);
             match (has(ObjectKind::Info), has(ObjectKind::Drop)) {
-                _ if leases().any(|lease| lease.reads.contains(id)) => Base::Leased,
+                (true, false) if is_leased && !is_damaged => Base::LeasedIntact,
+                _ if is_leased => Base::Leased,
                 (true, false) if !is_damaged && holds.contains(id) => Base::Held,
                 (true, false) if !is_damaged => Base::Intact,
                 _ if is_written || is_open => Base::Doubtful,
@@ -179,6 +183,20 @@ impl Repository {
             delete_folders(Layout::segment).await?;
         }
         self.delete_all(last).await
+    }
+
+    /// Deletes the cut markers of segments that never arrived. `clock` caches the store's time.
+    pub(super) async fn prune_cuts(&self, clock: &mut Option<u64>) -> Result<()> {
+        let now_ms = self.store_time(clock).await?;
+        for marker in self.list_small(&self.layout.cuts()).await? {
+            if let Some(id) = marker.path.rsplit('/').next().and_then(|name| name.parse().ok())
+                && now_ms.saturating_sub(marker.modified_ms) > CUT_MARKER_GRACE_MS
+                && self.entries_in(&self.layout.segment(id), false).await?.is_empty()
+            {
+                self.delete(marker.path, false).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn mark_expired(&self, id: PackPrefix) -> Result<()> {

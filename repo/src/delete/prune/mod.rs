@@ -37,6 +37,7 @@ struct PrunePlan<'a> {
     segments: Vec<PackPrefix>,
     /// Whether anything is marked as misdated.
     has_marks: bool,
+    has_cuts: bool,
     /// Whether any segment has a rename marker.
     has_renames: bool,
     kept: Tally,
@@ -66,6 +67,9 @@ impl PrunePlan<'_> {
         }
         if self.has_marks {
             self.repository.prune_marks().await?;
+        }
+        if self.has_cuts {
+            self.repository.prune_cuts(&mut self.collector.clock).boxed().await?;
         }
         self.repository.prune_keys(false, &mut self.collector.clock, &mut self.kept).await?;
         Ok(self.report())
@@ -169,6 +173,7 @@ impl Repository {
             garbage,
             segments: expired.segments,
             has_marks: archive.has_misdated,
+            has_cuts: archive.has_cuts,
             has_renames: archive.has_renames,
             kept,
             losses: losses.into_iter().map(|(_, problem)| problem).chain(expired.problems).collect(),

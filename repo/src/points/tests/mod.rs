@@ -3,7 +3,7 @@
 mod histories;
 mod world;
 
-use super::Base::{self, Absent, Doubtful, Held, Intact, Leased};
+use super::Base::{self, Absent, Doubtful, Held, Intact, Leased, LeasedIntact};
 use super::compute;
 use super::expiry::{confirmed_expiry, expired};
 use super::model::{RecoveryPoint, Surveyed};
@@ -30,9 +30,19 @@ fn count(starts: [u64; 5], bases: [Base; 5]) -> usize {
         let next = Segment { is_closed: job < 4, ..segment(job, start_ms, segments.readable.last()) };
         segments.readable.push(next);
     }
-    let found = expired(&segments, |segment| bases[segment.head.job as usize]);
+    let all = segments.readable.iter().map(|segment| segment.head.snapshot.clone()).collect();
+    let found = super::confirmed_expiry(&segments, |segment| bases[segment.head.job as usize], &all).expired;
     assert!(found.iter().zip(&segments.readable).all(|(id, segment)| *id == segment.head.id));
     found.len()
+}
+
+#[test]
+fn of_the_leased_snapshots_only_the_newest_replaces_older_changes() {
+    let starts = [0, 10, 20, 30, 40];
+    assert_eq!(count(starts, [Held, Absent, Absent, Absent, LeasedIntact]), 4);
+    assert_eq!(count(starts, [Held, Absent, Absent, Absent, Leased]), 0);
+    assert_eq!(count(starts, [Intact, Intact, LeasedIntact, Intact, Intact]), 1);
+    assert_eq!(count(starts, [LeasedIntact, Intact, Intact, Intact, Intact]), 0);
 }
 
 #[test]
