@@ -83,6 +83,13 @@ class Expressions(ABC):
     def condition(self, scope: Scope, depth: int) -> Node:
         return self.expression(Kind.BOOLEAN, scope, depth)
 
+    def mixed_list(self, left: Node) -> Node:
+        """Texts and numbers in one list. If all were compared as numbers, `code IN ('a', 1)` would match 'b' too."""
+        kinds = [Kind.TEXT, self.random.choice([Kind.INTEGER, Kind.INTEGER, Kind.DECIMAL])]
+        kinds += self.random.choices(kinds, k=self.random.choice([0, 0, 1, 3]))
+        self.random.shuffle(kinds)
+        return self._in_list(left, [self.constant(kind) for kind in kinds])
+
     def sort_key(self, scope: Scope) -> Node:
         """An expression for GROUP BY or ORDER BY, where a literal would be a position."""
         node = self.expression(self.kind(scope), scope, 1)
@@ -130,6 +137,8 @@ class Expressions(ABC):
             return self.apply(grammar.CONDITIONALS if self.chance(0.15) else grammar.CONNECTIVES, Kind.BOOLEAN, scope, depth - 1)
         if self.chance(0.15):
             return self.apply(grammar.FUNCTIONS[Kind.BOOLEAN], Kind.BOOLEAN, scope, depth - 1)
+        if self.chance(0.06):
+            return self.mixed_list(self.expression(self.random.choice([Kind.TEXT, Kind.TEXT, Kind.INTEGER]), scope, depth - 1))
         make = self.random.choices([self._comparison, self._tests_of_one_value, self._tuples, self._match], [10, 4, 2, 1])[0]
         return make(scope, depth)
 

@@ -19,7 +19,7 @@ class Statements:
     def check(self, number: int) -> Check:
         random = Random(f"{self.seed} {number}")
         makers = [self._read, self._partition, self._scan_filter, self._scan_aggregates, self._change, self._delete_by_key, self._store]
-        return random.choices(makers, [62, 18, 10, 3, 3.5, 0.5, 3])[0](random)
+        return random.choices([*makers, self._delete_by_mixed_list], [61, 18, 10, 3, 3.5, 0.5, 3, 1])[0](random)
 
     def _read(self, random: Random) -> Check:
         queries = Queries(random, self.tables)
@@ -69,6 +69,13 @@ class Statements:
         keys = random.choices(table.columns[: table.keys], k=random.randint(1, 2))
         condition = " AND ".join(f"{key.name} {random.choice(COMPARISONS)} {key.type.value(random)}" for key in keys)
         return Change(self.tables, [Node(table.name), Node(condition)])
+
+    def _delete_by_mixed_list(self, random: Random) -> Check:
+        queries = Queries(random, self.tables, writes=True)
+        table = random.choice([table for table in self.tables if table.updatable])
+        columns = queries.scan(table, table.name).columns
+        column = random.choice([column for column in columns if column.kind == Kind.TEXT] or columns[:1])
+        return Change(self.tables, [Node(table.name), queries.mixed_list(column)])
 
     def _store(self, random: Random) -> Check:
         queries = Queries(random, self.tables, writes=True)
