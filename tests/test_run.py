@@ -23,7 +23,7 @@ esac
 PROGRAMS = """bin/cargo bin/python3 target/debug/coffer-simulate target/test-clients/bin/python tests/install tests/report
     tests/select tests/lint/run tests/lint/js/run tests/closed_types/run tests/servers/s3 tests/servers/azurite
     tests/servers/hdfs"""
-CHECKS = ["cargo fmt", "tests/lint/run", "nextest run", "test_console.py", "differential/run", "simulate 0..", "--twice"]
+CHECKS = ["cargo fmt", "tests/lint/run", "nextest run", "test_console.py", "differential/run", "simulate 0..", "--fail-overs", "--twice"]
 
 
 class Run(unittest.TestCase):

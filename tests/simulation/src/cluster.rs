@@ -1,5 +1,6 @@
 //! A cluster of three frontends, three backends and a broker, each on its own machine with a real directory.
 
+use crate::checks::Check;
 use crate::os::events::{self, Pid};
 use crate::os::process;
 use crate::sql::{self, Client};
@@ -18,6 +19,8 @@ use std::sync::{Arc, Mutex};
 
 /// Beside the machines' directories, so that it outlives their disks.
 const METADATA_KEY: &str = "metadata.key";
+/// Beside them too. Frontends use it as their `job_hold_dir` if it exists when they start.
+const JOB_HOLDS: &str = "job_holds";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -52,13 +55,15 @@ impl Node {
         match self.role {
             Role::Frontend => {
                 let helper = self.helper.get().map(|helper| format!("{helper}:9010")).unwrap_or_default();
+                let holds = Some(self.dir.with_file_name(JOB_HOLDS)).filter(|dir| dir.exists()).unwrap_or_default();
                 let config = toml::from_str(&format!(
                     "{common}\nmeta_dir = '{dir}'\nhost = '{machine}'\nmysql_listen = '{machine}:{}'\n\
                      grpc_listen = '{grpc}'\nhelper = '{helper}'\naudit_log = false\n\
-                     notification_hosts = ['{}']\nmetadata_key_file = '{}'",
+                     notification_hosts = ['{}']\nmetadata_key_file = '{}'\njob_hold_dir = '{}'",
                     sql::PORT,
                     crate::webhook::MACHINE,
-                    self.dir.with_file_name(METADATA_KEY).display()
+                    self.dir.with_file_name(METADATA_KEY).display(),
+                    holds.display()
                 ));
                 coffer_fe::node::run(config.expect("a frontend's options"), Shutdown::new()).boxed()
             }
@@ -140,7 +145,7 @@ impl Node {
         let exit = lock(&self.exit).take();
         match exit {
             Some(why) if why.contains("join the cluster") => {
-                trace::excuse("a frontend could not join in time");
+                Check::Progress.excuse("a frontend could not join in time");
                 self.crash();
                 self.restart();
             }
@@ -179,6 +184,10 @@ impl Cluster {
 
     pub(crate) fn of(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(move |node| node.role == role)
+    }
+
+    pub(crate) fn job_hold_dir(&self) -> PathBuf {
+        self.nodes[0].dir.with_file_name(JOB_HOLDS)
     }
 
     pub(crate) fn client(&self) -> Client {

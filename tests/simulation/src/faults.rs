@@ -1,11 +1,12 @@
 //! Faults from a seed. They come in *storms*: a few at once, for a while, after which all are mended.
 
 use crate::cluster::{Node, Role};
+use crate::model::DAY_MS;
 use crate::os::network::{self, Trouble};
-use crate::os::{clock, events, storage};
+use crate::os::{bucket, clock, events};
 use crate::random::Random;
 use crate::trace;
-use crate::world::{DAY_MS, MINUTE_MS, REPOSITORIES, World};
+use crate::world::{MINUTE_MS, REPOSITORIES, World, folder_of};
 use anyhow::Result;
 use std::net::Ipv4Addr;
 
@@ -31,10 +32,12 @@ enum Fault {
     StorageStalls,
     StorageFull,
     Rot,
+    LostObject,
+    DamagedIndex,
 }
 
 /// Each fault, and the share of the seeds that have it. Faults that loosen the checks are rare.
-const FAULTS: [(Fault, u64); 15] = [
+const FAULTS: [(Fault, u64); 17] = [
     (Fault::Crash, 70),
     (Fault::CrashCluster, 25),
     (Fault::Freeze, 60),
@@ -49,7 +52,9 @@ const FAULTS: [(Fault, u64); 15] = [
     (Fault::StorageLosesAnswers, 50),
     (Fault::StorageStalls, 50),
     (Fault::StorageFull, 40),
-    (Fault::Rot, 15),
+    (Fault::Rot, 25),
+    (Fault::LostObject, 20),
+    (Fault::DamagedIndex, 15),
 ];
 
 pub(crate) struct Faults<'a> {
@@ -88,7 +93,7 @@ impl<'a> Faults<'a> {
 
     pub(crate) async fn storm(&mut self) -> Result<()> {
         let writer = match self.random.percent(50) {
-            true => events::within(AMBUSH_MS, storage::after_changes(self.random.between(1, 12))).await,
+            true => events::within(AMBUSH_MS, bucket::after_changes(self.random.between(1, 12))).await,
             false => None,
         };
         if self.world.runbooks.get() > 0 {
@@ -147,16 +152,19 @@ impl<'a> Faults<'a> {
                 self.lost_disks.push(backend.machine);
                 backend.lose_disk()?;
             }
-            Fault::Rot => self.rot(),
+            Fault::Rot | Fault::LostObject => self.damage(fault == Fault::LostObject),
+            Fault::DamagedIndex => world.damage_index(),
             _ => self.trouble_storage(fault, peers().collect()),
         }
         Ok(())
     }
 
     fn trouble_storage(&mut self, fault: Fault, cluster: Vec<Ipv4Addr>) {
-        let (random, bucket) = (&self.random, storage::bucket(self.random.one_of(REPOSITORIES)));
+        let (random, bucket) = (&self.random, bucket::named(self.random.one_of(REPOSITORIES)));
         let (mut faults, percent) = (crate::lock(&bucket.faults), random.one_of([10, 30, 100]));
-        self.world.model().storage_was_full |= fault == Fault::StorageFull;
+        if fault == Fault::StorageFull {
+            self.world.model().filled_ms = Some(clock::true_ms());
+        }
         match fault {
             Fault::StorageFails => faults.refused_percent = percent,
             Fault::StorageLosesAnswers => faults.lost_percent = percent,
@@ -169,15 +177,13 @@ impl<'a> Faults<'a> {
         }
     }
 
-    fn rot(&self) {
+    fn damage(&self, is_lost: bool) {
         let repository = self.random.one_of(REPOSITORIES);
-        let bucket = storage::bucket(repository);
+        let bucket = bucket::named(repository);
         let holds_data = |path: &str| ["/packs/", "/__ss_", "/records/"].iter().any(|part| path.contains(part));
         let objects = bucket.list("").into_iter().filter(|object| object.bytes > 0 && holds_data(&object.path));
         if let Some(object) = self.random.any(objects) {
-            trace::note(format_args!("flip a bit of s3://{repository}/{}", object.path));
-            bucket.rot(&object.path, self.random.between(0, object.bytes - 1));
-            self.world.model().rotten.push((repository, object.path));
+            self.world.damage(repository, object.path.trim_start_matches(&folder_of(repository)), is_lost);
         }
     }
 
@@ -189,7 +195,7 @@ impl<'a> Faults<'a> {
             node.restart();
         }
         for repository in REPOSITORIES {
-            *crate::lock(&storage::bucket(repository).faults) = storage::Faults::default();
+            *crate::lock(&bucket::named(repository).faults) = bucket::Faults::default();
         }
         self.world.model().storms.end(clock::true_ms() + std::mem::take(&mut self.stalled_ms));
         self.world.synchronise_clocks();

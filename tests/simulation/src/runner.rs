@@ -1,8 +1,9 @@
 //! Runs each seed in a process of its own, so that it starts from fresh statics, and sums up the results.
 
-use crate::{Arguments, lock};
+use crate::arguments::Arguments;
+use crate::lock;
+use crate::tally::{Counts, Tally};
 use anyhow::{Context, Result};
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,53 +17,69 @@ const TRACE_LINES: usize = 12;
 /// A seed that takes more real time than this, plus some for each day, has a deadlock or a busy loop.
 const MAX_SECONDS: u64 = 300;
 
-#[derive(Default)]
-struct Totals {
-    passed: u64,
-    failed: Vec<u64>,
+pub(crate) struct Report {
     awake_ms: u64,
-    counts: BTreeMap<String, u64>,
+    pub(crate) counts: Counts,
 }
 
-/// Returns whether all seeds passed.
+/// A seed's report, or why it failed.
+pub(crate) type Outcome = Result<Report, String>;
+
+#[derive(Default)]
+struct Totals {
+    passed: Tally,
+    failed: Vec<u64>,
+    awake_ms: u64,
+}
+
+/// Returns whether all seeds passed, and together checked enough.
 pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
-    let (seeds, totals, began) = (Mutex::new(arguments.seeds.clone()), Mutex::new(Totals::default()), Instant::now());
-    let allowed = rustix::thread::sched_getaffinity(None)?;
+    let (totals, began) = (Mutex::new(Totals::default()), Instant::now());
+    on_each_core(arguments.jobs, arguments.seeds.clone(), |seed| run_seed(arguments, seed, &totals))?;
+    let (totals, mut out) = (lock(&totals), std::io::stdout().lock());
+    let (passed, seconds, awake_s) = (totals.passed.0.len(), began.elapsed().as_secs(), totals.awake_ms / 1_000);
+    if passed > 0 {
+        write!(out, "{}", totals.passed)?;
+        writeln!(
+            out,
+            "seeds passed: {passed} in {seconds} s; their clusters ran for {awake_s} s, without skipped time"
+        )?;
+    }
+    if !totals.failed.is_empty() {
+        writeln!(out, "{} failed: {:?}", totals.failed.len(), totals.failed)?;
+        return Ok(false);
+    }
+    // The quotas are those of short seeds.
+    let shortfalls = if arguments.days > 0 || arguments.fail_overs { Vec::new() } else { totals.passed.shortfalls() };
+    shortfalls.iter().try_for_each(|shortfall| writeln!(out, "the batch FAILED: {shortfall}"))?;
+    Ok(shortfalls.is_empty())
+}
+
+/// Works through `items` on up to `jobs` threads, each bound to a core.
+pub(crate) fn on_each_core<T>(
+    jobs: usize,
+    items: impl Iterator<Item = T> + Send,
+    work: impl Fn(T) -> Result<()> + Sync,
+) -> Result<()> {
+    let (items, allowed) = (Mutex::new(items), rustix::thread::sched_getaffinity(None)?);
     let cores = (0..rustix::thread::CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
-    let work = |core: usize| -> Result<()> {
+    let worker = |core: usize| -> Result<()> {
         // A seed's threads take turns, which is fastest on one core. Coffer then also sees one core on any machine.
         let mut only = rustix::thread::CpuSet::new();
         only.set(core);
         rustix::thread::sched_setaffinity(None, &only)?;
-        let next = || lock(&seeds).next();
-        while let Some(seed) = next() {
-            run_seed(arguments, seed, &totals)?;
-        }
-        Ok(())
+        std::iter::from_fn(|| lock(&items).next()).try_for_each(&work)
     };
     std::thread::scope(|scope| {
-        let workers: Vec<_> = cores.take(arguments.jobs).map(|core| scope.spawn(move || work(core))).collect();
+        let workers: Vec<_> = cores.take(jobs).map(|core| scope.spawn(move || worker(core))).collect();
         workers.into_iter().try_for_each(|worker| worker.join().expect("a worker"))
-    })?;
-    let (totals, mut out) = (lock(&totals), std::io::stdout().lock());
-    for (outcome, count) in &totals.counts {
-        writeln!(out, "{count:>8}  {outcome}")?;
-    }
-    let (seconds, awake_s) = (began.elapsed().as_secs(), totals.awake_ms / 1_000);
-    writeln!(
-        out,
-        "seeds passed: {} in {seconds} s; their clusters ran for {awake_s} s, without skipped time",
-        totals.passed
-    )?;
-    if !totals.failed.is_empty() {
-        writeln!(out, "{} failed: {:?}", totals.failed.len(), totals.failed)?;
-    }
-    Ok(totals.failed.is_empty())
+    })
 }
 
 fn run_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) -> Result<()> {
     let scratch = tempfile::Builder::new().prefix("coffer-trace.").tempdir()?;
-    let trace = arguments.trace.clone().unwrap_or_else(|| scratch.path().join(format!("{seed}.trace")));
+    let trace = arguments.trace.as_deref().unwrap_or(scratch.path());
+    let trace = if trace.is_dir() { trace.join(format!("{seed}.trace")) } else { trace.to_owned() };
     std::fs::File::create(&trace).with_context(|| format!("cannot write the trace {}", trace.display()))?;
     let mut outcome = simulate(arguments, seed, &trace)?;
     if arguments.twice && outcome.is_ok() {
@@ -77,11 +94,8 @@ fn run_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) -> Result<
     let mut totals = lock(totals);
     match outcome {
         Ok(report) => {
-            totals.passed += 1;
-            totals.awake_ms += report["awake_ms"].as_u64().context("a seed's time")?;
-            for (outcome, count) in report["counts"].as_object().context("a seed's counts")? {
-                *totals.counts.entry(outcome.clone()).or_default() += count.as_u64().context("a count")?;
-            }
+            totals.awake_ms += report.awake_ms;
+            totals.passed.0.push(report.counts);
         }
         Err(why) => {
             totals.failed.push(seed);
@@ -92,8 +106,7 @@ fn run_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) -> Result<
     Ok(())
 }
 
-/// The seed's report, or why it failed.
-fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Result<serde_json::Value, String>> {
+pub(crate) fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Outcome> {
     // Syncs cost nothing in memory.
     let memory = Some(PathBuf::from("/dev/shm")).filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir);
     let root = tempfile::Builder::new().prefix("coffer-simulation.").tempdir_in(memory)?;
@@ -101,7 +114,8 @@ fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Result<ser
         .args(["--foreground", &(MAX_SECONDS + 5 * arguments.days).to_string()])
         // This path stays valid when a build replaces the program.
         .arg(format!("/proc/{}/exe", std::process::id()))
-        .args([&seed.to_string(), "--days", &arguments.days.to_string(), "--trace"])
+        .args(arguments.for_seed(seed))
+        .arg("--trace")
         .args([trace, Path::new("--in"), root.path()])
         .env(SEED_VARIABLE, seed.to_string())
         // Every refused statement would otherwise record a backtrace.
@@ -110,7 +124,10 @@ fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Result<ser
         .context("start a seed")?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
     Ok(match output.status.code() {
-        Some(0) => Ok(serde_json::from_str(&said).with_context(|| format!("read the report {said}"))?),
+        Some(0) => {
+            let (awake_ms, counts) = serde_json::from_str(&said).with_context(|| format!("read the report {said}"))?;
+            Ok(Report { awake_ms, counts })
+        }
         Some(1) => Err(said),
         Some(124) => {
             Err("liveness: the simulation ran out of real time; it hangs, or the machine is too busy".to_owned())
@@ -126,7 +143,6 @@ fn report_failure(arguments: &Arguments, seed: u64, why: &str, trace: &Path) -> 
     for line in &lines[lines.len().saturating_sub(TRACE_LINES)..] {
         writeln!(out, "    {line:.200}")?;
     }
-    let days = if arguments.days > 0 { format!(" --days {}", arguments.days) } else { String::new() };
-    let twice = if arguments.twice { " --twice" } else { "" };
-    Ok(writeln!(out, "  trace: {}\n  replay: tests/simulate {seed}{days}{twice} --trace FILE\n", trace.display())?)
+    let replay = arguments.for_seed(seed).join(" ");
+    Ok(writeln!(out, "  trace: {}\n  replay: tests/simulate {replay} --trace FILE\n", trace.display())?)
 }

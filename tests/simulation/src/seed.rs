@@ -1,22 +1,25 @@
 //! Runs one seed in this process.
 
-use crate::{os, scenario, trace};
+use crate::arguments::Arguments;
+use crate::planted::Plant;
+use crate::{checks, os, scenario, trace};
 use std::io::Write;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 /// The test and the processes' tasks run on one thread, and unoptimised futures are large.
 const STACK_BYTES: usize = 256 << 20;
 
 /// Prints the counts as JSON, or else why the seed failed, and exits.
-pub(crate) fn run(root: &Path, trace_file: &Path, days: u64) -> anyhow::Result<()> {
+pub(crate) fn run(root: &Path, trace_file: &Path, arguments: Arguments) -> anyhow::Result<()> {
+    arguments.plant.into_iter().for_each(Plant::activate);
+    checks::STRICT.store(arguments.strict, Ordering::Relaxed);
     trace::start(trace_file, root)?;
     // Tokio would catch a task's panic, and Coffer would go on without that task.
     std::panic::set_hook(Box::new(|panic| fail(&format!("panic on {}: {panic}", os::events::running().machine))));
     let root = root.to_owned();
-    let simulate = move || match os::run(scenario::run(&root, days)) {
-        Ok(()) => {
-            end(0, &serde_json::json!({ "awake_ms": os::events::awake_ms(), "counts": trace::counts() }).to_string())
-        }
+    let simulate = move || match os::run(scenario::run(&root, &arguments)) {
+        Ok(()) => end(0, &serde_json::json!([os::events::awake_ms(), trace::counts()]).to_string()),
         Err(error) => fail(&format!("{error:#}")),
     };
     let ended = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(simulate)?.join();

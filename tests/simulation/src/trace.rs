@@ -43,12 +43,6 @@ pub(crate) fn count(outcome: impl Into<String>) {
     *lock(&COUNTS).entry(outcome.into()).or_default() += 1;
 }
 
-/// Counts an outcome that would break an invariant, had the test not caused it.
-pub(crate) fn excuse(why: &str) {
-    note(format_args!("excused: {why}"));
-    count(format!("excused: {why}"));
-}
-
 pub(crate) fn counts() -> BTreeMap<String, u64> {
     lock(&COUNTS).clone()
 }

@@ -1,22 +1,44 @@
 //! Everything that the operators and the faults share: two clusters, two repositories and the model.
 
 use crate::cluster::{Cluster, Node, Role};
-use crate::model::Model;
-use crate::os::{clock, events, storage};
+use crate::model::cipher::FIRST_PASSPHRASE;
+use crate::model::damage::Damage;
+use crate::model::{DAY_MS, Model};
+use crate::os::bucket::{Action, Change};
+use crate::os::{bucket, clock, events};
 use crate::random::{self, Random};
-use crate::trace;
+use crate::{sql, trace};
 use anyhow::Result;
 use std::cell::{Cell, RefCell, RefMut};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 pub(crate) const MINUTE_MS: u64 = 60_000;
-pub(crate) const DAY_MS: u64 = 86_400_000;
 
 /// Both clusters use both. Each has a bucket of its name.
 pub(crate) const REPOSITORIES: [&str; 2] = ["safe", "offsite"];
 
+pub(crate) const INDEX: &str = "__coffer_repository_.index";
+
 pub(crate) fn other_repository(repository: &str) -> &'static str {
     REPOSITORIES[usize::from(repository == REPOSITORIES[0])]
+}
+
+/// The repository behind a name in a listing, which may be a READ ONLY one such as `safe_ao7`.
+pub(crate) fn repository_named(name: &str) -> &'static str {
+    REPOSITORIES.into_iter().find(|repository| name.starts_with(repository)).expect("the name of a repository")
+}
+
+/// Where a repository's objects are in its bucket.
+pub(crate) fn folder_of(repository: &str) -> String {
+    format!("__coffer_repository_{repository}/")
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ObjectLock {
+    pub(crate) repository: &'static str,
+    pub(crate) mode: &'static str,
+    pub(crate) period_ms: u64,
 }
 
 pub(crate) struct World {
@@ -24,6 +46,9 @@ pub(crate) struct World {
     pub(crate) clusters: [Cluster; 2],
     /// The repository that has a passphrase.
     pub(crate) encrypted: Option<&'static str>,
+    /// An operator holds it while using or changing it.
+    pub(crate) passphrase: futures::lock::Mutex<String>,
+    pub(crate) object_lock: Option<ObjectLock>,
     /// The run has many days.
     pub(crate) is_long: bool,
     /// Waits after the faults are cut short. The election that follows could hide a job that is stuck, so not all seeds do it.
@@ -39,10 +64,21 @@ impl World {
         let quantum_ms = random.one_of([10, 25, 25, 50, 50, 50, 50, 50]);
         let clusters = [Cluster::new("a", 1, root, quantum_ms)?, Cluster::new("b", 2, root, quantum_ms)?];
         let encrypted = random.percent(10).then(|| random.one_of(REPOSITORIES));
+        let object_lock = random.percent(15).then(|| ObjectLock {
+            repository: random.one_of(REPOSITORIES),
+            mode: random.one_of(["governance", "compliance"]),
+            period_ms: random.one_of([20_000, 60 * MINUTE_MS, 3 * DAY_MS]),
+        });
+        if let Some(lock) = object_lock {
+            bucket::named(lock.repository).has_object_lock.store(true, Ordering::Relaxed);
+        }
         Ok(World {
             root: root.to_owned(),
             clusters,
             encrypted,
+            passphrase: FIRST_PASSPHRASE.to_owned().into(),
+            object_lock,
+
             is_long,
             skips_pauses: random.percent(80),
             model: RefCell::default(),
@@ -54,13 +90,24 @@ impl World {
         self.clusters.iter().flat_map(|cluster| &cluster.nodes)
     }
 
-    /// The model, up to date with the storage and the clocks.
+    /// The model, up to date with the storage, the statements and the clocks.
     pub(crate) fn model(&self) -> RefMut<'_, Model> {
         let mut model = self.model.borrow_mut();
-        for change in storage::take_changes() {
-            let repository =
-                REPOSITORIES.into_iter().find(|name| *name == change.bucket).expect("a repository's bucket");
-            model.observe(repository, &change.path, change.exists, change.at_ms);
+        for Change { bucket, path, action, at_ms } in bucket::take_changes() {
+            let (repository, path) = (repository_named(&bucket), path.trim_start_matches(&folder_of(&bucket)));
+            match action {
+                Action::Written(content) => {
+                    let read = model.observe_write(repository, path, &content, at_ms);
+                    read.unwrap_or_else(|error| {
+                        panic!("format: the model cannot read {path} in {repository}: {error}")
+                    });
+                }
+                Action::Locked { until_ms } => model.observe_lock(repository, path, until_ms),
+                Action::Removed => model.observe_removal(repository, path, at_ms),
+            }
+        }
+        for sql::Traffic { cluster, statement, has_ended, at_ms } in sql::take_traffic() {
+            model.observe_statement(cluster, statement, has_ended, at_ms);
         }
         let frontends = self.nodes().filter(|node| node.role == Role::Frontend);
         frontends.for_each(|node| model.observe_clock(clock::error_ms(node.machine)));
@@ -88,4 +135,37 @@ impl World {
     pub(crate) fn calm_for_ms(&self) -> u64 {
         self.model().storms.calm_for_ms(clock::true_ms())
     }
+
+    /// Loses an object, or flips one of its bits. An info is never lost, because that is the same as dropping it.
+    pub(crate) fn damage(&self, repository: &'static str, path: &str, is_lost: bool) {
+        let (path, is_lost) = (path.to_owned(), is_lost && !path.contains("/__info_"));
+        spoil(repository, &(folder_of(repository) + &path), is_lost);
+        self.model().damage.push(Damage {
+            repository,
+            path,
+            is_lost,
+            from_ms: clock::true_ms(),
+            until_ms: None,
+            reports: Vec::new(),
+        });
+    }
+
+    /// Damages or deletes a batch of each repository's index, if it has one.
+    pub(crate) fn damage_index(&self) {
+        for repository in REPOSITORIES {
+            if let Some(batch) = random::SYSTEM.any(bucket::named(repository).list(&(folder_of(repository) + INDEX))) {
+                spoil(repository, &batch.path, random::SYSTEM.percent(50));
+            }
+        }
+    }
+}
+
+fn spoil(repository: &str, path: &str, is_lost: bool) {
+    let bucket = bucket::named(repository);
+    let at = random::SYSTEM.between(1, bucket.stat(path).expect("a stored object").bytes) - 1;
+    trace::note(format_args!(
+        "{} s3://{repository}/{path}",
+        if is_lost { "lose".to_owned() } else { format!("flip a bit in byte {at} of") }
+    ));
+    if is_lost { bucket.lose(path) } else { bucket.flip(path, at) }
 }

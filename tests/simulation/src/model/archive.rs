@@ -1,8 +1,6 @@
-//! How far back an archive must reach, and how far it may, by the rules in `docs/undo.md`.
+//! How far back an archive must reach, by the rules in `docs/undo.md`.
 
 use super::Model;
-use super::retention::Keep;
-use anyhow::{Result, ensure};
 use std::ops::RangeInclusive;
 
 /// A listed range of recovery points.
@@ -13,16 +11,19 @@ pub(crate) struct Range {
     pub(crate) times: RangeInclusive<u64>,
 }
 
+/// The changes within an archive's `continuous_retention`, by the times at which they were sent.
+#[derive(Debug, Default)]
+pub(crate) struct Reach {
+    pub(crate) listed: Vec<u64>,
+    pub(crate) lost: Vec<u64>,
+    /// Lost too, but the `keep_` rules have left no snapshot from before them.
+    pub(crate) without_base: Vec<u64>,
+}
+
 impl Model {
-    /// Fails if `ranges` break the `continuous_retention` of a schedule, and else names the checks that applied. Since
-    /// `calm_ms` there has been no fault, no new policy, and no interval between two runs that looks like a clock jump.
-    pub(crate) fn judge_archive(
-        &self,
-        name: &str,
-        database: usize,
-        calm_ms: u64,
-        ranges: &[Range],
-    ) -> Result<Vec<&'static str>> {
+    /// Compares `ranges` with the changes since a schedule's first run after `calm_ms`. Since then there has been no fault,
+    /// no new policy, and no interval between two runs that looks like a clock jump.
+    pub(crate) fn judge_archive(&self, name: &str, database: usize, calm_ms: u64, ranges: &[Range]) -> Reach {
         let schedule = &self.schedules[name];
         let policy = schedule.policy();
         let is_own = |label: &str| label.starts_with(&format!("{name}_")) && self.database_of(label) == Some(database);
@@ -33,37 +34,48 @@ impl Model {
             .iter()
             .filter(|one| !one.is_copy && one.written_ms >= calm_ms && is_own(&one.label))
             .collect();
-        let (Some(retention_ms), Some(newest), Some(oldest)) =
-            (policy.archive_ms, runs.last(), runs.iter().find(|run| run.exists()))
-        else {
-            return Ok(Vec::new());
+        let (Some(retention_ms), Some(newest), Some(oldest)) = (policy.archive_ms(), runs.last(), runs.first()) else {
+            return Reach::default();
         };
-        let (horizon_ms, slack_ms, mut checks) = (newest.dated_ms - retention_ms, self.tolerance_ms(), Vec::new());
-
+        let (horizon_ms, slack_ms, mut reach) = (newest.dated_ms - retention_ms, self.tolerance_ms(), Reach::default());
+        // A held snapshot keeps the changes after it for twice the retention.
+        let base =
+            runs.iter().find(|run| run.exists() && !(run.has_hold_object && run.dated_ms <= horizon_ms - retention_ms));
         for sent_ms in self.databases[database].changes_since(oldest.written_ms.max(horizon_ms)) {
             let has_it =
                 |range: &&Range| *range.times.start() <= sent_ms + slack_ms && sent_ms <= range.times.end() + slack_ms;
-            ensure!(ranges.iter().any(has_it), "archive: {name} has lost the change of {sent_ms}: {ranges:?}");
-            checks.push("an archive has a change within its retention");
+            match ranges.iter().any(has_it) {
+                true => reach.listed.push(sent_ms),
+                false if base.is_some_and(|base| base.written_ms <= sent_ms) => reach.lost.push(sent_ms),
+                false => reach.without_base.push(sent_ms),
+            }
         }
+        reach
+    }
 
-        // Without a `keep_` property, the schedule does not prune.
-        // The prune after a run may come before the archive has reached that run, and then counts from the one before.
-        let counted_ms = runs.iter().nth_back(1).map_or(0, |run| run.dated_ms - retention_ms);
-        let base = runs.iter().rfind(|run| run.dated_ms < counted_ms && run.exists() && policy.keep != Keep::default());
-        // A listed range does not say which schedule has archived it, and may be a copy from the other repository.
-        let archivers = self.schedules.values().filter(|other| {
-            other.cluster == schedule.cluster && other.policies.iter().any(|policy| policy.archive_ms.is_some())
-        });
-        if let Some(base) = base.filter(|_| archivers.count() == 1) {
-            let stale = ranges.iter().find(|range| range.times.start() + slack_ms < base.dated_ms);
-            ensure!(
-                stale.is_none(),
-                "leftovers: {name} should have expired its archive before {}: {stale:?}",
-                base.label
-            );
-            checks.push("an archive has nothing older than its retention needs");
-        }
-        Ok(checks)
+    /// Whether a database's rows or definitions may have changed within these times of its leader's clock.
+    pub(crate) fn may_have_changed(&self, database: usize, times: &std::ops::Range<u64>) -> bool {
+        let (known, from_ms, to_ms) = (
+            &self.databases[database],
+            times.start.saturating_sub(self.tolerance_ms()),
+            times.end + self.tolerance_ms(),
+        );
+        known.during(from_ms, to_ms).len() > 1
+            || self.sent(known.cluster, "ALTER TABLE", from_ms).iter().any(|one| one.sent_ms <= to_ms)
+    }
+
+    /// Whether a database's archive may be interrupted after `at_ms`: a later segment does not continue it, or one of the
+    /// causes in `docs/undo.md` has occurred.
+    pub(crate) fn may_have_gap(&self, repository: &str, database: usize, at_ms: u64) -> bool {
+        let (segments, is_its) =
+            (self.segments(repository), |label| self.database_of(label).is_none_or(|one| one == database));
+        let is_stored =
+            |folder: &String| segments.iter().any(|one| one.folder == folder && one.object.removed_ms.is_none());
+        let mut later = segments.iter().filter(|one| one.head.start_ms >= at_ms && is_its(&one.head.label));
+        later.any(|one| !one.head.previous.as_ref().is_some_and(is_stored))
+            || self.has_rolled_back
+            || self.has_had(repository, "archive/cuts/", at_ms)
+            || self.damage_of_points(repository, database, 0).is_some()
+            || self.snapshots.iter().any(|one| one.drop_sent() && is_its(&one.label))
     }
 }

@@ -9,6 +9,23 @@ pub(crate) type Tables = BTreeMap<String, Vec<(u64, u64)>>;
 pub(crate) struct State {
     pub(crate) name: String,
     pub(crate) tables: Tables,
+    /// A dropped database has no tables, and keeps its name until the operator recovers it or creates it again.
+    pub(crate) is_dropped: bool,
+}
+
+impl State {
+    pub(crate) fn new(name: &str, tables: Tables) -> State {
+        State { name: name.to_owned(), tables, is_dropped: false }
+    }
+
+    /// What reading the database must give.
+    pub(crate) fn visible(&self) -> Option<&Tables> {
+        (!self.is_dropped).then_some(&self.tables)
+    }
+}
+
+pub(crate) fn has_rows(tables: &Tables) -> bool {
+    tables.values().any(|rows| !rows.is_empty())
 }
 
 #[derive(Debug, Clone)]
@@ -26,11 +43,17 @@ struct Version {
 pub(crate) struct Database {
     pub(crate) cluster: &'static str,
     versions: Vec<Version>,
+    /// The last version that may have restarted a table's history.
+    history_start: usize,
 }
 
 impl Database {
     pub(crate) fn new(cluster: &'static str, state: State, now_ms: u64) -> Database {
-        Database { cluster, versions: vec![Version { state, earliest_ms: 0, latest_ms: Some(now_ms), promised: true }] }
+        Database {
+            cluster,
+            versions: vec![Version { state, earliest_ms: 0, latest_ms: Some(now_ms), promised: true }],
+            history_start: 0,
+        }
     }
 
     /// The last state that is known to have taken effect.
@@ -45,6 +68,9 @@ impl Database {
 
     pub(crate) fn propose(&mut self, state: State, now_ms: u64) {
         assert!(self.in_doubt().is_none(), "one change at a time");
+        if state.tables.len() > self.current().tables.len() {
+            self.restart_history();
+        }
         self.versions.push(Version { state, earliest_ms: now_ms, latest_ms: None, promised: false });
     }
 
@@ -92,5 +118,23 @@ impl Database {
         always.all(|row| kept.contains(row))
             && kept.iter().all(|row| since.iter().any(|then| then.contains(row)))
             && kept.len() == found.values().map(Vec::len).sum::<usize>()
+    }
+
+    /// Time travel need not reach back past the next change.
+    pub(crate) fn restart_history(&mut self) {
+        self.history_start = self.versions.len();
+    }
+
+    /// From this time on, every table has its history, as far as `history_retention` reaches.
+    pub(crate) fn history_start_ms(&self) -> u64 {
+        self.versions.iter().take(self.history_start + 1).filter_map(|version| version.latest_ms).max().unwrap_or(0)
+    }
+
+    pub(crate) fn was_dropped(&self) -> bool {
+        self.versions.iter().any(|version| version.state.is_dropped)
+    }
+
+    pub(crate) fn was_renamed(&self) -> bool {
+        self.versions.iter().any(|version| version.state.name != self.versions[0].state.name)
     }
 }

@@ -1,30 +1,46 @@
 //! What the clusters and repositories must contain. Nothing here asks Coffer or imports its code.
 //!
-//! The model learns from the statements that the operator sent, their answers, and the names of the objects that the
-//! storage service saw come and go. Its times are true times, in milliseconds since the Unix epoch.
+//! The model learns from the statements that the operator sent, their answers, and the objects that the storage service
+//! saw come and go. Its times are true times, in milliseconds since the Unix epoch.
 
 pub(crate) mod archive;
+pub(crate) mod cipher;
+pub(crate) mod damage;
+mod format;
 pub(crate) mod history;
+pub(crate) mod jobs;
+mod objects;
+pub(crate) mod policy;
 pub(crate) mod retention;
 pub(crate) mod snapshots;
+pub(crate) mod statements;
 pub(crate) mod storms;
+mod surplus;
 
+use cipher::MasterKey;
+use damage::Damage;
 use history::Database;
-use retention::Schedule;
+use objects::Object;
+use policy::Schedule;
 use snapshots::Snapshot;
+use statements::Statement;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use storms::Storms;
 
+pub(crate) const DAY_MS: u64 = 86_400_000;
+/// For a day after a longer jump of the clock, snapshots displace no earlier ones.
+pub(crate) const LONG_JUMP_MS: u64 = 14 * DAY_MS - MAX_SKEW_MS;
 /// A clock that is further off may date snapshots out of order.
 pub(crate) const MAX_SKEW_MS: u64 = 60_000;
 /// Snapshots from under a clock that is this far ahead must not displace others.
-const FAR_AHEAD_MS: u64 = 15 * 86_400_000;
+const FAR_AHEAD_MS: u64 = 15 * DAY_MS;
 
 /// A backup that the operator asked for.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) database: usize,
+    pub(crate) repository: &'static str,
     pub(crate) sent_ms: u64,
     /// The table that ON named.
     pub(crate) only: Option<String>,
@@ -44,14 +60,23 @@ pub(crate) struct Model {
     originals: BTreeMap<String, usize>,
     /// The answers of [`Model::database_of`], which never change.
     owners: RefCell<BTreeMap<String, Option<usize>>>,
-    /// The objects that the test has damaged, as repository and path.
-    pub(crate) rotten: Vec<(&'static str, String)>,
-    /// Snapshots that a full verification passed after the last damage, as repository and label.
-    vouched: Vec<(&'static str, String)>,
+    /// By repository and path.
+    objects: BTreeMap<&'static str, BTreeMap<String, Object>>,
+    /// Of the encrypted repository.
+    master_key: Option<MasterKey>,
+    /// An object that Coffer has hidden with a delete marker while it was locked.
+    pub(crate) deleted_under_lock: Option<String>,
+    /// Damage to the index is not listed, because it excuses nothing.
+    pub(crate) damage: Vec<Damage>,
+    /// The test has forged a snapshot, or a verification has found the remains of an interrupted removal or job.
+    pub(crate) has_other_damage: bool,
+    statements: Vec<Statement>,
+    pub(crate) has_lost_tablets: bool,
     /// When each repository last lost a snapshot or a part of its archive.
     shrunk_ms: BTreeMap<&'static str, u64>,
     pub(crate) storms: Storms,
-    pub(crate) storage_was_full: bool,
+    /// When a bucket last became full. It stays so until the end of that storm.
+    pub(crate) filled_ms: Option<u64>,
     pub(crate) has_rolled_back: bool,
     /// The most by which any frontend's clock has been wrong.
     pub(crate) clock_error_ms: u64,
@@ -76,32 +101,18 @@ impl Model {
         self.storms.has_skipped() || self.clock_error_ms > MAX_SKEW_MS
     }
 
-    pub(crate) fn has_rot(&self, repository: &str) -> bool {
-        self.rotten.iter().any(|(damaged, _)| *damaged == repository)
-    }
-
-    /// Whether damage that the test caused may keep a snapshot from being restored.
-    pub(crate) fn may_be_damaged(&self, repository: &str, label: &str) -> bool {
-        self.has_rot(repository) && !self.vouched.iter().any(|vouched| (vouched.0, &*vouched.1) == (repository, label))
-    }
-
-    pub(crate) fn vouch_for(&mut self, snapshot: &Snapshot) {
-        self.vouched.push((snapshot.repository, snapshot.label.clone()));
-    }
-
     /// Also counts the second before, in which the listing that a restore is based on was read.
     pub(crate) fn has_lost_objects_since(&self, repository: &str, since_ms: u64) -> bool {
         self.shrunk_ms.get(repository).is_some_and(|shrunk_ms| shrunk_ms + 1_000 >= since_ms)
     }
 
-    pub(crate) fn has_empty_database(&self) -> bool {
-        self.databases.iter().any(|database| database.current().tables.is_empty())
+    pub(crate) fn was_full_since(&self, since_ms: u64) -> bool {
+        self.filled_ms.is_some_and(|filled_ms| self.storms.may_linger(filled_ms, since_ms))
     }
 
     /// A cluster goes back to its export: open changes may be kept, and policies that were replaced since apply again.
     pub(crate) fn lose_metadata(&mut self, cluster: &str, exported_ms: u64, now_ms: u64) {
-        self.storms.begin(now_ms);
-        self.storms.end(now_ms);
+        self.storms.interrupt(now_ms);
         self.has_rolled_back = true;
         let own = self.databases.iter_mut().filter(|database| database.cluster == cluster);
         own.filter(|database| database.in_doubt().is_some()).for_each(|database| database.confirm(now_ms));

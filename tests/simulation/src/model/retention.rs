@@ -1,89 +1,20 @@
 //! Which snapshots may disappear, by the rules in `docs/sql/create-backup-schedule.md`.
 
-use super::history::Tables;
+use super::damage::Damage;
+use super::history::{Database, Tables, has_rows};
+use super::policy::{KEEP_AFTER_LOSS_MS, Keep, Policy, Schedule};
 use super::snapshots::Snapshot;
 use super::{FAR_AHEAD_MS, MAX_SKEW_MS, Model};
-use std::collections::BTreeSet;
-
-/// Each `keep_` property, and a format that is equal for two times in one of its periods.
-pub(crate) const RULES: [(&str, Option<&str>); 6] = [
-    ("last", None),
-    ("hourly", Some("%F %H")),
-    ("daily", Some("%F")),
-    ("weekly", Some("%G %V")),
-    ("monthly", Some("%Y %m")),
-    ("yearly", Some("%Y")),
-];
-
-const KEEP_AFTER_LOSS_MS: u64 = 7 * 86_400_000;
-
-/// The count for each of the [`RULES`], or 0. Without any, everything stays.
-pub(crate) type Keep = [u64; 6];
-
-#[derive(Debug, Clone)]
-pub(crate) struct Policy {
-    pub(crate) keep: Keep,
-    /// `copy_to` is set.
-    pub(crate) copies: bool,
-    pub(crate) copy_keep: Keep,
-    /// `keep_after_loss` has its default.
-    pub(crate) keeps_after_loss: bool,
-    /// `continuous_retention`, if the schedule has an archive.
-    pub(crate) archive_ms: Option<u64>,
-    pub(crate) sent_ms: u64,
-    /// When a later policy was acknowledged.
-    pub(crate) replaced_ms: Option<u64>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Schedule {
-    pub(crate) cluster: &'static str,
-    pub(crate) repository: &'static str,
-    pub(crate) zone_hours: i8,
-    pub(crate) policies: Vec<Policy>,
-    /// A metadata import has made it forget some of its runs.
-    pub(crate) was_rolled_back: bool,
-}
 
 /// Why a snapshot may be gone.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Removal {
     Dropped,
     Expired,
+    /// It would have had to stay, were it not for this damage in it.
+    Damaged(Damage),
     Excused(&'static str),
     Forbidden(&'static str),
-}
-
-fn has_rows(tables: &Tables) -> bool {
-    tables.values().any(|rows| !rows.is_empty())
-}
-
-impl Schedule {
-    /// The policy that was sent last.
-    pub(crate) fn policy(&self) -> &Policy {
-        self.policies.last().expect("a schedule gets its first policy before its CREATE is sent")
-    }
-
-    /// Whether `keep` selects a snapshot, given the dates of the later ones in its series.
-    pub(crate) fn keeps(&self, keep: &Keep, dated_ms: u64, later: &[u64]) -> bool {
-        let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(self.zone_hours));
-        let period = |format: &str, ms: u64| {
-            let time = jiff::Timestamp::from_millisecond(ms.cast_signed()).expect("a date");
-            time.to_zoned(zone.clone()).strftime(format).to_string()
-        };
-        let selects = |((_, format), count): (&(&str, Option<&str>), &u64)| match format {
-            None => (later.len() as u64) < *count,
-            Some(format) => {
-                let periods: BTreeSet<String> = later.iter().map(|ms| period(format, *ms)).collect();
-                (periods.len() as u64) < *count && !periods.contains(&period(format, dated_ms))
-            }
-        };
-        later.is_empty() || *keep == Keep::default() || RULES.iter().zip(keep).any(selects)
-    }
-
-    pub(crate) fn keep_in(&self, repository: &str, policy: &Policy) -> Keep {
-        if repository == self.repository { policy.keep } else { policy.copy_keep }
-    }
 }
 
 impl Model {
@@ -92,7 +23,7 @@ impl Model {
     }
 
     /// Whether one schedule took both, of one database.
-    fn are_in_one_series(&self, one: &Snapshot, other: &Snapshot) -> bool {
+    pub(super) fn are_in_one_series(&self, one: &Snapshot, other: &Snapshot) -> bool {
         one.scheduled().map(|(schedule, _)| schedule) == other.scheduled().map(|(schedule, _)| schedule)
             && one.is_global() == other.is_global()
             && self.database_of(&one.label) == self.database_of(&other.label)
@@ -105,29 +36,24 @@ impl Model {
         beside.filter(|other| self.are_in_one_series(snapshot, other) && taken_ms(other) > taken_ms(snapshot)).collect()
     }
 
-    /// The snapshots of a schedule that nothing keeps any more: not its last policy, a hold, or being the newest with rows.
-    /// A copy counts only if the backup was taken under that policy, because others may have come by a COPY statement.
-    pub(crate) fn surplus(&self, name: &str) -> Vec<&str> {
-        let schedule = &self.schedules[name];
-        let policy = schedule.policy();
-        let is_owned = |one: &Snapshot| {
-            one.repository == schedule.repository
-                || self.original(&one.label).is_some_and(|original| original.dated_ms > policy.sent_ms + MAX_SKEW_MS)
-        };
-        let is_surplus = |snapshot: &Snapshot| {
-            let keep = schedule.keep_in(snapshot.repository, policy);
-            let mut later = self.later_in_series(snapshot);
-            later.retain(|other| other.exists());
-            let is_empty = self.contents_of(&snapshot.label).is_some_and(|contents| !contents.iter().any(has_rows));
-            let has_rows = |one: &&Snapshot| self.contents_of(&one.label).iter().flatten().all(has_rows);
-            let dates: Vec<u64> = later.iter().map(|other| other.dated_ms).collect();
-            !schedule.keeps(&keep, snapshot.dated_ms, &dates) && (is_empty || later.iter().any(has_rows))
-        };
-        let own = self.snapshots.iter().filter(|one| one.scheduled().is_some_and(|(schedule, _)| schedule == name));
-        own.filter(|one| is_owned(one) && one.exists() && !one.has_hold_object)
-            .filter(|one| self.knows_series_of(one) && is_surplus(one))
-            .map(|one| one.label.as_str())
-            .collect()
+    /// Whether a snapshot may have less than half of a table's rows in an earlier one of its series.
+    pub(crate) fn may_have_lost_rows(&self, label: &str) -> bool {
+        self.original(label).is_some_and(|snapshot| {
+            let mut earlier = self
+                .snapshots
+                .iter()
+                .filter(|one| one.written_ms < snapshot.written_ms && self.are_in_one_series(one, snapshot));
+            !self.knows_series_of(snapshot) || earlier.any(|one| self.may_have_shrunk(one, snapshot))
+        })
+    }
+
+    /// Whether a table of `before` may be gone in `after`, or have less than half of its rows there.
+    pub(crate) fn may_have_shrunk(&self, before: &Snapshot, after: &Snapshot) -> bool {
+        let contents = |one: &Snapshot| self.contents_of(&one.label).unwrap_or_default();
+        let (before, after) = (contents(before), contents(after));
+        before.iter().flatten().any(|(table, rows)| {
+            after.iter().any(|later| later.get(table).is_none_or(|left| 2 * left.len() < rows.len()))
+        })
     }
 
     /// Whether this is certainly the snapshot before the first sudden loss of a table's rows in its series. Later losses
@@ -150,7 +76,7 @@ impl Model {
             let left = counts(next, kind).into_iter().max().map(|rows| 2 * rows);
             series[..=at].windows(2).all(grew) && left < counts(snapshot, kind).into_iter().min()
         };
-        series[..=at + 1].iter().all(|one| one.finished && !one.drop_sent)
+        series[..=at + 1].iter().all(|one| one.finished && !one.drop_sent() && !one.info.is_partial)
             && ["events", "stock"].into_iter().any(is_first_loss)
     }
 
@@ -160,6 +86,11 @@ impl Model {
         let lingers = |ended_ms: Option<u64>| ended_ms.is_none_or(|ended| self.storms.may_linger(ended, at_ms));
         let mut later = self.later_in_series(snapshot);
         later.retain(|other| other.written_ms <= at_ms && lingers(other.removed_ms));
+        // A snapshot with known damage does not count.
+        later.retain(|other| {
+            let known = self.known_damage_of(other, schedule.cluster, at_ms);
+            known.is_none_or(|damage| damage.reports.iter().any(|report| lingers(Some(report.seen_ms))))
+        });
         let contents = |one: &Snapshot| self.contents_of(&one.label).unwrap_or_default();
         let is_ahead = |one: &Snapshot| one.dated_ms > one.written_ms + FAR_AHEAD_MS;
         let dates: Vec<u64> = later.iter().filter(|other| !is_ahead(other)).map(|other| other.dated_ms).collect();
@@ -167,8 +98,7 @@ impl Model {
         let keeps: Vec<Keep> = policies.map(|policy| schedule.keep_in(snapshot.repository, policy)).collect();
         let by_count = |keep: &Keep| *keep == Keep::default() || (later.len() as u64) < keep[0].max(1);
         let dates_are_right = !self.dates_may_mislead && !is_ahead(snapshot);
-        let watches_losses =
-            schedule.policies.iter().all(|policy| policy.keeps_after_loss) && !schedule.was_rolled_back;
+        let watches_losses = schedule.policies.iter().all(Policy::keeps_after_loss) && !schedule.was_rolled_back;
         if keeps.iter().all(|keep| schedule.keeps(keep, snapshot.dated_ms, &dates)) {
             return Some(match dates_are_right || keeps.iter().all(by_count) {
                 true => Removal::Forbidden("its policy keeps it"),
@@ -180,6 +110,9 @@ impl Model {
         }
         if contents(snapshot).iter().all(has_rows) && !later.iter().any(|other| contents(other).iter().any(has_rows)) {
             return Some(Removal::Forbidden("it was the newest with rows"));
+        }
+        if !snapshot.info.is_partial && later.iter().all(|other| other.info.is_partial) {
+            return Some(Removal::Forbidden("it was the last with all tablets"));
         }
         let is_before_loss = watches_losses
             && self.clock_error_ms <= MAX_SKEW_MS
@@ -196,17 +129,17 @@ impl Model {
         let is_owed = snapshot.finished || snapshot.is_copy || (snapshot.is_global() && snapshot.marked && has_stayed);
         let removal = match self.schedule_of(snapshot) {
             _ if is_owed && snapshot.was_held_at(at_ms) => return Removal::Forbidden("it was held"),
-            _ if snapshot.drop_sent => Removal::Dropped,
+            _ if snapshot.drop_sent() => Removal::Dropped,
             None => Removal::Forbidden("no schedule took it"),
             Some(_) if !self.knows_series_of(snapshot) => {
                 Removal::Excused("a snapshot has expired whose database the model does not know")
             }
             Some(schedule) => match self.reason_to_keep(schedule, snapshot, at_ms) {
                 None => Removal::Expired,
-                Some(_) if self.has_rot(snapshot.repository) => {
-                    Removal::Excused("a snapshot that may be damaged has expired early")
+                Some(removal) => {
+                    let damage = self.damage_of(snapshot, at_ms).filter(|damage| damage.from_ms <= at_ms);
+                    damage.map_or(removal, Removal::Damaged)
                 }
-                Some(removal) => removal,
             },
         };
         match removal {
@@ -217,8 +150,14 @@ impl Model {
         }
     }
 
-    fn knows_series_of(&self, snapshot: &Snapshot) -> bool {
-        snapshot.is_global() || (self.database_of(&snapshot.label).is_some() && !self.has_unknown_neighbour(snapshot))
+    pub(super) fn knows_series_of(&self, snapshot: &Snapshot) -> bool {
+        // FOR ALL DATABASES gives the snapshots of a dropped database to the one that has their name by then.
+        let may_have_moved = self.schedule_of(snapshot).is_some_and(|schedule| {
+            let own = self.databases.iter().filter(|database| database.cluster == schedule.cluster);
+            schedule.is_for_all && own.clone().any(Database::was_dropped) && own.clone().any(Database::was_renamed)
+        });
+        snapshot.is_global()
+            || (self.database_of(&snapshot.label).is_some() && !may_have_moved && !self.has_unknown_neighbour(snapshot))
     }
 
     /// Whether a rename leaves it open which database another snapshot of the schedule belongs to.

@@ -1,7 +1,10 @@
 //! Which snapshots exist, and which rows each may have.
 
 use super::Model;
+use super::format::Info;
 use super::history::Tables;
+use std::collections::BTreeSet;
+use std::fmt;
 
 /// A period for which a hold was acknowledged.
 #[derive(Debug, Clone, Copy)]
@@ -20,12 +23,21 @@ pub(crate) struct Snapshot {
     pub(crate) dated_ms: u64,
     pub(crate) written_ms: u64,
     pub(crate) removed_ms: Option<u64>,
+    pub(crate) info: Info,
+    /// The paths of its info, meta, manifest parts and packs.
+    pub(crate) needs: BTreeSet<String>,
+    /// One of those that Coffer deleted while the snapshot was whole.
+    pub(crate) deleted_need: Option<String>,
     /// Another repository had it first.
     pub(crate) is_copy: bool,
     /// Its backup or copy was reported FINISHED.
     pub(crate) finished: bool,
-    /// A DROP SNAPSHOT was sent, whatever its answer.
-    pub(crate) drop_sent: bool,
+    /// When the operator saw that its backup had finished.
+    pub(crate) seen_ms: Option<u64>,
+    /// When it was listed as OK after a full verification, or 0. Earlier damage excuses no failed restore.
+    pub(crate) vouched_ms: u64,
+    /// The DROP SNAPSHOT statements that were sent for it, and not clearly refused.
+    pub(crate) drops: u32,
     /// The repository has a hold for it, whatever the statement's answer was.
     pub(crate) has_hold_object: bool,
     pub(crate) holds: Vec<Hold>,
@@ -44,7 +56,21 @@ fn parse_utc(format: &str, text: &str) -> Option<u64> {
     Some(time.timestamp().as_millisecond().cast_unsigned())
 }
 
+impl fmt::Display for Snapshot {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(to, "{} in {}", self.label, self.repository)
+    }
+}
+
 impl Snapshot {
+    pub(crate) fn existed_since(&self, since_ms: u64) -> bool {
+        self.removed_ms.is_none_or(|removed_ms| removed_ms >= since_ms)
+    }
+
+    pub(crate) fn drop_sent(&self) -> bool {
+        self.drops > 0
+    }
+
     pub(crate) fn exists(&self) -> bool {
         self.removed_ms.is_none()
     }
@@ -55,7 +81,11 @@ impl Snapshot {
     }
 
     pub(crate) fn was_held_at(&self, at_ms: u64) -> bool {
-        self.holds.iter().any(|hold| hold.from_ms <= at_ms && hold.until_ms.is_none_or(|until| at_ms < until))
+        self.was_held_during(at_ms, at_ms)
+    }
+
+    pub(crate) fn was_held_during(&self, from_ms: u64, to_ms: u64) -> bool {
+        self.holds.iter().any(|hold| hold.from_ms <= from_ms && hold.until_ms.is_none_or(|until| to_ms < until))
     }
 
     /// Its label is like `ag7` or `as1__global_20270301T140000Z_9f3c01ab`.
@@ -72,16 +102,16 @@ impl Snapshot {
 
 impl Model {
     /// Learns that an object was written or removed. Only names matter, such as `__ss_LABEL/__info_TIMESTAMP.HASH`.
-    pub(crate) fn observe(&mut self, repository: &'static str, path: &str, exists: bool, at_ms: u64) {
-        if !exists && (path.contains("/__info_") || path.contains("/archive/")) {
+    pub(super) fn observe_snapshot(&mut self, repository: &'static str, path: &str, exists: bool, at_ms: u64) {
+        if !exists && (path.contains("/__info_") || path.starts_with("archive/")) {
             self.shrunk_ms.insert(repository, at_ms);
         }
-        if let Some((label, _)) = path.split_once("/holds/").and_then(|(_, rest)| rest.split_once('/'))
+        if let Some((label, _)) = path.strip_prefix("holds/").and_then(|rest| rest.split_once('/'))
             && let Some(snapshot) = self.latest(repository, label)
         {
             snapshot.has_hold_object = exists;
         }
-        let Some((label, name)) = path.split_once("/__ss_").and_then(|(_, rest)| rest.split_once('/')) else { return };
+        let Some((label, name)) = path.strip_prefix("__ss_").and_then(|rest| rest.split_once('/')) else { return };
         let timestamp = name.strip_prefix("__info_").and_then(|rest| rest.split('.').next());
         let is_copy = self.original(label).is_some();
         match (self.latest(repository, label), timestamp) {
@@ -96,7 +126,7 @@ impl Model {
                     dated_ms: parse_utc("%Y-%m-%d-%H-%M-%S", timestamp).expect("the timestamp of an info"),
                     written_ms: at_ms,
                     is_copy,
-                    drop_sent: earlier.as_ref().is_some_and(|earlier| earlier.drop_sent),
+                    drops: earlier.as_ref().map_or(0, |earlier| earlier.drops),
                     has_hold_object: earlier.is_some_and(|earlier| earlier.has_hold_object),
                     ..Snapshot::default()
                 };
@@ -105,6 +135,16 @@ impl Model {
             }
             (None, None) => {}
         }
+    }
+
+    /// The snapshot in whose folder an object is.
+    pub(super) fn snapshot_at(&mut self, repository: &str, path: &str) -> Option<&mut Snapshot> {
+        self.latest(repository, path.strip_prefix("__ss_")?.split_once('/')?.0)
+    }
+
+    /// Like [`Model::latest`], for reading.
+    pub(crate) fn find(&self, repository: &str, label: &str) -> Option<&Snapshot> {
+        self.snapshots.iter().rfind(|snapshot| snapshot.repository == repository && snapshot.label == label)
     }
 
     pub(crate) fn stored(&mut self, repository: &str, label: &str) -> Option<&mut Snapshot> {

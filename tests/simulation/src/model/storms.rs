@@ -30,6 +30,12 @@ impl Storms {
         self.storms.iter_mut().for_each(|(_, end)| *end = end.or(Some(until)));
     }
 
+    /// The test has restarted processes outside a storm.
+    pub(crate) fn interrupt(&mut self, now_ms: u64) {
+        self.begin(now_ms);
+        self.end(now_ms);
+    }
+
     pub(crate) fn skip(&mut self, now_ms: u64, length_ms: u64) {
         self.skips.push((now_ms, length_ms));
     }
@@ -58,5 +64,11 @@ impl Storms {
         let (from, to) = (self.awake(from_ms), self.awake(to_ms));
         self.storms.iter().any(|(start, end)| *start <= to && end.is_none_or(|end| from <= end + AFTERMATH_MS))
             || self.skips.last().is_some_and(|(start, _)| from <= self.awake(*start) + WORK_MS)
+    }
+
+    /// The length of the skips that ended after `since_ms`, with those that directly preceded them.
+    pub(crate) fn skipped_since(&self, since_ms: u64) -> u64 {
+        let since = self.awake(since_ms);
+        self.skips.iter().rev().take_while(|(start, _)| self.awake(*start) >= since).map(|(_, length)| length).sum()
     }
 }

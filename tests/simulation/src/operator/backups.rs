@@ -2,12 +2,13 @@
 
 use super::steps::Taken;
 use super::{Operator, now};
+use crate::checks::Check;
 use crate::model::Request;
 use crate::model::snapshots::{Hold, Snapshot};
 use crate::os::events;
-use crate::trace;
-use crate::world::{REPOSITORIES, other_repository};
-use anyhow::{Context, ensure};
+use crate::sql::Client;
+use crate::world::{INDEX, REPOSITORIES, other_repository};
+use anyhow::{Context, Result, ensure};
 
 impl Operator<'_> {
     pub(super) fn any_repository(&self) -> &'static str {
@@ -35,9 +36,36 @@ impl Operator<'_> {
         let only = self.random.any(state.tables.into_keys()).filter(|_| self.random.percent(15));
         let on = only.as_ref().map(|table| format!(" ON ({table})")).unwrap_or_default();
         let (repository, kind) = (self.any_repository(), self.random.one_of(["full", "incremental", "incremental"]));
-        self.model().requests.insert(label.clone(), Request { database, sent_ms: now(), only });
+        self.model().requests.insert(label.clone(), Request { database, repository, sent_ms: now(), only });
         self.send(&format!("BACKUP SNAPSHOT {}.{label} TO {repository}{on} PROPERTIES ('type' = '{kind}')", state.name))
             .await
+    }
+
+    /// Takes a backup after the faults have stopped, so it must finish.
+    pub(super) async fn back_up_in_calm(
+        &self,
+        database: usize,
+        repository: &'static str,
+        kind: &str,
+    ) -> Result<Snapshot> {
+        let (name, label) = (self.model().databases[database].current().name.clone(), self.new_name('b'));
+        self.model().requests.insert(label.clone(), Request { database, repository, sent_ms: now(), only: None });
+        self.insist(&format!("BACKUP SNAPSHOT {name}.{label} TO {repository} PROPERTIES ('type' = '{kind}')")).await?;
+        self.wait_for_jobs().await?;
+        let snapshot = self.model().find(repository, &label).filter(|snapshot| snapshot.finished).cloned();
+        snapshot.with_context(|| format!("jobs: without faults, the backup {label} has not finished"))
+    }
+
+    /// A leader writes the index once it has added 32 snapshots, and counts those that a COPY finds unchanged too.
+    pub(crate) async fn back_up_until_indexed(&self) -> Result<()> {
+        let [target, source] = REPOSITORIES;
+        self.until("a repository has an index", async || {
+            self.back_up_in_calm(self.database_with_rows().await?, source, "incremental").await?;
+            self.send(&format!("COPY REPOSITORY {source} TO {target}")).await?;
+            self.wait_for_jobs().await?;
+            Ok((!self.model().has_had(target, INDEX, now())).then(String::new))
+        })
+        .await
     }
 
     pub(super) async fn back_up_globally(&self) -> Taken {
@@ -51,26 +79,37 @@ impl Operator<'_> {
 
     pub(super) async fn drop_snapshot(&self) -> Taken {
         match self.any_snapshot(|_| true) {
-            Some(snapshot) => self.drop(&snapshot).await,
+            Some(snapshot) => self.drop_through(&self.sql, &snapshot).await,
             None => Ok(None),
         }
     }
 
-    pub(super) async fn drop(&self, snapshot: &Snapshot) -> Taken {
-        self.edit(snapshot, |snapshot| snapshot.drop_sent = true);
-        self.send(&format!("DROP SNAPSHOT {} ON {}", snapshot.label, snapshot.repository)).await
+    pub(super) async fn drop_through(&self, sql: &Client, snapshot: &Snapshot) -> Taken {
+        self.edit(snapshot, |snapshot| snapshot.drops += 1);
+        let answer = sql.run(&format!("DROP SNAPSHOT {} ON {}", snapshot.label, snapshot.repository)).await;
+        if answer.as_ref().is_err_and(|failed| !failed.is_outage()) {
+            self.edit(snapshot, |snapshot| snapshot.drops -= u32::from(snapshot.is_whole()));
+        }
+        Ok(answer.map(|_| Some(()))?)
     }
 
     pub(super) async fn hold(&self) -> Taken {
-        let Some(snapshot) = self.any_snapshot(|_| true) else { return Ok(None) };
-        let (Snapshot { repository, label, .. }, sent_ms) = (&snapshot, now());
+        match self.any_snapshot(|_| true) {
+            Some(snapshot) => self.set_hold(&snapshot).await,
+            None => Ok(None),
+        }
+    }
+
+    pub(super) async fn set_hold(&self, Snapshot { repository, label, .. }: &Snapshot) -> Taken {
+        let sent_ms = now();
         self.send(&format!("ALTER SNAPSHOT {label} ON {repository} SET ('hold' = 'true')")).await?;
         let mut model = self.model();
         let held = model.latest(repository, label).expect("a known snapshot").clone();
         if held.release_sent_ms.is_some_and(|release_ms| model.storms.may_linger(release_ms, sent_ms)) {
-            trace::excuse("a hold may be undone by a release that is still on its way");
+            Check::Held.excuse("a release may still be on its way");
         } else if let Some(stored) = model.stored(repository, label) {
             stored.holds.push(Hold { from_ms: now(), until_ms: None });
+            Check::Held.passed();
         } else {
             ensure!(
                 !held.finished,

@@ -1,19 +1,19 @@
 //! What must hold once the faults have stopped: the invariants `liveness` and `leftovers`.
 
-use super::{LONGEST_PAUSE_MS, Operator, PATIENCE_MS, now, parse_time};
-use crate::cluster::Role;
-use crate::model::MAX_SKEW_MS;
-use crate::model::archive::Range;
-use crate::os::{events, storage};
+use super::{Operator, PATIENCE_MS, Step, now};
+use crate::checks::Check;
+use crate::cluster::{Node, Role};
+use crate::os::{bucket, events};
 use crate::sql::Row;
 use crate::trace;
-use crate::world::{REPOSITORIES, other_repository};
-use anyhow::{Result, ensure};
+use crate::world::REPOSITORIES;
+use anyhow::{Result, bail, ensure};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// What an emptied repository keeps. Health records replace one another, and the log has a limit.
-const KEPT: [&str; 5] = [".log/", "/__repo_info", "/__probe_copies", "/keys/", "/verification/"];
+/// What an emptied repository keeps. Health records replace one another, and the log and the index have limits.
+const KEPT: [&str; 7] =
+    [".log/", ".index/", "/__probe_locks", "/__repo_info", "/__probe_copies", "/keys/", "/verification/"];
 /// Room for the catalog and the bounded lists of ended jobs. A leak of 300 bytes a day exceeds it within a year.
 const MAX_METADATA_BYTES: u64 = 150_000;
 /// The folders of a backend's data directory, but for `set_aside`, which only an operator may empty.
@@ -24,14 +24,20 @@ impl Operator<'_> {
     pub(crate) async fn settle(&self) -> Result<()> {
         self.wait_until_formed().await?;
         for database in self.databases() {
-            let open = async || Ok((!self.compare(database).await?).then(|| "it is still open".to_owned()));
+            let open = async || {
+                self.follow_restores().await?;
+                Ok((!self.compare(database).await? || self.create_if_dropped(database).await?)
+                    .then(|| "it is still open".to_owned()))
+            };
             self.until("the outcome of the last change is known", open).await?;
         }
         for repository in REPOSITORIES {
             self.insist(&format!("ALTER REPOSITORY {repository} PROPERTIES ('max_bytes_per_second' = '0')")).await?;
         }
         self.wait_for_jobs().await?;
-        self.drop_databases(|name| name.starts_with(&format!("{}r", self.cluster.name))).await
+        self.attachments.take().iter().try_for_each(|attachment| self.check_attachment(attachment))?;
+        self.drop_databases(|name| name.starts_with(&format!("{}r", self.cluster.name))).await?;
+        self.drop_read_only_repositories().await
     }
 
     pub(super) async fn drop_databases(&self, doomed: impl Fn(&str) -> bool) -> Result<()> {
@@ -46,115 +52,30 @@ impl Operator<'_> {
         .await
     }
 
-    /// Waits until no schedule has work left. Its lags must then be zero.
-    pub(crate) async fn wait_for_schedules(&self) -> Result<()> {
-        self.idle_schedules().await.map(drop)
-    }
-
-    /// The listing that ended the wait. A later one could show a schedule at work whose error had excused it.
-    async fn idle_schedules(&self) -> Result<Vec<Row>> {
-        let mut rows = Vec::new();
-        self.until_done("the schedules are idle", LONGEST_PAUSE_MS, async || {
-            let is_busy = |row: &Row| {
-                let lags = ["ArchiveLag", "CopyLag"].iter().any(|lag| !["0", "NULL"].contains(&row[*lag].as_str()));
-                let may_fail = REPOSITORIES.iter().any(|repository| self.model().has_rot(repository));
-                (row["Activity"] != "IDLE" || (lags && row["State"] == "ACTIVE"))
-                    && !(may_fail && row["LastError"] != "NULL")
-            };
-            rows = self.schedules().await?;
-            Ok(rows.iter().find(|row| is_busy(row)).map(|row| format!("{row:?}")))
-        })
-        .await?;
-        Ok(rows)
-    }
-
-    /// Every schedule must work again. From here on they run once a day, with a policy that the model is sure of.
-    pub(crate) async fn revive_schedules(&self) -> Result<()> {
-        for _ in self.databases() {
-            self.until("a table has rows", async || Ok(self.insert().await?.is_none().then(String::new))).await?;
-        }
-        for row in self.schedules().await? {
-            let name = &row["Name"];
-            self.insist(&format!("ALTER BACKUP SCHEDULE {name} EVERY 1 DAY")).await?;
-            let keep = self.model().schedules[name].policy().keep;
-            self.until("the policy is set", async || Ok(self.set_policy(name, keep).await.map(|_| None)?)).await?;
-            self.insist(&format!("RESUME BACKUP SCHEDULE {name}")).await?;
-            self.insist(&format!("ALTER BACKUP SCHEDULE {name} ADOPT SNAPSHOTS")).await?;
-            self.insist(&format!("RUN BACKUP SCHEDULE {name}")).await?;
-        }
-        self.wait_for_schedules().await?;
-        self.wait_for_jobs().await
-    }
-
-    /// An idle schedule without an error has the archive and the copy that its policy asks for.
-    pub(crate) async fn check_policies(&self) -> Result<()> {
-        for row in self.idle_schedules().await? {
-            let (mut model, label) = (self.model(), &row["LastSnapshot"]);
-            let schedule = &model.schedules[&row["Name"]];
-            let (policy, target) = (schedule.policy().clone(), other_repository(schedule.repository));
-            if row["LastError"] != "NULL" || model.database_of(label).is_none() {
-                trace::excuse("a schedule has an error or no snapshot of a known database, so it may lack a copy");
-                continue;
-            }
-            ensure!(policy.archive_ms.is_none() || row["ArchiveLag"] != "NULL", "archive: there is none for {row:?}");
-            if policy.copies {
-                ensure!(
-                    model.latest(target, label).is_some(),
-                    "copies: {target} never got the last snapshot of {row:?}"
-                );
-                trace::count("checked: a scheduled copy has arrived");
+    /// A backend misses loads, and so cannot publish the next ones. It must discard their rows when their labels expire.
+    /// That takes ten minutes under one leader, without skipped time.
+    pub(crate) async fn check_lagging_replica(&self) -> Result<()> {
+        let backend = self.random.any(self.cluster.of(Role::Backend)).expect("a backend");
+        self.insist("ADMIN SET FRONTEND CONFIG ('label_keep_s' = '30')").await?;
+        self.model().storms.interrupt(now());
+        for change in [Node::crash, Node::restart] {
+            change(backend);
+            events::sleep(1_500).await;
+            for _ in 0..4 {
+                self.attempt(Step::Insert).await?;
             }
         }
-        Ok(())
-    }
-
-    /// With a lag of zero, the archive must have the latest change, and so must its copy.
-    pub(crate) async fn check_archives(&self) -> Result<()> {
-        self.insert().await?;
-        self.wait_for_schedules().await?;
-        for row in self.schedules().await?.iter().filter(|row| row["ArchiveLag"] == "0") {
-            let repository = self.model().schedules[&row["Name"]].repository;
-            let database = self.model().database_named(self.cluster.name, &row["Database"], now(), now());
-            if let Some(database) = database.filter(|_| !self.model().has_rot(repository)) {
-                self.restore_latest(database, repository).await?;
-                let second = other_repository(repository);
-                if row["CopyLag"] == "0" && row["LastError"] == "NULL" && !self.model().has_rot(second) {
-                    trace::count("checked: a copy without lag has the present rows");
-                    self.restore_latest(database, second).await?;
-                }
-            }
+        // Replicas in the recycle bin are not repaired, so they never catch up.
+        self.attempt(Step::EmptyDatabase).await?;
+        events::sleep(1_000).await;
+        let staged = || std::fs::read_dir(backend.dir.join("staging")).map(Iterator::count);
+        let (began_ms, is_lagging) = (now(), staged()? > 0);
+        while staged()? > 0 {
+            ensure!(now() < began_ms + PATIENCE_MS, "leftovers: {} keeps staged rows", backend.machine);
+            events::sleep(5_000).await;
         }
-        self.wait_for_jobs().await
-    }
-
-    /// A schedule has no error, and no more snapshots than its policy selects, apart from the newest with rows. Its
-    /// archive reaches back as far as it should, among the changes since `calm_ms`.
-    pub(crate) async fn check_retention(&self, calm_ms: u64) -> Result<()> {
-        for row in self.schedules().await? {
-            let mut ranges = Vec::new();
-            for point in self.recovery_points(&row["Repository"]).await?.iter().filter(|point| point["Kind"] == "RANGE")
-            {
-                let times = parse_time(&point["StartTime"])?..=parse_time(&point["EndTime"])?;
-                ranges.push(Range { label: point["Snapshot"].clone(), times });
-            }
-            let (databases, model) = (self.databases(), self.model());
-            let schedule = &model.schedules[&row["Name"]];
-            if REPOSITORIES.iter().any(|repository| model.has_rot(repository)) || model.has_empty_database() {
-                trace::excuse("a schedule may fail for damage or an empty database");
-                continue;
-            }
-            ensure!(row["LastError"] == "NULL", "liveness: without faults, a schedule fails: {row:?}");
-            if model.clock_error_ms > MAX_SKEW_MS {
-                trace::excuse("a schedule may keep more snapshots after a wrong clock");
-                continue;
-            }
-            let surplus = model.surplus(&row["Name"]);
-            ensure!(surplus.is_empty(), "leftovers: {schedule:?} should have expired {surplus:?}");
-            trace::count("checked: a schedule has expired all that it may");
-            for database in databases {
-                let checks = model.judge_archive(&row["Name"], database, calm_ms, &ranges)?;
-                checks.iter().for_each(|check| trace::count(format!("checked: {check}")));
-            }
+        if is_lagging {
+            Check::StagedRows.passed();
         }
         Ok(())
     }
@@ -219,7 +140,7 @@ impl Operator<'_> {
                 if snapshot.has_hold_object {
                     self.release_hold(&snapshot).await?;
                 }
-                self.drop(&snapshot).await?;
+                self.drop_through(&self.sql, &snapshot).await?;
             }
             Ok(None)
         })
@@ -231,12 +152,12 @@ impl Operator<'_> {
         for repository in REPOSITORIES {
             self.insist(&format!("PRUNE REPOSITORY {repository}")).await?;
             let mut left: Vec<String> =
-                storage::bucket(repository).list("").into_iter().map(|object| object.path).collect();
+                bucket::named(repository).list("").into_iter().map(|object| object.path).collect();
             left.retain(|path| !KEPT.iter().any(|name| path.contains(name)));
-            if !left.is_empty() && self.model().has_rot(repository) {
-                trace::excuse("PRUNE keeps objects in a damaged repository");
-            } else {
-                ensure!(left.is_empty(), "leftovers: {repository} has no snapshot, but still {left:?}");
+            match self.model().damage_in(repository, now()).find(|damage| !damage.is_in_pack()) {
+                _ if left.is_empty() => Check::Emptied.passed(),
+                Some(damage) => Check::Emptied.excuse_for(damage),
+                None => bail!("leftovers: {repository} has no snapshot, but still {left:?}"),
             }
         }
         Ok(())

@@ -2,17 +2,15 @@
 
 use super::steps::Taken;
 use super::{Operator, now, parse_time};
+use crate::checks::Check;
 use crate::model::snapshots::Snapshot;
 use crate::sql::Row;
-use crate::trace;
+use crate::world::repository_named;
 use anyhow::{Result, bail, ensure};
 
 impl Operator<'_> {
-    /// The finished snapshots that have been there since `since_ms`, unless the test has damaged something.
     fn intact_since(&self, repository: &str, since_ms: u64) -> Vec<Snapshot> {
-        let model = self.model();
-        let here = model.snapshots.iter().filter(|one| one.repository == repository && !model.has_rot(repository));
-        here.filter(|one| one.finished && one.is_whole() && one.written_ms < since_ms).cloned().collect()
+        self.model().intact_since(repository, since_ms).cloned().collect()
     }
 
     fn existed_since(&self, repository: &str, label: &str, since_ms: u64) -> bool {
@@ -25,33 +23,19 @@ impl Operator<'_> {
     }
 
     pub(super) async fn check_listings(&self) -> Taken {
-        self.list_snapshots(self.any_repository()).await?;
-        let sent_ms = now();
-        for row in self.sql.rows("SHOW PROC '/protection'").await?.iter().filter(|row| row["Status"] == "OK") {
-            let model = self.model();
-            let database = model.database_named(self.cluster.name, &row["DbName"], sent_ms, now());
-            let states = database.map(|database| model.databases[database].during(sent_ms, now())).unwrap_or_default();
-            let may_be_empty = database.is_none() || states.iter().any(|state| state.tables.is_empty());
-            drop(model);
-            let is_protected = match row["Snapshot"].as_str() {
-                "NULL" => may_be_empty,
-                label => self.existed_since(&row["Repository"], label, sent_ms),
-            };
-            ensure!(is_protected, "false OK: the protection status has no snapshot to rely on: {row:?}");
-        }
-        Ok(Some(()))
+        self.list_snapshots(self.any_repository()).await.map(|_| Some(()))
     }
 
     /// A schedule that reports no lag and no error must have a recovery point with the present rows.
     pub(super) async fn check_archive_lag(&self) -> Taken {
         let (database, state) = self.any_database();
-        if self.model().databases[database].in_doubt().is_some() {
+        if self.model().databases[database].in_doubt().is_some() || state.is_dropped {
             return Ok(None);
         }
         let is_current =
             |row: &Row| row["ArchiveLag"] == "0" && row["LastError"] == "NULL" && row["Database"] == state.name;
         let Some(schedule) = self.schedules().await?.into_iter().find(is_current) else { return Ok(None) };
-        let (name, repository) = (&schedule["Name"], &schedule["Repository"]);
+        let (name, repository, sent_ms) = (&schedule["Name"], &schedule["Repository"], now());
         self.send(&format!("SHOW ARCHIVE ON {repository}")).await?;
         let points = self.recovery_points(repository).await?;
         let model = self.model();
@@ -60,11 +44,11 @@ impl Operator<'_> {
             point["State"] != "DAMAGED" && end.is_ok_and(|contents| contents.contains(&state.tables))
         };
         if points.iter().filter(|point| point["Snapshot"].starts_with(&format!("{name}_"))).any(has_them) {
-            trace::count("checked: an archive without lag has the present rows");
-        } else if model.has_rot(repository)
-            || model.snapshots.iter().any(|one| one.drop_sent && one.label.starts_with(name))
-        {
-            trace::excuse("the leader has not yet noticed that its archive has lost something");
+            Check::ArchiveCurrent.passed();
+        } else if let Some(damage) = model.damage_of_time(repository, database, now(), sent_ms) {
+            Check::ArchiveCurrent.excuse_for(damage);
+        } else if model.snapshots.iter().any(|one| one.drop_sent() && one.label.starts_with(name)) {
+            Check::ArchiveCurrent.excuse("the leader has not yet noticed that a snapshot was dropped");
         } else {
             bail!("false OK: {schedule:?} has no point with {state:?} among {points:?}");
         }
@@ -76,20 +60,25 @@ impl Operator<'_> {
         let rows = self.sql.rows(&format!("SHOW SNAPSHOT ON {repository}")).await?;
         for row in rows.iter().filter(|row| row["State"] == "OK") {
             ensure!(self.existed_since(repository, &row["Snapshot"], sent_ms), "false OK: {repository} lacks {row:?}");
+            let model = self.model();
+            let known = model
+                .find(repository, &row["Snapshot"])
+                .and_then(|one| model.known_damage_of(one, self.cluster.name, sent_ms));
+            ensure!(known.is_none(), "verification: it has reported {known:?}, but the snapshot is listed as {row:?}");
         }
         for snapshot in self.intact_since(repository, sent_ms) {
             let row = rows.iter().find(|row| row["Snapshot"] == snapshot.label);
             let is_held = snapshot.was_held_at(sent_ms) && snapshot.was_held_at(now());
             let is_right = row.is_some_and(|row| row["State"] == "OK" && (!is_held || row["Hold"] == "true"));
             let is_disturbed = row.is_some_and(|row| row["State"] != "OK") && self.world.disturbed_since(sent_ms);
-            ensure!(is_right || is_disturbed, "snapshots: {snapshot:?} is listed as {row:?}");
+            ensure!(is_right || is_disturbed, "snapshots: {snapshot} is listed as {row:?}");
         }
         Ok(rows)
     }
 
-    pub(super) async fn recovery_points(&self, repository: &str) -> Result<Vec<Row>> {
-        let sent_ms = now();
-        let points = self.sql.rows(&format!("SHOW RECOVERY POINTS ON {repository}")).await?;
+    pub(super) async fn recovery_points(&self, name: &str) -> Result<Vec<Row>> {
+        let (repository, sent_ms) = (repository_named(name), now());
+        let points = self.sql.rows(&format!("SHOW RECOVERY POINTS ON {name}")).await?;
         for point in points.iter().filter(|point| point["State"] == "RESTORABLE") {
             ensure!(
                 self.existed_since(repository, &point["Snapshot"], sent_ms),

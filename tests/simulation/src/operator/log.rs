@@ -1,7 +1,7 @@
 //! The invariant `log`: a repository's log says that a backup is OK if and only if it has finished.
 
 use super::Operator;
-use crate::trace;
+use crate::checks::Check;
 use crate::world::REPOSITORIES;
 use anyhow::{Result, ensure};
 
@@ -9,7 +9,7 @@ impl Operator<'_> {
     /// Call this when no job is left.
     pub(crate) async fn check_logs(&self) -> Result<()> {
         if self.model().has_rolled_back {
-            trace::excuse("a metadata import may have lost or outdated entries of the log");
+            Check::Logged.excuse("a metadata import may have lost or outdated entries of the log");
             return Ok(());
         }
         for repository in REPOSITORIES {
@@ -33,7 +33,7 @@ impl Operator<'_> {
                 for label in &finished {
                     let count = rows.iter().filter(|row| row["Snapshot"] == *label).count();
                     ensure!(count == 1, "log: {repository} has {count} entries for the finished backup {label}");
-                    trace::count("checked: a finished backup is in the log");
+                    Check::Logged.passed();
                 }
                 Ok(None)
             })

@@ -4,28 +4,42 @@
 //! A step that ends with a [`Failed`] statement is counted as refused. Any other error is a broken invariant, and its
 //! message starts with that invariant's name.
 
+mod attachments;
+mod audit;
 mod backups;
+mod catching_up;
+mod ddl;
 mod disaster;
+mod fail_overs;
+mod health;
 mod jobs;
 mod leftovers;
 mod listings;
 mod log;
 mod lost_tablets;
 mod notifications;
+mod points;
+mod repairs;
+mod repositories;
 mod restores;
 mod runbooks;
 mod schedules;
 mod steps;
 mod tables;
+mod verifications;
 
+use crate::checks::Check;
 use crate::cluster::Cluster;
+use crate::model::DAY_MS;
 use crate::model::Model;
-use crate::os::{clock, events, storage};
+use crate::os::{bucket, clock, events};
 use crate::random::Random;
 use crate::sql::{Client, Failed};
 use crate::trace;
-use crate::world::{DAY_MS, MINUTE_MS, REPOSITORIES, World};
+use crate::world::{MINUTE_MS, REPOSITORIES, World};
 use anyhow::{Result, bail};
+use attachments::Attachment;
+pub(crate) use fail_overs::LeaderFault;
 use restores::Restore;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
@@ -41,7 +55,7 @@ const BUSY_MS: u64 = 2_000;
 /// For how long each of these can keep work waiting: the lease of a lost job, that of a snapshot which another cluster
 /// has attached, and the intent of a killed deleter.
 const OBSTACLES: [(&str, u64); 3] = [("/leases/", 30 * MINUTE_MS), ("/leases/", DAY_MS), ("/deleting/", 8 * DAY_MS)];
-const NOTIFYING_PERCENT: u64 = 30;
+const NOTIFYING_PERCENT: u64 = 50;
 
 pub(crate) struct Operator<'a> {
     world: &'a World,
@@ -52,18 +66,23 @@ pub(crate) struct Operator<'a> {
     repertoire: Vec<Step>,
     /// For names and values that are used once.
     counter: Cell<u64>,
+    /// The cluster has only the recommended schedule of `docs/concepts.md`, and nobody alters it.
+    pub(crate) is_recommended: bool,
     /// The cluster has a notification from the start.
     is_subscribed: bool,
     restores: RefCell<Vec<Restore>>,
+    attachments: RefCell<Vec<Attachment>>,
+    /// The metadata may go back to an export, so no data may be erased at once.
+    has_export: Cell<bool>,
     /// The ids of the ended jobs that have been checked.
     checked_jobs: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Operator<'a> {
-    pub(crate) fn new(world: &'a World, cluster: &'a Cluster) -> Operator<'a> {
+    pub(crate) fn new(world: &'a World, cluster: &'a Cluster, is_recommended: bool) -> Operator<'a> {
         let random = Random::new();
         let (repertoire, (counter, restores, checked_jobs)) = (steps::repertoire(&random), Default::default());
-        let is_subscribed = random.percent(NOTIFYING_PERCENT);
+        let is_subscribed = random.percent(NOTIFYING_PERCENT) || is_recommended;
         Operator {
             world,
             cluster,
@@ -71,8 +90,11 @@ impl<'a> Operator<'a> {
             random,
             repertoire,
             counter,
+            is_recommended,
             is_subscribed,
             restores,
+            attachments: RefCell::default(),
+            has_export: Cell::default(),
             checked_jobs,
         }
     }
@@ -81,7 +103,7 @@ impl<'a> Operator<'a> {
     pub(crate) async fn set_up(&self) -> Result<()> {
         self.wait_until_formed().await?;
         for repository in REPOSITORIES {
-            self.sql.run(&self.repository_definition(repository)).await?;
+            self.create_repository(repository).await?;
         }
         if self.is_subscribed {
             self.subscribe().await?;
@@ -90,16 +112,6 @@ impl<'a> Operator<'a> {
             self.create_database(name).await?;
         }
         Ok(())
-    }
-
-    fn repository_definition(&self, name: &str) -> String {
-        let way = self.random.one_of(["S3", "BROKER gate"]);
-        let key = if self.world.encrypted == Some(name) {
-            " PROPERTIES ('encryption.passphrase' = 'simulated secret')"
-        } else {
-            ""
-        };
-        format!("CREATE REPOSITORY IF NOT EXISTS {name} WITH {way} ON LOCATION 's3://{name}'{key}")
     }
 
     /// Takes `count` random steps, and looks after the jobs in between.
@@ -143,7 +155,10 @@ impl<'a> Operator<'a> {
         loop {
             self.cluster.nodes.iter().try_for_each(|node| node.check_running())?;
             let missing = match look().await {
-                Ok(None) => return Ok(()),
+                Ok(None) => {
+                    Check::Progress.passed();
+                    return Ok(());
+                }
                 Ok(Some(missing)) => missing,
                 Err(error) => error.downcast::<Failed>()?.to_string(),
             };
@@ -164,7 +179,7 @@ impl<'a> Operator<'a> {
 
     /// Skips to the time when the objects in `folder` have expired, and prunes them.
     async fn outlive(&self, folder: &str, lifetime_ms: u64) {
-        trace::excuse(&format!("work may be waiting until an object in {folder} expires"));
+        Check::Progress.excuse(&format!("work may be waiting until an object in {folder} expires"));
         self.world.skip(lifetime_ms);
         events::sleep(BUSY_MS).await;
         for repository in REPOSITORIES {
@@ -198,6 +213,22 @@ impl<'a> Operator<'a> {
         .await
     }
 
+    /// Repeats `work` until none of its statements fails.
+    async fn retry<T>(&self, what: &str, mut work: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        let mut output = None;
+        self.until(what, async || {
+            output = Some(work().await?);
+            Ok(None)
+        })
+        .await?;
+        Ok(output.expect("the work has succeeded"))
+    }
+
+    /// The message of an error that needs a reason. One that a storm explains is passed on, and only ends the step.
+    fn refusal(&self, failed: Failed, sent_ms: u64) -> Result<String, Failed> {
+        if failed.is_outage() && self.world.disturbed_since(sent_ms) { Err(failed) } else { Ok(failed.message) }
+    }
+
     /// Repeats a statement until it succeeds. It must be harmless to repeat.
     async fn insist(&self, statement: &str) -> Result<()> {
         self.until(&format!("{statement} succeeds"), async || Ok(self.sql.run(statement).await.map(|_| None)?)).await
@@ -205,7 +236,7 @@ impl<'a> Operator<'a> {
 }
 
 fn has_objects(folder: &str) -> bool {
-    REPOSITORIES.iter().flat_map(|name| storage::bucket(name).list("")).any(|one| one.path.contains(folder))
+    REPOSITORIES.iter().flat_map(|name| bucket::named(name).list("")).any(|one| one.path.contains(folder))
 }
 
 /// `None` if a statement failed.

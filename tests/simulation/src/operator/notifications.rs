@@ -1,20 +1,28 @@
 //! Notifications, and the invariant `events`: a backup is announced as finished if and only if it has finished.
+//! The invariant `false alarm` for events: each has a cause.
 
 use super::Operator;
 use super::steps::Taken;
-use crate::{trace, webhook};
+use crate::checks::Check;
+use crate::model::Model;
+use crate::model::statements::Statement;
+use crate::webhook;
+use crate::world::MINUTE_MS;
 use anyhow::{Result, bail, ensure};
-
-/// Exists from the start, in the clusters that have it.
-const PERMANENT: &str = "journal";
+use serde_json::Value;
 
 fn definition(name: &str) -> String {
     format!("CREATE NOTIFICATION {name} URL 'http://{}/{name}'", webhook::MACHINE)
 }
 
 impl Operator<'_> {
+    /// The notification that exists from the start, in the clusters that have one.
+    fn permanent(&self) -> String {
+        format!("journal_{}", self.cluster.name)
+    }
+
     pub(super) async fn subscribe(&self) -> Result<()> {
-        self.send(&definition(PERMANENT)).await.map(drop)
+        self.send(&definition(&self.permanent())).await.map(drop)
     }
 
     pub(super) async fn change_notification(&self) -> Taken {
@@ -41,20 +49,78 @@ impl Operator<'_> {
         .await?;
         let (messages, model) = (webhook::messages(), self.model());
         let ends = messages.iter().filter(|message| message["type"] == "finished").map(|message| &message["data"]);
-        let backups = ends.filter(|data| data["job_kind"] == "backup" && data["notification"] == PERMANENT);
+        let backups = ends.filter(|data| data["job_kind"] == "backup" && data["notification"] == self.permanent());
         let announced: Vec<&str> = backups.filter_map(|data| data["label"].as_str()).collect();
         let wrong = announced.iter().find(|label| model.original(label).is_none() || model.failed.contains(**label));
         if let Some(wrong) = wrong {
             ensure!(model.has_rolled_back, "events: the backup {wrong} was announced, but has not finished");
-            trace::excuse("a metadata import may have cancelled a backup that was announced");
+            Check::Announced.excuse("a metadata import may have cancelled a backup that was announced");
         }
         for label in finished {
             match announced.contains(&label.as_str()) {
-                true => trace::count("checked: a finished backup was announced"),
-                false if model.has_rolled_back => trace::excuse("a metadata import may have lost an event"),
+                true => Check::Announced.passed(),
+                false if model.has_rolled_back => Check::Announced.excuse("a metadata import may have lost an event"),
                 false => bail!("events: the backup {label} has finished, but no event says so"),
             }
         }
         Ok(())
+    }
+
+    /// Every alarming event so far has a cause. The ends of failed jobs are judged with those jobs.
+    pub(crate) fn check_alarms(&self) -> Result<()> {
+        let model = self.model();
+        for message in webhook::messages().iter().filter(|one| one["data"]["notification"] == self.permanent()) {
+            let at_ms = message["timestamp"]
+                .as_str()
+                .unwrap_or_default()
+                .parse::<jiff::Timestamp>()?
+                .as_millisecond()
+                .cast_unsigned();
+            let (data, latest_ms) = (&message["data"], at_ms + model.tolerance_ms());
+            let (check, has_cause) = match message["type"].as_str().unwrap_or_default() {
+                "weakened" => (Check::Weakened, self.has_weakened(&model, data, at_ms)),
+                "damaged" => (Check::Alarm, model.may_have_damage()),
+                "shrunk" => (Check::Alarm, model.may_have_lost_rows(data["label"].as_str().unwrap_or_default())),
+                "stalled" => (Check::Alarm, model.storms.disturbed(0, latest_ms) || model.may_have_damage()),
+                "overdue" => (Check::Alarm, self.may_have_been_overdue(&model, latest_ms)),
+                _ => continue,
+            };
+            ensure!(has_cause, "false alarm: nothing explains {message}");
+            check.passed();
+        }
+        Ok(())
+    }
+
+    /// Whether a statement that `docs/backup-log.md` counts as weakening was under way at the time of the event.
+    fn has_weakened(&self, model: &Model, data: &Value, at_ms: u64) -> bool {
+        let [label, repository, schedule] =
+            ["label", "repository", "schedule"].map(|field| data[field].as_str().unwrap_or_default());
+        let weakens = |Statement { text, sent_ms, .. }: &Statement| match text
+            .strip_prefix(&format!("ALTER BACKUP SCHEDULE {schedule} "))
+        {
+            Some(change) => {
+                change.starts_with("EVERY")
+                    || model.schedules[schedule].policies.iter().any(|one| one.sent_ms == *sent_ms && one.may_weaken)
+            }
+            None => [
+                format!("DROP SNAPSHOT {label} ON {repository}"),
+                format!("ALTER SNAPSHOT {label} ON {repository} SET ('hold' = 'false')"),
+                format!("PAUSE BACKUP SCHEDULE {schedule}"),
+                format!("DROP BACKUP SCHEDULE {schedule}"),
+            ]
+            .contains(&text.replace("IF EXISTS ", "")),
+        };
+        let recent = model.sent(self.cluster.name, "", at_ms.saturating_sub(model.tolerance_ms()));
+        recent.into_iter().any(|statement| statement.sent_ms <= at_ms + model.tolerance_ms() && weakens(statement))
+    }
+
+    /// Without a jump in time, only a run that is due within minutes can be late, or the copy of an archive.
+    fn may_have_been_overdue(&self, model: &Model, at_ms: u64) -> bool {
+        let was_sent = |part| model.sent(self.cluster.name, part, 0).iter().any(|one| one.sent_ms + MINUTE_MS < at_ms);
+        let may_lag = model.storms.disturbed(at_ms.saturating_sub(2 * MINUTE_MS), at_ms) || model.may_have_damage();
+        model.time_has_jumped()
+            || model.snapshots.iter().any(|one| one.label.starts_with(self.cluster.name) && one.drop_sent())
+            || ["EVERY 20 SECOND", "* * * * *"].into_iter().any(was_sent)
+            || (may_lag && ["'copy_to' = 'safe'", "'copy_to' = 'offsite'"].into_iter().any(was_sent))
     }
 }

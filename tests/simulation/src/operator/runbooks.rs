@@ -2,11 +2,11 @@
 
 use super::steps::{Step, Taken};
 use super::{Operator, now};
+use crate::checks::Check;
 use crate::cluster::{Node, Role};
 use crate::model::history::State;
 use crate::model::snapshots::Snapshot;
 use crate::os::events;
-use crate::trace;
 use crate::world::MINUTE_MS;
 use anyhow::{Context, Result, ensure};
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ impl Operator<'_> {
     }
 
     /// Runs `work` while no faults are active.
-    async fn in_calm<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn in_calm<T>(&self, work: impl Future<Output = T>) -> T {
         self.world.runbooks.update(|count| count + 1);
         while self.world.calm_for_ms() < CALM_MS {
             events::sleep(500).await;
@@ -78,8 +78,10 @@ impl Operator<'_> {
     pub(super) async fn reattach_repository(&self) -> Taken {
         let repository = self.any_repository();
         self.in_calm(async {
+            // A job does not name a repository that has been dropped.
+            self.check_jobs().await?;
             let dropped = self.send(&format!("DROP REPOSITORY {repository}")).await;
-            self.insist(&self.repository_definition(repository)).await?;
+            self.create_repository(repository).await?;
             dropped
         })
         .await
@@ -91,7 +93,7 @@ impl Operator<'_> {
             let Some(snapshot) = self.any_snapshot(Snapshot::is_global) else { return Ok(None) };
             let before: Vec<String> = self.schedules().await?.into_iter().map(|row| row["Name"].clone()).collect();
             let (Snapshot { repository, label, .. }, sent_ms) = (&snapshot, now());
-            let restored = self.send(&format!("RESTORE GLOBAL SNAPSHOT {label} FROM {repository}")).await;
+            let restored = self.sql.run(&format!("RESTORE GLOBAL SNAPSHOT {label} FROM {repository}")).await;
             let mut seen = before.clone();
             self.until("the restored schedules are dropped", async || {
                 for row in self.schedules().await?.iter().filter(|row| !before.contains(&row["Name"])) {
@@ -102,15 +104,13 @@ impl Operator<'_> {
                 Ok(None)
             })
             .await?;
-            let is_whole = self.model().stored(repository, label).is_some_and(|stored| stored.is_whole());
-            if let Err(error) = &restored {
-                let is_excused = !is_whole || self.model().has_rot(repository) || self.world.disturbed_since(sent_ms);
-                ensure!(is_excused, "recovery: without faults, {label} cannot be restored: {error}");
+            if let Err(failed) = restored {
+                self.judge_unusable(Check::GlobalSnapshot, &snapshot, sent_ms, &self.refusal(failed, sent_ms)?).await?;
             } else if let Some((taker, _)) = snapshot.scheduled() {
                 ensure!(seen.iter().any(|name| name == taker), "recovery: {label} lacks the schedule that took it");
-                trace::count("checked: a global snapshot has its schedule");
+                Check::GlobalSnapshot.passed();
             }
-            restored
+            Ok(Some(()))
         })
         .await
     }
@@ -121,8 +121,7 @@ impl Operator<'_> {
         events::sleep(1_000).await;
         let (frontend, path) =
             (self.frontends()[self.random.between(0, 2) as usize], self.world.root.join(self.new_name('e')));
-        self.model().storms.begin(now());
-        self.model().storms.end(now());
+        self.model().storms.interrupt(now());
         frontend.stop();
         let bytes = frontend.export(&path);
         frontend.start();
@@ -133,19 +132,21 @@ impl Operator<'_> {
     pub(super) async fn roll_back_metadata(&self) -> Taken {
         let mut names = Vec::new();
         for database in self.databases() {
-            if !self.is_settled(database).await? {
+            if !self.is_settled(database).await? || self.model().databases[database].current().is_dropped {
                 return Ok(None);
             }
             names.push((database, self.model().databases[database].current().name.clone()));
         }
         let exported_ms = now();
         let (export, _) = self.in_calm(self.export_metadata()).await?;
+        self.has_export.set(true);
         for _ in 0..self.random.between(2, 8) {
             let others =
                 self.repertoire.iter().filter(|step| ![Step::RollBackMetadata, Step::ReplaceFrontend].contains(step));
             self.attempt(*self.random.any(others).expect("a step")).await?;
             events::sleep(self.random.scaled(2, 1_000)).await;
         }
+        self.has_export.set(false);
         self.in_calm(async {
             if now() - exported_ms > MAX_EXPORT_AGE_MS {
                 return Ok(None);
@@ -164,6 +165,7 @@ impl Operator<'_> {
         let frontends = self.frontends();
         self.model().lose_metadata(self.cluster.name, exported_ms, now());
         self.restores.borrow_mut().clear();
+        self.attachments.borrow_mut().clear();
         for frontend in &frontends {
             frontend.stop();
             frontend.lose_disk()?;
@@ -187,7 +189,8 @@ impl Operator<'_> {
                 known.may_roll_back_to(undone.start, &tables),
                 "acknowledged rows: the import left {tables:?} in {name}"
             );
-            known.propose(State { name: name.clone(), tables }, undone.end);
+            known.restart_history();
+            known.propose(State::new(&name, tables), undone.end);
             known.confirm(now());
             Ok(None)
         })

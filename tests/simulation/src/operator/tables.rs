@@ -1,17 +1,20 @@
-//! Loads and DDL, and the invariants `acknowledged rows` and `time travel`.
+//! Loads and queries, and the invariants `acknowledged rows` and `time travel`.
 //!
 //! Each database has a partitioned DUPLICATE KEY table `events…` and a UNIQUE KEY table `stock…`. Every row that is
 //! ever written differs from all others.
 
 use super::steps::Taken;
 use super::{Operator, now, time_text};
-use crate::model::history::{Database, State, Tables};
+use crate::checks::Check;
+use crate::model::MAX_SKEW_MS;
+use crate::model::history::{Database, State, Tables, has_rows};
+use crate::sql::Failed;
 use crate::sql::Row;
 use crate::trace;
 use anyhow::{Context, Result, bail, ensure};
 
-/// The first id of the partition `high`.
-const HIGH: u64 = 1_000_000;
+/// The ids of each partition of `events`. It starts with `p0` and `p1`, and `p7` would begin at seven times this.
+pub(super) const HIGH: u64 = 1_000_000;
 /// A failed statement counts as not applied once there have been no faults for this long.
 const DOUBT_MS: u64 = 12_000;
 /// Both clusters use these few names, so a name often passes from one database to another.
@@ -21,15 +24,18 @@ const UNKNOWN_DATABASE: u16 = 1049;
 fn definition(database: &str, table: &str) -> String {
     let layout = match table.starts_with("events") {
         true => format!(
-            "DUPLICATE KEY (id) PARTITION BY RANGE (id) (PARTITION low VALUES LESS THAN ('{HIGH}'), \
-             PARTITION high VALUES LESS THAN (MAXVALUE)) DISTRIBUTED BY HASH (id) BUCKETS 1"
+            "DUPLICATE KEY (id) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN ('{HIGH}'), \
+             PARTITION p1 VALUES LESS THAN ('{}')) DISTRIBUTED BY HASH (id) BUCKETS 1",
+            2 * HIGH
         ),
         false => "UNIQUE KEY (id) DISTRIBUTED BY HASH (id) BUCKETS 2".to_owned(),
     };
-    format!("CREATE TABLE {database}.{table} (id BIGINT NOT NULL, v DECIMAL(10, 1)) {layout}")
+    format!(
+        "CREATE TABLE {database}.{table} (id BIGINT NOT NULL, v DECIMAL(10, 1)) {layout} PROPERTIES ('replication_num' = '3')"
+    )
 }
 
-fn values(rows: &[(u64, u64)]) -> String {
+pub(super) fn values(rows: &[(u64, u64)]) -> String {
     rows.iter().map(|(id, v)| format!("({id}, {v})")).collect::<Vec<_>>().join(", ")
 }
 
@@ -40,16 +46,16 @@ fn parse_row(row: &Row) -> Result<(u64, u64)> {
 }
 
 /// A table that can be changed now, with a copy of its database's state to edit.
-struct Target {
-    database: usize,
-    table: String,
+pub(super) struct Target {
+    pub(super) database: usize,
+    pub(super) table: String,
     /// `database.table`
-    name: String,
-    state: State,
+    pub(super) name: String,
+    pub(super) state: State,
 }
 
 impl Target {
-    fn rows(&mut self) -> &mut Vec<(u64, u64)> {
+    pub(super) fn rows(&mut self) -> &mut Vec<(u64, u64)> {
         self.state.tables.entry(self.table.clone()).or_default()
     }
 }
@@ -61,7 +67,7 @@ impl Operator<'_> {
         for table in tables.keys() {
             self.sql.run(&definition(name, table)).await?;
         }
-        let state = State { name: name.to_owned(), tables };
+        let state = State::new(name, tables);
         self.model().databases.push(Database::new(self.cluster.name, state, now()));
         self.insert().await.map(drop)
     }
@@ -109,20 +115,27 @@ impl Operator<'_> {
         };
         let Some(after) = after else {
             let found = self.read(&before.name).await?;
-            ensure!(found.as_ref() == Some(&before.tables), "acknowledged rows: expected {before:?}, found {found:?}");
+            ensure!(found.as_ref() == before.visible(), "acknowledged rows: expected {before:?}, found {found:?}");
+            if has_rows(&before.tables) {
+                Check::Rows.passed();
+            }
             return Ok(true);
         };
+        // Its job decides.
+        if self.is_replacing(database) {
+            return Ok(false);
+        }
         let mut is_final = self.world.calm_for_ms() >= DOUBT_MS && !self.model().databases[database].is_promised();
         is_final = is_final && !self.is_restoring(&before.name).await?;
         // The change may take effect between two of these statements.
         let found = self.read(&after.name).await?;
-        if found.as_ref() == Some(&after.tables) && (after != before || is_final) {
+        if found.as_ref() == after.visible() && (after != before || is_final) {
             self.model().databases[database].confirm(now());
             return Ok(true);
         }
         if is_final {
             let found = if after.name == before.name { found } else { self.read(&before.name).await? };
-            if found.as_ref() != Some(&before.tables) {
+            if found.as_ref() != before.visible() {
                 bail!("acknowledged rows: expected {before:?} or {after:?}, found {found:?}");
             }
             trace::count("a failed change had no effect");
@@ -138,14 +151,18 @@ impl Operator<'_> {
     }
 
     /// Sends a statement that leads to `state`.
-    async fn change(&self, database: usize, state: State, statement: &str) -> Taken {
+    pub(super) async fn change(&self, database: usize, state: State, statement: &str) -> Taken {
         self.model().databases[database].propose(state, now());
         let sent_ms = now();
         let answer = self.sql.run(statement).await;
         let is_refusal = !self.world.disturbed_since(sent_ms);
         let known = &mut self.model().databases[database];
         match &answer {
-            Ok(answer) if answer.info.contains("COMMITTED") || answer.warnings > 0 => known.promise(),
+            Ok(answer)
+                if answer.info.contains("COMMITTED") || (answer.warnings > 0 && !statement.contains(" DATABASE ")) =>
+            {
+                known.promise()
+            }
             Ok(_) => known.confirm(now()),
             Err(_) if is_refusal => known.withdraw(),
             Err(_) => {}
@@ -153,13 +170,29 @@ impl Operator<'_> {
         Ok(answer.map(|_| Some(()))?)
     }
 
-    /// Creates the table if it has been dropped.
-    async fn target(&self, kind: &str) -> Result<Option<Target>> {
+    /// A database that exists, and can take another change.
+    pub(super) async fn any_settled_database(&self) -> Result<Option<(usize, State)>> {
         let database = self.any_database().0;
-        if !self.is_settled(database).await? {
-            return Ok(None);
+        let is_ready = self.is_settled(database).await? && !self.create_if_dropped(database).await?;
+        Ok(is_ready.then(|| (database, self.model().databases[database].current().clone())))
+    }
+
+    /// Creates the database or its first table, if that has been dropped. Returns whether it has.
+    pub(super) async fn create_if_dropped(&self, database: usize) -> Result<bool> {
+        let State { name, is_dropped, tables } = self.model().databases[database].current().clone();
+        if is_dropped {
+            self.change(database, State::new(&name, Tables::new()), &format!("CREATE DATABASE {name}")).await?;
         }
-        let mut state = self.model().databases[database].current().clone();
+        if tables.is_empty() {
+            let state = State::new(&name, Tables::from([("events".to_owned(), Vec::new())]));
+            self.change(database, state, &definition(&name, "events")).await?;
+        }
+        Ok(tables.is_empty())
+    }
+
+    /// Creates the table if it has been dropped.
+    pub(super) async fn target(&self, kind: &str) -> Result<Option<Target>> {
+        let Some((database, mut state)) = self.any_settled_database().await? else { return Ok(None) };
         let Some(table) = state.tables.keys().find(|table| table.starts_with(kind)).cloned() else {
             let statement = definition(&state.name, kind);
             state.tables.insert(kind.to_owned(), Vec::new());
@@ -168,11 +201,11 @@ impl Operator<'_> {
         Ok(Some(Target { database, name: format!("{}.{table}", state.name), table, state }))
     }
 
-    async fn any_target(&self) -> Result<Option<Target>> {
+    pub(super) async fn any_target(&self) -> Result<Option<Target>> {
         self.target(self.random.one_of(["events", "stock"])).await
     }
 
-    async fn apply(&self, mut target: Target, statement: &str) -> Taken {
+    pub(super) async fn apply(&self, mut target: Target, statement: &str) -> Taken {
         target.state.tables.values_mut().for_each(|rows| rows.sort_unstable());
         self.change(target.database, target.state, statement).await
     }
@@ -186,7 +219,7 @@ impl Operator<'_> {
         self.insert_into(self.random.one_of(["events", "stock"])).await
     }
 
-    async fn insert_into(&self, kind: &str) -> Taken {
+    pub(super) async fn insert_into(&self, kind: &str) -> Taken {
         let Some(mut target) = self.target(kind).await? else { return Ok(None) };
         let mut rows = self.new_rows();
         if let Some(&(id, _)) = self.random.any(target.rows().iter()).filter(|_| kind == "stock") {
@@ -230,8 +263,8 @@ impl Operator<'_> {
     pub(super) async fn truncate(&self) -> Taken {
         let Some(mut target) = self.any_target().await? else { return Ok(None) };
         let is_partial = target.table.starts_with("events") && self.random.percent(60);
-        target.rows().retain(|row| is_partial && row.0 < HIGH);
-        let statement = format!("TRUNCATE TABLE {}{}", target.name, if is_partial { " PARTITION (high)" } else { "" });
+        target.rows().retain(|row| is_partial && row.0 / HIGH != 1);
+        let statement = format!("TRUNCATE TABLE {}{}", target.name, if is_partial { " PARTITION (p1)" } else { "" });
         self.apply(target, &statement).await
     }
 
@@ -258,57 +291,30 @@ impl Operator<'_> {
         self.apply(target, &statement).await
     }
 
-    /// None of these changes the values of `id` and `v`.
-    pub(super) async fn change_columns(&self) -> Taken {
-        let Some(target) = self.any_target().await? else { return Ok(None) };
-        let scale = (2 + self.next() / 40).min(20);
-        let change = self.random.one_of([
-            "ADD COLUMN note INT DEFAULT '7'".to_owned(),
-            "DROP COLUMN note".to_owned(),
-            format!("MODIFY COLUMN v DECIMAL({}, {scale})", scale + 10),
-        ]);
-        self.sql.run(&format!("ALTER TABLE {} {change}", target.name)).await?;
-        Ok(Some(()))
-    }
-
-    pub(super) async fn rename_table(&self) -> Taken {
-        let Some(mut target) = self.any_target().await? else { return Ok(None) };
-        let name = format!("{}{}", target.table.trim_end_matches(char::is_numeric), self.next());
-        let rows = target.state.tables.remove(&target.table).unwrap_or_default();
-        let statement = format!("ALTER TABLE {} RENAME {name}", target.name);
-        target.state.tables.insert(name, rows);
-        self.apply(target, &statement).await
-    }
-
-    /// Often recovers the table again.
-    pub(super) async fn drop_table(&self) -> Taken {
-        let Some(Target { database, table, name, state }) = self.any_target().await? else { return Ok(None) };
-        let mut without = state.clone();
-        without.tables.remove(&table);
-        self.change(database, without, &format!("DROP TABLE {name}")).await?;
-        if self.random.percent(60) && self.is_settled(database).await? {
-            self.change(database, state, &format!("RECOVER TABLE {name}")).await?;
-        }
-        Ok(Some(()))
-    }
-
-    pub(super) async fn rename_database(&self) -> Taken {
-        let Some(mut target) = self.any_target().await? else { return Ok(None) };
-        let is_free = |name: &&str| self.model().database_named(self.cluster.name, name, now(), now()).is_none();
-        let name = self.random.any(DATABASES.into_iter().filter(is_free)).expect("a free name").to_owned();
-        let statement = format!("ALTER DATABASE {} RENAME {name}", target.state.name);
-        target.state.name = name;
-        self.apply(target, &statement).await
-    }
-
     pub(super) async fn travel_in_time(&self) -> Taken {
         let kind = self.random.one_of(["events", "stock"]);
         let Some(target) = self.target(kind).await? else { return Ok(None) };
-        let at_ms = now() - self.random.scaled(50, 60_000);
-        let found = self.select(&format!("{} FOR TIME AS OF '{}'", target.name, time_text(at_ms)?)).await?;
+        let (sent_ms, start_ms) = (now(), self.model().databases[target.database].history_start_ms());
+        let at_ms = sent_ms - self.random.scaled(20, (2 * (sent_ms - start_ms)).clamp(20, 60_000));
+        let found = match self.select(&format!("{} FOR TIME AS OF '{}'", target.name, time_text(at_ms)?)).await {
+            Ok(found) => found,
+            Err(error) => {
+                let why = self.refusal(error.downcast::<Failed>()?, sent_ms)?;
+                let model = self.model();
+                if at_ms <= start_ms + model.tolerance_ms() {
+                    Check::TimeTravel.excuse("the time is before the table's history");
+                } else if model.clock_error_ms > MAX_SKEW_MS || now() > sent_ms + MAX_SKEW_MS {
+                    Check::TimeTravel.excuse("a clock has jumped");
+                } else {
+                    bail!("time travel: {} must have its history of {}: {why}", target.name, time_text(at_ms)?);
+                }
+                return Ok(Some(()));
+            }
+        };
         let expected = self.model().contents_at(target.database, at_ms);
         let has_them = |tables: &Tables| tables.iter().any(|(table, rows)| table.starts_with(kind) && *rows == found);
         ensure!(expected.iter().any(has_them), "time travel: {} had {found:?}, not one of {expected:?}", target.name);
+        Check::TimeTravel.passed();
         Ok(Some(()))
     }
 }

@@ -3,6 +3,7 @@
 //! Each process has a Tokio runtime with a paused clock. One thread runs at a time, and [`run`] chooses which, so a
 //! seed determines everything. The test itself is a future outside all processes.
 
+pub(crate) mod bucket;
 pub(crate) mod clock;
 pub(crate) mod events;
 pub(crate) mod network;
@@ -47,6 +48,10 @@ impl Simulator for Os {
 
     fn per_process(&self, key: usize, make: &dyn Fn() -> Leaked) -> Leaked {
         process::static_value(key, make)
+    }
+
+    fn is_planted(&self, fault: &str) -> bool {
+        crate::planted::active().is_some_and(|plant| plant.to_string() == fault)
     }
 }
 

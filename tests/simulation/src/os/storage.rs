@@ -2,159 +2,47 @@
 //!
 //! A request that has been sent is applied when it arrives, even if its sender has given up or crashed by then.
 
+use super::bucket::{self, Bucket, at_once};
 use super::events::{self, OUTSIDE, Pid};
-use super::{clock, network};
+use super::network;
 use crate::{lock, random};
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
-use coffer_store::memory::MemoryStore;
+use coffer_store::lock::{LockState, LockSupport, Retention};
 use coffer_store::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, from_bytes};
+use futures::TryStreamExt;
 use futures::channel::oneshot;
-use futures::{FutureExt, TryStreamExt};
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// How long a client waits for an answer.
 const TIMEOUT_MS: u64 = 30_000;
-
-/// How a bucket misbehaves.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Faults {
-    /// Requests that fail without effect.
-    pub(crate) refused_percent: u64,
-    /// Requests that are applied, but answered with an error.
-    pub(crate) lost_percent: u64,
-    /// Requests that are applied up to `stall_ms` late.
-    pub(crate) stalled_percent: u64,
-    pub(crate) stall_ms: u64,
-    /// The machines whose writes find no space, as under a quota for each user.
-    pub(crate) full_for: Vec<Ipv4Addr>,
-}
-
-/// An object was written or removed.
-#[derive(Debug, Clone)]
-pub(crate) struct Change {
-    pub(crate) bucket: String,
-    pub(crate) path: String,
-    pub(crate) exists: bool,
-    pub(crate) at_ms: u64,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Bucket {
-    name: String,
-    objects: MemoryStore,
-    pub(crate) faults: Mutex<Faults>,
-    /// The byte of each rotten object that reads wrongly.
-    rot: Mutex<BTreeMap<String, u64>>,
-}
-
-static BUCKETS: Mutex<BTreeMap<String, Arc<Bucket>>> = Mutex::new(BTreeMap::new());
-
-static CHANGES: Mutex<Vec<Change>> = Mutex::new(Vec::new());
-/// Those who wait for the next change.
-static WATCHERS: Mutex<Vec<oneshot::Sender<Ipv4Addr>>> = Mutex::new(Vec::new());
-
-/// The changes in all buckets since the last call, oldest first.
-pub(crate) fn take_changes() -> Vec<Change> {
-    std::mem::take(&mut lock(&CHANGES))
-}
-
-/// Waits for `count` changes in any bucket. Returns the machine that made the last, before that has its answer.
-pub(crate) async fn after_changes(count: u64) -> Ipv4Addr {
-    let mut writer = OUTSIDE.machine;
-    for _ in 0..count {
-        let (sender, changed) = oneshot::channel();
-        lock(&WATCHERS).push(sender);
-        writer = changed.await.expect("watchers are never discarded");
-    }
-    writer
-}
-
-pub(crate) fn bucket(name: &str) -> Arc<Bucket> {
-    let new = || Arc::new(Bucket { name: name.to_owned(), ..Bucket::default() });
-    Arc::clone(lock(&BUCKETS).entry(name.to_owned()).or_insert_with(new))
-}
+/// `s3://safe-reader` is the bucket `safe` for READ ONLY repositories. A write through it fails the seed.
+pub(crate) const READER: &str = "-reader";
 
 pub(super) fn open(location: &str) -> Result<Arc<dyn Store>> {
     let name = location.strip_prefix("s3://").map(|name| name.trim_end_matches('/')).filter(|name| !name.contains('/'));
     let name = name.ok_or_else(|| Error::invalid(format!("location '{location}' is not a simulated bucket")))?;
-    Ok(Arc::new(Client { bucket: bucket(name), owner: events::running() }))
-}
-
-fn at_once<T>(call: impl Future<Output = T>) -> T {
-    call.now_or_never().expect("a store in memory never waits")
-}
-
-impl Bucket {
-    pub(crate) fn list(&self, prefix: &str) -> Vec<ObjectInfo> {
-        at_once(async { self.objects.list(prefix).await?.try_collect().await }).expect("a valid prefix")
-    }
-
-    /// Flips a bit of an object until it is written again.
-    pub(crate) fn rot(&self, path: &str, at: u64) {
-        lock(&self.rot).insert(path.to_owned(), at);
-    }
-
-    fn changed(&self, path: &str, exists: bool, by: Ipv4Addr) {
-        tracing::info!("{by} {} s3://{}/{path}", if exists { "put" } else { "deleted" }, self.name);
-        lock(&self.rot).remove(path);
-        for watcher in lock(&WATCHERS).drain(..) {
-            // The watcher may have given up.
-            let _ = watcher.send(by);
-        }
-        lock(&CHANGES).push(Change {
-            bucket: self.name.clone(),
-            path: path.to_owned(),
-            exists,
-            at_ms: clock::true_ms(),
-        });
-    }
-
-    fn put(&self, path: &str, bytes: Bytes, options: PutOptions, by: Ipv4Addr) -> Result<ObjectInfo> {
-        if lock(&self.faults).full_for.contains(&by) {
-            return Err(Error::no_space(format!("put {path}: the bucket is full")));
-        }
-        at_once(self.objects.put(path, from_bytes(bytes), options)).inspect(|_| self.changed(path, true, by))
-    }
-
-    fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        let start = range.as_ref().map_or(0, |range| range.start);
-        let chunks: Vec<Bytes> = at_once(async { self.objects.get(path, range).await?.try_collect().await })?;
-        let mut bytes = chunks.concat();
-        let rotten = lock(&self.rot).get(path).and_then(|at| at.checked_sub(start));
-        if let Some(byte) = rotten.and_then(|at| bytes.get_mut(at as usize)) {
-            *byte ^= 1;
-        }
-        Ok(from_bytes(bytes))
-    }
-
-    fn delete(&self, path: &str, recursive: bool, by: Ipv4Addr) -> Result<()> {
-        let mut doomed = if recursive { self.list(path) } else { Vec::new() };
-        doomed.extend(at_once(self.objects.stat(path)));
-        at_once(self.objects.delete(path, recursive))?;
-        doomed.iter().for_each(|object| self.changed(&object.path, false, by));
-        Ok(())
-    }
-
-    fn rename(&self, from: &str, to: &str, by: Ipv4Addr) -> Result<()> {
-        at_once(self.objects.rename(from, to))?;
-        self.changed(from, false, by);
-        self.changed(to, true, by);
-        Ok(())
-    }
+    let (bucket, is_reader) = (bucket::named(name.trim_end_matches(READER)), name.ends_with(READER));
+    Ok(Arc::new(Client { bucket, owner: events::running(), is_reader }))
 }
 
 #[derive(Debug)]
 struct Client {
     bucket: Arc<Bucket>,
     owner: Pid,
+    is_reader: bool,
 }
 
 impl Client {
+    fn writer(&self, path: &str) -> Ipv4Addr {
+        assert!(!self.is_reader, "read only: {path} is changed through a READ ONLY repository");
+        self.owner.machine
+    }
+
     async fn request<T: Send + 'static>(
         &self,
         path: &str,
@@ -187,16 +75,16 @@ impl Client {
 #[async_trait]
 impl Store for Client {
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
-        let (bytes, by) = (body.try_collect::<Vec<Bytes>>().await?.concat(), self.owner.machine);
+        let (bytes, by) = (body.try_collect::<Vec<Bytes>>().await?.concat(), self.writer(path));
         self.request(path, move |bucket, path| bucket.put(path, bytes.into(), options, by)).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        self.request(path, move |bucket, path| bucket.get(path, range)).await
+        self.request(path, move |bucket, path| bucket.get(path, range).map(from_bytes)).await
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
-        self.request(path, |bucket, path| at_once(bucket.objects.stat(path))).await
+        self.request(path, Bucket::stat).await
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
@@ -208,13 +96,31 @@ impl Store for Client {
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
-        let by = self.owner.machine;
+        let by = self.writer(path);
         self.request(path, move |bucket, path| bucket.delete(path, recursive, by)).await
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
-        let (to, by) = (to.to_owned(), self.owner.machine);
+        let (to, by) = (to.to_owned(), self.writer(to));
         self.request(from, move |bucket, from| bucket.rename(from, &to, by)).await
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        self.request(path, Bucket::lock_state).await
+    }
+
+    async fn lock_support(&self, _: &str) -> Result<LockSupport> {
+        Ok(if self.bucket.has_object_lock.load(Ordering::Relaxed) { LockSupport::Visible } else { LockSupport::Absent })
+    }
+
+    async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        let by = self.writer(path);
+        self.request(path, move |bucket, path| bucket.lock(path, retention, by)).await
+    }
+
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        let by = self.writer(path);
+        self.request(path, move |bucket, path| bucket.purge(path, recursive, by)).await
     }
 
     fn has_folders(&self) -> bool {

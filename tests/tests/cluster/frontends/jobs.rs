@@ -1,7 +1,7 @@
 //! The leader is killed in each state of BACKUP and RESTORE; the next leader must finish the job with the same rows.
 //!
 //! A file in `job_hold_dir` pauses the job in a state until another frontend is the leader.
-//! `tests/simulation` also freezes and isolates leaders during jobs.
+//! `tests/simulate --fail-overs` freezes and cuts off the leader in the same states.
 
 use super::faults::{Fault, others, wait_for_new_leader};
 use super::proxy::Network;

@@ -1,26 +1,14 @@
-//! A MySQL client for the simulated network: root without a password, and text queries.
+//! The part of the MySQL protocol that the test needs: root without a password, and text queries.
 
-use crate::os::events;
-use crate::random::Random;
-use crate::trace;
 use coffer_stdx::net::Socket;
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::{fmt, io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-pub(crate) const PORT: u16 = 9030;
-const CONNECT_MS: u64 = 2_000;
-/// Longer than any fault together with a statement's own timeouts.
-const ANSWER_MS: u64 = 600_000;
-/// The server closes a connection that is idle for hours.
-const MAX_IDLE_MS: u64 = 3_600_000;
 const PROTOCOL_41: u32 = 1 << 9;
 const SECURE_CONNECTION: u32 = 1 << 15;
 const UTF8MB4: u8 = 45;
 const COM_QUERY: u8 = 3;
-const SYNTAX_ERROR: u16 = 1064;
 
 /// A row by column name. NULL is the text `NULL`, as in Coffer's own listings.
 pub(crate) type Row = BTreeMap<String, String>;
@@ -55,61 +43,18 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// Connects to any frontend of a cluster, and to another one after a failure.
-pub(crate) struct Client {
-    name: String,
-    frontends: Vec<Ipv4Addr>,
-    random: Random,
-    /// With the time of its last answer.
-    connection: Cell<Option<(Socket, u64)>>,
+pub(super) async fn log_in(address: String) -> Result<Socket, Failed> {
+    let mut socket = Socket::connect(&address).await?;
+    read(&mut socket).await?;
+    let capabilities = (PROTOCOL_41 | SECURE_CONNECTION).to_le_bytes();
+    write(&mut socket, 1, &[&capabilities[..], &[0, 0, 0, 1, UTF8MB4], &[0; 23], b"root\0\0"].concat()).await?;
+    read(&mut socket).await?;
+    Ok(socket)
 }
 
-impl Client {
-    pub(crate) fn new(name: &str, frontends: Vec<Ipv4Addr>) -> Client {
-        Client { name: name.to_owned(), frontends, random: Random::new(), connection: Cell::default() }
-    }
-
-    pub(crate) async fn run(&self, statement: &str) -> Result<Answer, Failed> {
-        trace::note(format_args!("{}> {statement}", self.name));
-        let answer = events::within(ANSWER_MS, self.send(statement)).await;
-        let answer = answer.unwrap_or_else(|| panic!("liveness: no answer to {statement}"));
-        match &answer {
-            Ok(answer) => trace::note(format_args!("{}< {} rows {}", self.name, answer.rows.len(), answer.info)),
-            Err(failed) => trace::note(format_args!("{}< {failed}", self.name)),
-        }
-        if let Err(failed) = &answer {
-            assert!(failed.number != SYNTAX_ERROR, "the test's statement {statement} is wrong: {failed}");
-        }
-        answer
-    }
-
-    pub(crate) async fn rows(&self, statement: &str) -> Result<Vec<Row>, Failed> {
-        Ok(self.run(statement).await?.rows)
-    }
-
-    async fn send(&self, statement: &str) -> Result<Answer, Failed> {
-        let mut socket = match self.connection.take() {
-            Some((socket, used_ms)) if events::now() - used_ms < MAX_IDLE_MS => socket,
-            _ => self.connect().await?,
-        };
-        write(&mut socket, 0, &[&[COM_QUERY], statement.as_bytes()].concat()).await?;
-        let answer = read_answer(&mut socket).await?;
-        self.connection.set(Some((socket, events::now())));
-        Ok(answer)
-    }
-
-    async fn connect(&self) -> Result<Socket, Failed> {
-        let frontend = self.random.any(&self.frontends).expect("a frontend");
-        let login = async {
-            let mut socket = Socket::connect(&format!("{frontend}:{PORT}")).await?;
-            read(&mut socket).await?;
-            let capabilities = (PROTOCOL_41 | SECURE_CONNECTION).to_le_bytes();
-            write(&mut socket, 1, &[&capabilities[..], &[0, 0, 0, 1, UTF8MB4], &[0; 23], b"root\0\0"].concat()).await?;
-            read(&mut socket).await?;
-            Ok(socket)
-        };
-        events::within(CONNECT_MS, login).await.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
-    }
+pub(super) async fn query(socket: &mut Socket, statement: &str) -> Result<Answer, Failed> {
+    write(socket, 0, &[&[COM_QUERY], statement.as_bytes()].concat()).await?;
+    read_answer(socket).await
 }
 
 async fn write(socket: &mut Socket, sequence: u8, payload: &[u8]) -> io::Result<()> {

@@ -1,0 +1,116 @@
+//! Mistakes that a run can plant in Coffer, to prove that the checks notice them.
+//!
+//! Most are made outside the product: `store` changes what the storage does, and `sql/planted.rs` changes statements and
+//! replies. The last three are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
+
+pub(crate) mod store;
+
+use clap::ValueEnum;
+use std::fmt;
+use std::sync::OnceLock;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Plant {
+    /// A restore over a live database says FINISHED, and changes nothing.
+    RestoreChangesNothing,
+    /// A restore over a live database always fails.
+    RestoreInPlaceFails,
+    /// Every restore fails once its repository has any damage.
+    DamageFailsRestores,
+    /// Retention deletes an intact snapshot once its repository has any damage.
+    DamageExpiresSnapshots,
+    /// A restore whose archive ends before the AS OF time gives earlier rows without a warning.
+    AsOfEndsShort,
+    /// A backup fails with CONFLICT for no reason.
+    BackupConflicts,
+    /// A copy fails with NOT_FOUND for no reason.
+    CopyFindsNothing,
+    /// A drill fails with INVALID for no reason.
+    DrillIsInvalid,
+    /// Time travel is always refused.
+    TimeTravelRefused,
+    /// Health is OK for a damaged backup.
+    HealthHidesDamage,
+    /// Health is OK for an overdue backup.
+    HealthHidesOverdue,
+    /// Health calls a recent backup overdue.
+    FalseAlarm,
+    /// Setting a hold sends the event `weakened`.
+    FalseWeakening,
+    /// A full verification does not read the data in packs.
+    VerifyMissesBit,
+    /// A verification does not store the damage that it has found.
+    VerifyForgetsDamage,
+    /// REPAIR leaves the damaged pack as it is.
+    RepairDoesNothing,
+    /// A drill compares no row, and says so.
+    DrillSkipsComparison,
+    /// A drill counts rows as compared, whatever their values are.
+    DrillIgnoresValues,
+    /// Holds and DROP PARTITION are always refused, which breaks no invariant within one seed.
+    NothingToCheck,
+    /// Deleting a snapshot also deletes the packs that others share.
+    DeletionTakesSharedPacks,
+    /// Deleters do not see the leases of restores and attachments.
+    LeasesIgnored,
+    /// A copy leaves out the archive's records with changes.
+    CopyOmitsChanges,
+    /// A COPY statement's job says FINISHED, and copies nothing.
+    CopyDoesNothing,
+    /// Packs are not locked.
+    PacksUnlocked,
+    /// A replica keeps the staged rows that it could not publish.
+    ReplicaKeepsStagedRows,
+    /// A held snapshot keeps all later changes in the archive.
+    HoldKeepsWholeArchive,
+    /// Retention does not follow a renamed database.
+    RetentionIgnoresRename,
+}
+
+static ACTIVE: OnceLock<Plant> = OnceLock::new();
+
+/// The fault of this run, if it has one.
+pub(crate) fn active() -> Option<Plant> {
+    ACTIVE.get().copied()
+}
+
+impl Plant {
+    pub(crate) fn activate(self) {
+        ACTIVE.set(self).expect("a run has one planted fault");
+    }
+
+    pub(crate) fn is_active(self) -> bool {
+        active() == Some(self)
+    }
+
+    /// The invariant that must find it. A seed that breaks another one does not count.
+    pub(crate) fn invariant(self) -> &'static str {
+        match self {
+            Plant::RestoreChangesNothing => "acknowledged rows",
+            Plant::RestoreInPlaceFails | Plant::DamageFailsRestores => "snapshots",
+            Plant::DamageExpiresSnapshots => "retention",
+            Plant::AsOfEndsShort => "archive",
+            Plant::CopyOmitsChanges => "damage",
+            Plant::CopyDoesNothing => "copies",
+            Plant::BackupConflicts | Plant::CopyFindsNothing | Plant::DrillIsInvalid => "jobs",
+            Plant::TimeTravelRefused => "time travel",
+            Plant::HealthHidesDamage | Plant::HealthHidesOverdue => "health",
+            Plant::FalseAlarm | Plant::FalseWeakening => "false alarm",
+            Plant::VerifyMissesBit | Plant::VerifyForgetsDamage => "verification",
+            Plant::RepairDoesNothing => "repair",
+            Plant::DrillSkipsComparison | Plant::DrillIgnoresValues => "drills",
+            Plant::NothingToCheck => "coverage",
+            Plant::DeletionTakesSharedPacks => "deletion",
+            Plant::LeasesIgnored => "leases",
+            Plant::PacksUnlocked => "locks",
+            Plant::ReplicaKeepsStagedRows => "leftovers",
+            Plant::HoldKeepsWholeArchive | Plant::RetentionIgnoresRename => "surplus",
+        }
+    }
+}
+
+impl fmt::Display for Plant {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.pad(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}

@@ -1,0 +1,40 @@
+//! The planted faults that the storage makes in Coffer's place.
+
+use super::{Plant, active};
+
+/// Whether a write is acknowledged without being stored. `is_copy` says whether the other bucket has the same object.
+pub(crate) fn discards(path: &str, is_damaged: bool, is_copy: impl Fn() -> bool) -> bool {
+    match active() {
+        Some(Plant::RepairDoesNothing) => is_damaged && path.contains("/packs/"),
+        Some(Plant::VerifyForgetsDamage) => path.contains("/verification/"),
+        Some(Plant::LeasesIgnored) => path.contains("/leases/restore-"),
+        Some(Plant::CopyOmitsChanges) => path.contains("/records/") && !path.ends_with("/0000000000") && is_copy(),
+        _ => false,
+    }
+}
+
+pub(crate) fn ignores_lock(path: &str) -> bool {
+    Plant::PacksUnlocked.is_active() && path.contains("/packs/")
+}
+
+/// The folder that is deleted together with a snapshot's info. `paths` lists the objects that are left.
+pub(crate) fn deletes_with(
+    path: &str,
+    info: &[u8],
+    has_damage: bool,
+    paths: impl Fn() -> Vec<String>,
+) -> Option<String> {
+    let (root, rest) = path.split_once("/__ss_").filter(|_| path.contains("/__info_"))?;
+    match active()? {
+        Plant::DeletionTakesSharedPacks => {
+            let info: serde_json::Value = serde_json::from_slice(info).ok()?;
+            Some(format!("{root}/packs/{}", info["pack_prefix"].as_str()?))
+        }
+        Plant::DamageExpiresSnapshots if has_damage => {
+            let schedule = format!("/__ss_{}_", rest.split_once('_')?.0);
+            let next = paths().into_iter().find(|other| other.contains(&schedule) && other.contains("/__info_"))?;
+            Some(next.rsplit_once('/')?.0.to_owned())
+        }
+        _ => None,
+    }
+}
