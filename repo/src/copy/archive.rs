@@ -107,9 +107,10 @@ impl Archives<'_> {
 
     /// The last record of each segment that is gone from the target, although one of its segments continues it.
     async fn expired_ends(self) -> Result<BTreeMap<PackPrefix, u64>> {
-        let stored = self.target.cached_segments().await?.readable;
-        let ids = BTreeSet::from_iter(stored.iter().map(|segment| segment.head.id));
-        let links = stored.iter().filter_map(|segment| segment.previous);
+        let stored = self.target.cached_segments().await?;
+        // An unreadable segment has lost its records, which must stay known as damage.
+        let ids = BTreeSet::from_iter(stored.readable.iter().map(|segment| segment.head.id).chain(stored.unreadable));
+        let links = stored.readable.iter().filter_map(|segment| segment.previous);
         Ok(links.filter(|link| !ids.contains(&link.segment)).map(|link| (link.segment, link.number)).collect())
     }
 

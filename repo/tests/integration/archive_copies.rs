@@ -10,6 +10,7 @@ use coffer_repo::{Credential, Remover, Repository, SnapshotId};
 use coffer_stdx::{Error, Result};
 use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -110,21 +111,34 @@ async fn a_segment_whose_end_never_arrives_is_a_gap_also_in_a_copy_of_the_copy()
     check(&third).await;
 }
 
+/// Copies the start of a segment to a second repository, removes its folder `part` from the first, and copies it back.
+async fn copied_back_without_end(dir: &Path, part: &str) -> Repository {
+    let ((first, copied), (second, _)) = (write(dir).await, limited(&Credential::None).await);
+    assert_eq!(copy(&first, &second, None).await.unwrap().error(), None);
+    let end = first.append_record(commits(Some(copied), &[7])).await.unwrap().1;
+    let folder = records(dir)[0].ancestors().nth(2).unwrap().join(part);
+    let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
+    first.append_record(Record::after(Some(end), next)).await.unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
+    assert_eq!(copy(&second, &first, None).await.unwrap().error(), None);
+    first
+}
+
 #[tokio::test]
 async fn an_expired_segment_that_comes_back_without_its_end_is_a_gap() {
     let dir = tempfile::tempdir().unwrap();
-    let ((first, copied), (second, _)) = (write(dir.path()).await, limited(&Credential::None).await);
-    assert_eq!(copy(&first, &second, None).await.unwrap().error(), None);
-    let end = first.append_record(commits(Some(copied), &[7])).await.unwrap().1;
-    let segment = records(dir.path())[0].ancestors().nth(2).unwrap().to_owned();
-    let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
-    first.append_record(Record::after(Some(end), next)).await.unwrap();
-    std::fs::remove_dir_all(segment).unwrap();
-
-    assert_eq!(copy(&second, &first, None).await.unwrap().error(), None);
-    assert_eq!(first.verify(&everything(), &()).await.unwrap().findings, []);
-    let located = locate(&first, 90).await;
+    let repository = copied_back_without_end(dir.path(), "").await;
+    assert_eq!(repository.verify(&everything(), &()).await.unwrap().findings, []);
+    let located = locate(&repository, 90).await;
     assert_eq!((located.ending, located.at_ms), (Ending::Gap(START + 100), START + 60));
+}
+
+#[tokio::test]
+async fn lost_records_that_a_copy_cannot_bring_back_are_still_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = copied_back_without_end(dir.path(), "records").await;
+    let findings = repository.verify(&everything(), &()).await.unwrap().findings;
+    assert!(findings.iter().any(|finding| finding.object.ends_with("records/0000000003")), "{findings:?}");
 }
 
 #[tokio::test]
