@@ -73,6 +73,8 @@ impl Verdict<'_> {
             return Ok(());
         };
         let damage = model.damage_of(backup, u64::MAX).filter(|damage| damage.from_ms < sent_ms);
+        let may_be_damaged = model.damage_of(backup, 0).is_some() || model.has_other_damage;
+        ensure!(row["Status"] != "DAMAGED" || may_be_damaged, "false alarm: {backup} is intact, but {row:?}");
         // Health reads the info, and knows of other damage from jobs.
         let known =
             model.known_damage_of(backup, self.cluster, sent_ms).or(damage.as_ref().filter(|one| one.is_in_info()));

@@ -4,8 +4,8 @@
 use super::Operator;
 use super::steps::Taken;
 use crate::checks::Check;
-use crate::model::Model;
-use crate::model::statements::Statement;
+use crate::model::statements::{ANY_CLUSTER, Statement};
+use crate::model::{MAX_SKEW_MS, Model};
 use crate::webhook;
 use crate::world::MINUTE_MS;
 use anyhow::{Result, bail, ensure};
@@ -114,13 +114,17 @@ impl Operator<'_> {
         recent.into_iter().any(|statement| statement.sent_ms <= at_ms + model.tolerance_ms() && weakens(statement))
     }
 
-    /// Without a jump in time, only a run that is due within minutes can be late, or the copy of an archive.
+    /// Without an earlier jump in time or a dropped backup, only a run that is due within minutes can be late, or the copy of an archive.
     fn may_have_been_overdue(&self, model: &Model, at_ms: u64) -> bool {
         let was_sent = |part| model.sent(self.cluster.name, part, 0).iter().any(|one| one.sent_ms + MINUTE_MS < at_ms);
         let may_lag = model.storms.disturbed(at_ms.saturating_sub(2 * MINUTE_MS), at_ms) || model.may_have_damage();
-        model.time_has_jumped()
-            || model.snapshots.iter().any(|one| one.label.starts_with(self.cluster.name) && one.drop_sent())
-            || ["EVERY 20 SECOND", "* * * * *"].into_iter().any(was_sent)
+        model.clock_error_ms > MAX_SKEW_MS
+            || model.storms.skipped_since(0) - model.storms.skipped_since(at_ms) > 25 * MINUTE_MS
+            || model
+                .sent(ANY_CLUSTER, &format!("DROP SNAPSHOT {}", self.cluster.name), 0)
+                .iter()
+                .any(|one| one.sent_ms < at_ms)
+            || ["EVERY 20 SECOND", "* * * * *", "EVERY 4 MINUTE"].into_iter().any(was_sent)
             || (may_lag && ["'copy_to' = 'safe'", "'copy_to' = 'offsite'"].into_iter().any(was_sent))
     }
 }

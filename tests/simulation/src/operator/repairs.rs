@@ -68,6 +68,9 @@ impl Operator<'_> {
         }
         let state = self.state_of(repository, label).await?;
         ensure!(state == "OK", "repair: {snapshot} is healed, but listed as {state}");
+        let stale =
+            self.health().await?.into_iter().find(|row| row["Snapshot"] == *label && row["Status"] == "DAMAGED");
+        ensure!(stale.is_none(), "false alarm: {snapshot} is healed, but {stale:?}");
         if is_in_pack {
             Check::Repaired.passed()
         } else {

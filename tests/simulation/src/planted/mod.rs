@@ -35,6 +35,8 @@ pub(crate) enum Plant {
     HealthHidesOverdue,
     /// Health calls a recent backup overdue.
     FalseAlarm,
+    /// Health says FAILING for ever.
+    AlarmNeverClears,
     /// Setting a hold sends the event `weakened`.
     FalseWeakening,
     /// A full verification does not read the data in packs.
@@ -95,7 +97,7 @@ impl Plant {
             Plant::BackupConflicts | Plant::CopyFindsNothing | Plant::DrillIsInvalid => "jobs",
             Plant::TimeTravelRefused => "time travel",
             Plant::HealthHidesDamage | Plant::HealthHidesOverdue => "health",
-            Plant::FalseAlarm | Plant::FalseWeakening => "false alarm",
+            Plant::FalseAlarm | Plant::AlarmNeverClears | Plant::FalseWeakening => "false alarm",
             Plant::VerifyMissesBit | Plant::VerifyForgetsDamage => "verification",
             Plant::RepairDoesNothing => "repair",
             Plant::DrillSkipsComparison | Plant::DrillIgnoresValues => "drills",
