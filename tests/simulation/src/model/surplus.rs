@@ -91,10 +91,7 @@ impl<'a> Series<'a> {
                 "a long jump of the clock is in doubt",
             ),
             (!model.knows_series_of(newest), "a rename leaves open which snapshots compete"),
-            (
-                self.schedule.was_rolled_back && self.schedule.revived_ms > Some(self.since_ms()),
-                "no run has followed a metadata import",
-            ),
+            (self.schedule.revived_ms > Some(self.since_ms()), "no run has followed ADOPT SNAPSHOTS"),
             (newest.info.is_partial, "the newest snapshot lacks tablets"),
         ];
         doubts.into_iter().find_map(|(applies, why)| applies.then_some(why))

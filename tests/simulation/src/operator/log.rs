@@ -19,9 +19,7 @@ impl Operator<'_> {
                     .snapshots
                     .iter()
                     .filter(|one| one.repository == repository && one.label.starts_with(self.cluster.name));
-                here.filter(|one| one.finished && !one.is_copy && !one.is_global())
-                    .map(|one| one.label.clone())
-                    .collect()
+                here.filter(|one| one.seen_ms.is_some()).map(|one| one.label.clone()).collect()
             };
             self.until("the log is readable", async || {
                 let rows = self

@@ -39,7 +39,7 @@ impl Operator<'_> {
         let is_own = |label: &str| label.starts_with(self.cluster.name);
         let finished: Vec<String> = {
             let model = self.model();
-            let backups = model.snapshots.iter().filter(|one| one.finished && !one.is_copy && !one.is_global());
+            let backups = model.snapshots.iter().filter(|one| one.seen_ms.is_some());
             backups.filter(|one| is_own(&one.label)).map(|one| one.label.clone()).collect()
         };
         self.until("every event is delivered", async || {

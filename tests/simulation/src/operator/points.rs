@@ -126,7 +126,10 @@ impl Operator<'_> {
             check.excuse("a rename leaves open which database it has restored");
             return Ok(());
         };
-        let expected = self.model().contents_at(as_of.promised.unwrap_or(chosen), as_of.at_ms);
+        // A point of this cluster may have appeared since the listing, and rightly comes before the other cluster's.
+        let is_own = |database: usize| self.model().databases[database].cluster == self.cluster.name;
+        let promised = as_of.promised.filter(|promised| is_own(*promised) || !is_own(chosen));
+        let expected = self.model().contents_at(promised.unwrap_or(chosen), as_of.at_ms);
         let own = self.newest_match(restore, as_of, |one| one.label.starts_with(self.cluster.name));
         let is_foreign = !label.starts_with(self.cluster.name) && as_of.promised.is_none();
         ensure!(own.is_none() || !is_foreign, "archive: this cluster has a snapshot of that name, but {outcome}");
@@ -137,7 +140,7 @@ impl Operator<'_> {
         let may_have_expired = self.model().has_lost_objects_since(repository, as_of.listed_ms);
         let base = self.model().original(label).expect("a snapshot of a known database").info.clone();
         let reached_ms = restore.reached_ms.unwrap_or(base.taken_ms);
-        if let Some(database) = as_of.promised {
+        if let Some(database) = promised {
             match self.model().damage_of_time(repository, database, as_of.at_ms, restore.sent_ms) {
                 Some(damage) => check.excuse_for(damage),
                 None if may_have_expired => check.excuse("it may have expired since"),
