@@ -3,8 +3,9 @@
 //! A *segment* holds the numbered [`Record`]s after one backup. Each record names the one before it, also across
 //! segments, and an unbroken chain is a *timeline*. No snapshot references the archive.
 //!
-//! Modules, bottom to top: `segment` | `write`, `replay` | `located`, `reader`.
+//! Modules, bottom to top: `cuts`, `segment` | `write`, `replay` | `located`, `reader`.
 
+mod cuts;
 mod located;
 mod reader;
 pub(crate) mod replay;

@@ -29,7 +29,7 @@ pub(crate) struct Segment {
     pub(crate) head: SegmentHead,
     /// The last record of the segment before this one.
     pub(crate) previous: Option<Link>,
-    /// The highest record that a later segment or this cluster knows of.
+    /// The highest record that a later segment, a cut marker or this cluster knows of.
     pub(crate) known_last: u64,
     /// Whether a later segment continues it.
     pub(crate) is_closed: bool,
@@ -50,6 +50,16 @@ pub(crate) struct Segments {
 }
 
 impl Segments {
+    /// All segments, readable or not.
+    pub(crate) fn ids(&self) -> BTreeSet<PackPrefix> {
+        self.readable.iter().map(|segment| segment.head.id).chain(self.unreadable.iter().copied()).collect()
+    }
+
+    /// The number of the last record of each segment that another one continues. The earlier segment may be gone.
+    pub(crate) fn ends(&self) -> BTreeMap<PackPrefix, u64> {
+        self.readable.iter().filter_map(|segment| segment.previous).map(|link| (link.segment, link.number)).collect()
+    }
+
     /// The segments that `is_root` accepts, and all that follow them in a timeline.
     pub(crate) fn reachable(&self, is_root: impl Fn(&Segment) -> bool) -> BTreeSet<PackPrefix> {
         let mut found = BTreeSet::new();
@@ -140,13 +150,17 @@ impl Repository {
 
     /// Starts a new timeline after each segment whose end has not been copied here. Otherwise it would count as damaged.
     async fn unlink_cut(&self, segments: &mut BTreeMap<PackPrefix, Segment>) -> Result<()> {
-        let markers: BTreeSet<String> =
-            self.list_small(&self.layout.cuts()).await?.into_iter().map(|marker| marker.path).collect();
-        for segment in segments.values_mut() {
-            if let Some(link) = segment.previous.filter(|link| markers.contains(&self.layout.cut_marker(link.segment)))
-                && !self.exists(&self.layout.record(link.segment, link.number)).await?
-            {
-                segment.previous = None;
+        for id in self.cut_segments().await? {
+            let arrived = match segments.get_mut(&id) {
+                Some(cut) => self.cut_position(id).await?.inspect(|last| cut.known_last = cut.known_last.max(*last)),
+                None => None,
+            };
+            for next in segments.values_mut() {
+                if let Some(link) = next.previous.filter(|link| link.segment == id && arrived < Some(link.number))
+                    && !self.exists(&self.layout.record(id, link.number)).await?
+                {
+                    next.previous = None;
+                }
             }
         }
         Ok(())

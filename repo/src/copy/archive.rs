@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const DATABASES: usize = 4;
 /// If more records than this are missing, a listing shows whether an interrupted attempt has copied some.
 const UNLISTED_RECORDS: u64 = 16;
-const CUT: &[u8] = b"cut\n";
 
 #[derive(Clone, Copy)]
 pub(super) struct Archives<'a> {
@@ -83,17 +82,28 @@ impl Archives<'_> {
     /// Copies the archive as far as it reaches now.
     pub(super) async fn copy_all(self, mover: &dyn Mover) -> Result<ArchiveEntry> {
         let (mut done, mut by_database) = (ArchiveEntry::default(), BTreeMap::<_, Vec<Segment>>::new());
-        self.bring(&self.source.layout.cuts(), CUT).await?;
         for segment in self.reachable(&BTreeSet::new(), &mut done).await? {
             by_database.entry((segment.head.cluster_id.clone(), segment.head.database_id)).or_default().push(segment);
         }
-        let ends = &if by_database.is_empty() { BTreeMap::new() } else { self.expired_ends().await? };
+        if by_database.is_empty() {
+            return Ok(done);
+        }
+        let stored = self.target.cached_segments().await?;
+        let wanted = by_database.values().flatten().map(|segment| segment.head.id).collect();
+        let (present, ends) = &(stored.ids(), stored.ends());
+        for id in &self.source.cut_segments().await? & &wanted {
+            // If the target has the segment and continues it, it has had the end, and a marker would hide its loss.
+            if !present.contains(&id) || !ends.contains_key(&id) {
+                self.target.mark_cut(id).await?;
+            }
+        }
         let copy = |segments: Vec<Segment>| {
             async move {
                 let segments = self.to_ends(segments).await?;
-                // If the source has only the start of such a segment, its missing end must not look like damage.
-                for short in segments.iter().filter(|one| ends.get(&one.id).is_some_and(|end| one.last < *end)) {
-                    self.mark_cut(short.id).await?;
+                // The source may have only the start of a segment that has expired in the target. That is no damage.
+                let absent = segments.iter().filter(|one| !present.contains(&one.id));
+                for short in absent.filter(|one| ends.get(&one.id).is_some_and(|end| one.last < *end)) {
+                    self.target.mark_cut(short.id).await?;
                 }
                 self.copy(segments, mover).await
             }
@@ -102,16 +112,7 @@ impl Archives<'_> {
         let each = stream::iter(by_database.into_values().collect::<Vec<_>>()).map(copy).buffer_unordered(DATABASES);
         let entries: Vec<ArchiveEntry> = each.try_collect().boxed().await?;
         entries.into_iter().for_each(|entry| done.add(entry));
-        Ok(done)
-    }
-
-    /// The last record of each segment that is gone from the target, although one of its segments continues it.
-    async fn expired_ends(self) -> Result<BTreeMap<PackPrefix, u64>> {
-        let stored = self.target.cached_segments().await?;
-        // An unreadable segment has lost its records, which must stay known as damage.
-        let ids = BTreeSet::from_iter(stored.readable.iter().map(|segment| segment.head.id).chain(stored.unreadable));
-        let links = stored.readable.iter().filter_map(|segment| segment.previous);
-        Ok(links.filter(|link| !ids.contains(&link.segment)).map(|link| (link.segment, link.number)).collect())
+        self.target.advance_cuts().await.map(|()| done)
     }
 
     async fn to_ends(self, segments: Vec<Segment>) -> Result<Vec<Wanted>> {
@@ -156,22 +157,22 @@ impl Archives<'_> {
         if copy.reached.is_some_and(|link| link.number >= wanted.last) {
             return Ok(());
         }
-        if let Some(link) = wanted.previous.filter(|_| copy.reached.is_none())
+        // Only a segment's first arrival can open a gap. Records that are missing at a later time were lost.
+        let is_new = copy.reached.is_none() && target.list_small(&target.layout.segment(wanted.id)).await?.is_empty();
+        if let Some(link) = wanted.previous.filter(|_| is_new)
             && target.exists(&target.layout.record(link.segment, 0)).await?
             && !target.exists(&target.layout.record(link.segment, link.number)).await?
         {
-            self.mark_cut(link.segment).await?;
+            target.mark_cut(link.segment).await?;
         }
-        let is_marked = wanted.is_closed && !target.exists(&target.layout.record(wanted.id, wanted.last)).await?;
-        if is_marked {
-            self.mark_cut(wanted.id).await?;
+        if is_new && wanted.is_closed {
+            target.mark_cut(wanted.id).await?;
         }
-        copy.run(wanted.last, mover, done).await?;
-        if is_marked { target.delete(marker, false).await } else { Ok(()) }
-    }
-
-    async fn mark_cut(self, id: PackPrefix) -> Result<()> {
-        self.target.put_small(&self.target.layout.cut_marker(id), CUT.to_vec()).await
+        match unless_transient(copy.run(wanted.last, mover, done).await)? {
+            Ok(()) if wanted.is_closed => target.delete(marker, false).await,
+            Ok(()) => Ok(()),
+            Err(error) => target.advance_cuts().await.and(Err(error)),
+        }
     }
 
     /// See [`super::Copier::follow_archive`].
@@ -246,21 +247,16 @@ impl Archives<'_> {
 
     /// Brings the markers of what a wrong clock dated. Without them, the target would trust those times.
     pub(super) async fn bring_marks(self) -> Result<()> {
-        self.bring(&self.source.layout.misdated(), b"misdated\n").await
-    }
-
-    /// Writes the markers of the source's `folder` that the target lacks.
-    async fn bring(self, folder: &str, content: &[u8]) -> Result<()> {
-        let (source, target) = (self.source, self.target);
-        let in_target = |path: &str| format!("{}/{}", target.layout.root(), source.layout.below_root(path));
-        let offered = source.list_small(folder).await?;
+        let Archives { source, target } = self;
+        let offered = source.list_small(&source.layout.misdated()).await?;
         if offered.is_empty() {
             return Ok(());
         }
         let stored: BTreeSet<String> =
-            target.list_small(&in_target(folder)).await?.into_iter().map(|marker| marker.path).collect();
-        let paths = offered.iter().map(|marker| in_target(&marker.path));
-        let write = |path: String| async move { target.put_small(&path, content.to_vec()).await }.boxed();
+            target.list_small(&target.layout.misdated()).await?.into_iter().map(|marker| marker.path).collect();
+        let paths =
+            offered.iter().map(|one| format!("{}/{}", target.layout.root(), source.layout.below_root(&one.path)));
+        let write = |path: String| async move { target.put_small(&path, b"misdated\n".to_vec()).await }.boxed();
         concurrently(paths.filter(|path| !stored.contains(path)).collect(), write).await.map(drop)
     }
 }

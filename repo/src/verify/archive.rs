@@ -86,6 +86,9 @@ impl Repository {
                 }));
             }
         }
+        if may_write && segments.has_cuts {
+            self.advance_cuts().await?;
+        }
         report.damaged_objects += findings.len() as u64;
         report.findings.extend(findings);
         report.findings.truncate(MAX_FINDINGS);

@@ -10,7 +10,7 @@ use coffer_repo::{Credential, Remover, Repository, SnapshotId};
 use coffer_stdx::{Error, Result};
 use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -139,6 +139,56 @@ async fn lost_records_that_a_copy_cannot_bring_back_are_still_damage() {
     let repository = copied_back_without_end(dir.path(), "records").await;
     let findings = repository.verify(&everything(), &()).await.unwrap().findings;
     assert!(findings.iter().any(|finding| finding.object.ends_with("records/0000000003")), "{findings:?}");
+}
+
+async fn assert_damaged(repository: &Repository, record: &Path) {
+    let findings = repository.verify(&everything(), &()).await.unwrap().findings;
+    assert!(findings.iter().any(|finding| record.ends_with(&finding.object)), "{findings:?}");
+}
+
+#[tokio::test]
+async fn a_record_that_is_lost_before_a_cut_is_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = copied_back_without_end(dir.path(), "").await;
+    let last = records(dir.path()).pop().unwrap();
+    std::fs::remove_file(&last).unwrap();
+    assert_damaged(&repository, &last).await;
+}
+
+/// Returns the last record of a segment that another one continues, and the path that its cut marker would have.
+async fn closed_segment(dir: &Path) -> (Repository, PathBuf, PathBuf) {
+    let ((repository, end), last) = (write(dir).await, records(dir).pop().unwrap());
+    let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
+    repository.append_record(Record::after(Some(end), next)).await.unwrap();
+    let cuts = last.ancestors().nth(3).unwrap().join("cuts");
+    std::fs::create_dir(&cuts).unwrap();
+    (repository, last, cuts.join(end.segment.to_string()))
+}
+
+#[tokio::test]
+async fn a_cut_marker_of_0_3_0_does_not_hide_the_loss_of_a_record_that_a_prune_has_seen() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, last, marker) = closed_segment(dir.path()).await;
+    std::fs::write(&marker, "cut\n").unwrap();
+    repository.prune(&Remover::default(), false).await.unwrap();
+    std::fs::remove_file(&last).unwrap();
+    assert_damaged(&repository, &last).await;
+    assert_eq!(std::fs::read_to_string(marker).unwrap(), "cut after 2\n");
+}
+
+#[tokio::test]
+async fn a_copy_that_cannot_repair_a_lost_record_does_not_turn_it_into_a_gap() {
+    for is_source_cut in [false, true] {
+        let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (source, missing, marker) = closed_segment(here.path()).await;
+        let (target, lost, _) = closed_segment(there.path()).await;
+        [&missing, &lost].map(std::fs::remove_file).into_iter().for_each(Result::unwrap);
+        if is_source_cut {
+            std::fs::write(marker, "cut\n").unwrap();
+        }
+        copy(&source, &target, None).await.unwrap();
+        assert_damaged(&target, &lost).await;
+    }
 }
 
 #[tokio::test]

@@ -185,7 +185,7 @@ impl Repository {
         self.delete_all(last).await
     }
 
-    /// Deletes the cut markers of segments that never arrived. `clock` caches the store's time.
+    /// Deletes the cut markers of segments that never arrived, and updates the others. `clock` caches the store's time.
     pub(super) async fn prune_cuts(&self, clock: &mut Option<u64>) -> Result<()> {
         let now_ms = self.store_time(clock).await?;
         for marker in self.list_small(&self.layout.cuts()).await? {
@@ -196,7 +196,7 @@ impl Repository {
                 self.delete(marker.path, false).await?;
             }
         }
-        Ok(())
+        self.advance_cuts().await
     }
 
     async fn mark_expired(&self, id: PackPrefix) -> Result<()> {
