@@ -126,7 +126,7 @@ fn owned_series(
             follows_ahead: false,
             in_future: point.start_ms.saturating_sub(trusted_ms) > MAX_SKEW_MS,
             held: point.held,
-            damaged: point.damage.is_some(),
+            damaged: point.damage.is_some() || ledger.is_some_and(|ledger| ledger.is_unconfirmed(summary.id.label())),
             lost: point.lost.clone(),
         };
         all.entry(database).or_default().push(candidate);

@@ -135,6 +135,7 @@ fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &Cop
         // An interrupted attempt may have stored it all the same. If not, the next retention pass forgets its label.
         for backup in backups.extract_if(.., is_given_up).filter(|_| state.rules >= CLAIMS) {
             own(copies, state.ledgers.get(schedule), &backup);
+            copies.ledger.snapshots.get_mut(&backup.label).into_iter().for_each(|entry| entry.unconfirmed = true);
         }
         copies.pending.set(db, Some(backups).filter(|left| !left.is_empty()));
     }

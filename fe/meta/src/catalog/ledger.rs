@@ -58,6 +58,9 @@ pub(crate) struct Entry {
     /// Whether DELETEs had removed every row stored in the snapshot's files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) all_deleted: bool,
+    /// Whether it is a copy that no job has confirmed. False before feature version 17.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) unconfirmed: bool,
 }
 
 impl Ledger {
@@ -74,6 +77,11 @@ impl Ledger {
     /// Whether the snapshot is known to restore no rows, although it has files.
     pub fn is_all_deleted(&self, label: &str) -> bool {
         self.entry(label).is_some_and(|entry| entry.all_deleted)
+    }
+
+    /// Whether the snapshot is a copy whose job was interrupted, so that it may lack objects although it is listed.
+    pub fn is_unconfirmed(&self, label: &str) -> bool {
+        self.entry(label).is_some_and(|entry| entry.unconfirmed)
     }
 
     /// Whether retention may be running long after the newest backup.
@@ -119,7 +127,7 @@ impl Ledger {
 
     /// Records a snapshot. At the limit, evicts the oldest entry, whose snapshot then never expires unless adopted.
     pub(crate) fn record(&mut self, label: &str, sequence: u64) {
-        self.snapshots.insert(label.to_owned(), Entry { sequence, all_deleted: false });
+        self.snapshots.insert(label.to_owned(), Entry { sequence, all_deleted: false, unconfirmed: false });
         if self.snapshots.len() > limits::MAX_LEDGER_SNAPSHOTS
             && let Some((oldest, _)) = self.snapshots.iter().min_by_key(|(_, entry)| entry.sequence)
         {

@@ -62,22 +62,44 @@ fn the_attempts_of_a_long_outage_do_not_fill_the_ledger() {
     assert!(labels.is_superset(&["before", "0", "99"].into()), "{labels:?}");
 }
 
+/// Takes a global snapshot for each label, and ends a copy that confirms all but "expired" and "failed".
+fn copy(rules: u32, labels: &[&str]) -> (State, Vec<Success>) {
+    let (mut state, id) = (cluster(1), "id".to_owned());
+    change(&mut state, ScheduleChange::Alter { timing: None, properties: property("copy_to", "r") });
+    labels.iter().for_each(|label| finish_global(&mut state, label));
+    state.rules = rules;
+    let backups = state.extensions().schedule_copies[&id].pending.values().flatten().cloned().collect();
+    let (source, labels) = (record(&state).spec.repository, Vec::from_iter(labels.iter().map(ToString::to_string)));
+    let spec = CopySpec { source, target: source, labels: Some(labels.clone()), schedule: Some(id), timeout_s: 600 };
+    apply(&mut state, &Extension::CreateCopy(spec).at(HOUR)).into_result().unwrap();
+    let confirmed = labels.into_iter().filter(|label| label != "expired" && label != "failed");
+    let (copied, job) = (confirmed.map(|label| (label, timestamp_text(HOUR))).collect(), JobId(state.next_id - 1));
+    let (result, skipped) = (Some(CopyResult::default()), ["expired".to_owned()].into());
+    let end = CopyEnd { result, copied, skipped, ..CopyEnd::default() };
+    apply(&mut state, &Extension::EndCopy { job, end }.at(HOUR)).into_result().unwrap();
+    (state, backups)
+}
+
 #[test]
 fn a_copy_that_is_given_up_is_owned_from_feature_version_17() {
     for (rules, owned) in [(16, vec!["copied"]), (17, vec!["copied", "expired", "failed"])] {
-        let (mut state, labels) = (cluster(1), ["expired", "failed", "copied"].map(str::to_owned));
-        change(&mut state, ScheduleChange::Alter { timing: None, properties: property("copy_to", "r") });
-        labels.iter().for_each(|label| finish_global(&mut state, label));
-        state.rules = rules;
-        let (source, schedule) = (record(&state).spec.repository, Some("id".to_owned()));
-        let spec = CopySpec { source, target: source, labels: Some(labels.to_vec()), schedule, timeout_s: 600 };
-        apply(&mut state, &Extension::CreateCopy(spec).at(HOUR)).into_result().unwrap();
-        let ([expired, _, copied], job) = (labels, JobId(state.next_id - 1));
-        let (result, copied) = (Some(CopyResult::default()), [(copied, timestamp_text(HOUR))].into());
-        let end = CopyEnd { result, copied, skipped: [expired].into(), ..CopyEnd::default() };
-        apply(&mut state, &Extension::EndCopy { job, end }.at(HOUR)).into_result().unwrap();
+        let (state, _) = copy(rules, &["expired", "failed", "copied"]);
         let copies = &state.extensions().schedule_copies[&"id".to_owned()];
         assert!(copies.pending.is_empty());
         assert_eq!(Vec::from_iter(copies.ledger.labels()), owned);
     }
+}
+
+#[test]
+fn a_copy_that_is_given_up_expires_but_displaces_no_other() {
+    let (state, backups) = copy(17, &["expired", "older", "failed", "newest"]);
+    let stored = |backup: &Success| {
+        let mut listed = snapshot(backup.sequence, HOUR);
+        listed.summary.as_mut().unwrap().id = SnapshotId::new(&backup.label, &timestamp_text(HOUR)).unwrap();
+        listed
+    };
+    let ledger = &state.extensions().schedule_copies[&"id".to_owned()].ledger;
+    let series = retention::copied_series(&state, record(&state), &Vec::from_iter(backups.iter().map(stored)), ledger);
+    let gone = retention::expired(&series["d0"], &backups[3], &[(Period::Run, 2)], "UTC").unwrap();
+    assert!(gone.iter().map(SnapshotId::label).eq(["expired"]), "{gone:?}");
 }
