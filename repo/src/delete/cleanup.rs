@@ -50,7 +50,6 @@ impl Repository {
 
     /// Like [`Repository::delete_leftovers`], for a job whose `__info_` object may have been visible. Another backup
     /// may have taken the snapshot as a base, so referenced packs are kept. `Conflict` if the snapshot is held and intact.
-    /// An intact snapshot whose info has been locked stays for good.
     pub async fn withdraw(
         &self,
         snapshot: &SnapshotId,
@@ -62,15 +61,27 @@ impl Repository {
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
         let mut collector = Collector::new(self, remover);
         let mut garbage = self.garbage_of(snapshot, &owned).await?;
-        // It is listed as OK for as long as its lock lasts, so people and COPY jobs may rely on it by the time that ends.
-        if self.was_locked(snapshot, &owned).await? && !self.is_broken(snapshot, &owned, &garbage).await? {
-            return Ok(());
-        }
         let marker = self.unlink_cancelled(snapshot, &owned, &garbage, &mut collector).await?;
         garbage.objects.entry(snapshot.clone()).or_default().extend(marker);
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
         collector.sweep(&mut garbage).await
+    }
+
+    /// Whether the job has left a complete snapshot that has all its objects, and that nobody has begun to drop.
+    pub async fn has_intact_snapshot(
+        &self,
+        snapshot: &SnapshotId,
+        packs: &PackPrefix,
+        meta: &SnapshotMeta,
+    ) -> Result<bool> {
+        let folder = self.survey(snapshot).await?;
+        let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
+        let count = |kind| folder.iter().filter(|found| found.object.kind == kind).count();
+        if owned.infos().is_empty() || count(ObjectKind::Info) > 1 || count(ObjectKind::Drop) > 0 {
+            return Ok(false);
+        }
+        Ok(!self.is_broken(snapshot, &owned, &self.garbage_of(snapshot, &owned).await?).await?)
     }
 
     /// Deletes the info, after writing a `__drop_` marker unless there is one. Returns the new marker. The job may have
@@ -118,18 +129,6 @@ impl Repository {
     async fn is_broken(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<bool> {
         Ok(self.is_being_deleted(snapshot, owned, contents).await?
             || unless_transient(self.lacks_something(snapshot).await)?.unwrap_or(false))
-    }
-
-    /// Whether the job's info has a lock, even an expired one, and nobody has begun to drop the snapshot.
-    async fn was_locked(&self, snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<bool> {
-        let find = |kind| owned.objects.iter().find(|found| found.object.kind == kind);
-        match (find(ObjectKind::Info), find(ObjectKind::Drop)) {
-            (Some(info), None) if self.object_lock.is_some() => {
-                let lock = unless_transient(self.locked_until(&self.layout.path_of(snapshot, &info.object)).await)?;
-                Ok(lock.is_ok_and(|until_ms| until_ms.is_some()))
-            }
-            _ => Ok(false),
-        }
     }
 }
 

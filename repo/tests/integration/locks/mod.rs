@@ -3,4 +3,3 @@
 mod bucket;
 mod copies;
 mod keys;
-mod withdrawal;

@@ -1,9 +1,10 @@
 //! Runs jobs without data to completion against a local directory repository.
 
+use crate::backup::commit::Commit;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::catalog::cluster::Access;
-use coffer_fe_meta::catalog::job::{JobError, Sweep};
+use coffer_fe_meta::catalog::job::{BackupState, JobError, Sweep};
 use coffer_fe_meta::command::{AlteredRepository, Command, NewBackup, NewPartition, NewRepository, NewTable, Outcome};
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_raft::Meta;
@@ -296,6 +297,50 @@ async fn a_cancelled_job_is_cleaned_by_the_next_leader() {
     let _shutdown = place.drive();
     assert_eq!(place.cleaned(job).await, "CANCELLED");
     assert_eq!(place.snapshots().await, []);
+}
+
+/// Cancels a backup that made its snapshot visible at `now_ms`.
+async fn cancel_after_commit(place: &Fixture, now_ms: u64) -> JobId {
+    let (job, open) = (place.submit("s").await, Repository::open(Arc::clone(&place.store), "r").await.unwrap());
+    let advance = async |to| {
+        let from = place.meta.view(|state| state.backups[&job].state.name().to_owned());
+        let step = Command::AdvanceBackup { job, from, to, counts: None, now_ms, passed_over: Vec::new() };
+        place.meta.propose(step).await.unwrap();
+    };
+    advance(BackupState::Snapshoting).await;
+    advance(BackupState::UploadSnapshot { holders: Vec::new() }).await;
+    advance(BackupState::Uploading { parts: BTreeMap::new() }).await;
+    advance(BackupState::SaveMeta { manifests: Vec::new() }).await;
+    let state = place.meta.view(Clone::clone);
+    let commit = Commit::new(&state, &state.backups[&job]).unwrap();
+    advance(BackupState::UploadInfo { manifests: Vec::new(), meta: commit.save_meta(&open).await.unwrap() }).await;
+    drop(commit.publish(&open, &Default::default()).await.unwrap());
+    let error = JobError { kind: "CANCELLED".to_owned(), message: "user cancelled".to_owned() };
+    place.meta.propose(Command::CancelJob { job, error, now_ms }).await.unwrap();
+    job
+}
+
+#[tokio::test]
+async fn only_a_prompt_cleanup_deletes_an_intact_snapshot() {
+    for (age_ms, sweep, is_intact, stays) in [
+        (0, Sweep::No, true, false),
+        (3_600_000, Sweep::No, true, true),
+        (0, Sweep::At(u64::MAX), true, true),
+        (3_600_000, Sweep::No, false, false),
+    ] {
+        let place = Fixture::new().await;
+        let job = cancel_after_commit(&place, now_ms() - age_ms).await;
+        place.meta.propose(Command::PlanSweep { job, sweep }).await.unwrap();
+        let open = Repository::open(Arc::clone(&place.store), "r").await.unwrap();
+        let objects = open.objects(&SnapshotId::new("s", "2022-04-08-15-52-29").unwrap()).await.unwrap();
+        for (path, _) in objects.iter().filter(|(path, _)| !is_intact && path.contains("__meta_")) {
+            place.store.delete(path, false).await.unwrap();
+        }
+        let _shutdown = place.drive();
+        assert_eq!(place.cleaned(job).await, "CANCELLED");
+        let expected = Vec::from_iter(stays.then(|| ("s".to_owned(), SnapshotStatus::Complete)));
+        assert_eq!(place.snapshots().await, expected, "{age_ms} {sweep:?}");
+    }
 }
 
 #[tokio::test]

@@ -7,8 +7,10 @@ use crate::backup::snapshot;
 use crate::job::action::Key;
 use crate::job::lease;
 use crate::schedule::tally;
+use coffer_fe_meta::catalog::job::{BackupJob, Sweep};
 use coffer_proto::ids::JobId;
 use coffer_repo::{PackPrefix, SnapshotId};
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::time::Duration;
@@ -17,6 +19,14 @@ use std::time::Duration;
 const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a broker may still complete a write after its client is gone.
 const LATE_WRITE_GRACE: Duration = Duration::from_millis(1_500);
+/// How long after the start of its commit a cancelled backup may still delete its intact snapshot.
+const WITHDRAWAL_WINDOW_MS: u64 = 5 * 60_000;
+
+/// Whether a cancelled job's snapshot may have been listed as OK for so long that people or COPY jobs rely on it. An
+/// outage, a hold or an Object Lock can delay the cleanup by days.
+fn is_cleanup_late(job: &BackupJob, now_ms: u64) -> bool {
+    job.sweep != Sweep::No || now_ms.abs_diff(job.times.transfer_finished) > WITHDRAWAL_WINDOW_MS
+}
 
 impl Runner {
     pub(super) async fn write_meta(&self, job: JobId) -> Result<String> {
@@ -60,6 +70,12 @@ impl Runner {
                 let remove = || async {
                     match job.times.transfer_finished {
                         0 => repository.abandon(&id, &packs, &meta).await,
+                        _ if is_cleanup_late(&job, now_ms())
+                            && repository.has_intact_snapshot(&id, &packs, &meta).await? =>
+                        {
+                            tracing::warn!(snapshot = %id, "keeping the complete snapshot of a cancelled backup");
+                            repository.lock_if_unlocked(&repository.read_info(&id).await?).await
+                        }
                         _ => repository.withdraw(&id, &packs, &meta, &remover).await,
                     }
                 };
