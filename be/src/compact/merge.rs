@@ -229,7 +229,8 @@ fn install(
     check_active(compaction, tablet)?;
     let mut meta = (*tablet.meta()).clone();
     let place = meta.rowsets.iter().position(|rowset| rowset.from == merged.from).unwrap_or(meta.rowsets.len());
-    // Loads into other tablets extend a trailing vacant rowset. The versions that they added stay outside the merge.
+    // A load without rows for this tablet extends its last empty rowset, say from versions 5-7 to 5-9. If that happened
+    // during the merge, split the new versions 8-9 off, because the merge ends at 7.
     let end = place + inputs.len();
     if let Some(grown) =
         meta.rowsets.get_mut(end - 1).filter(|last| last.is_vacant() && last.from <= merged.to && merged.to < last.to)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Blocking.
 pub(crate) fn run(store: &Arc<TabletStore>, work: &v1::RebuildTablets) -> Result<()> {
     let schema: Schema = serde_json::from_str(&work.schema)
-        .map_err(|error| Error::invalid(format!("the schema of a rebuild: {error}")))?;
+        .map_err(|error| Error::invalid(format!("cannot rebuild lost tablets: the table schema from the frontend is unreadable ({error}); upgrade this backend")))?;
     for tablet in &work.tablets {
         let id = tablet.tablet_id;
         if store.tablet(id).is_none_or(|here| here.meta().version < tablet.version) {

@@ -162,7 +162,8 @@ impl Replay {
         SnapshotMeta { format: crate::LAYERED_VERSION, tables, views, pack_prefix: String::new() }
     }
 
-    /// Empty records for the tablets that have an origin or whose partition the snapshot does not list.
+    /// The tablets that do not start from their own entry in the snapshot's manifests, each without rowsets yet: those of
+    /// partitions that the manifests lack, and those that a restore filled with another tablet's files (their *origin*).
     pub(super) fn other_tablets(&self, is_listed: impl Fn(u64) -> bool) -> Vec<TabletRecord> {
         let mut tablets = Vec::new();
         for (table_id, partition) in self.partitions.values() {

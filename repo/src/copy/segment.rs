@@ -73,7 +73,8 @@ impl<'a> SegmentCopy<'a> {
     ) -> Result<SegmentCopy<'a>> {
         if target.is_expired(id).await? {
             return Err(Error::conflict(
-                "a PRUNE in the target is deleting it. Run PRUNE REPOSITORY there, and copy again",
+                "cannot copy these archived changes, because a PRUNE has begun to delete them from the target. Run PRUNE \
+                 REPOSITORY on the target, and copy again",
             ));
         }
         let mut copy = SegmentCopy { source, target, id, reached: known, stored: Packs::new(), intact_before: 0 };
@@ -196,11 +197,13 @@ impl<'a> SegmentCopy<'a> {
 }
 
 fn damaged(problem: &str) -> Error {
-    Error::corrupt(format!("it is damaged in the source ({problem}). See SHOW ARCHIVE there, and take a new backup"))
+    Error::corrupt(format!(
+        "the archive is damaged in the source ({problem}). See SHOW ARCHIVE on the source, and take a new backup"
+    ))
 }
 
 fn diverged() -> Error {
     Error::already_exists(
-        "the target has other changes in its place, because two clusters wrote them. Take a new backup",
+        "the target has different changes under this record number, because two clusters wrote to one archive. Take a new backup",
     )
 }

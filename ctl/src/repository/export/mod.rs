@@ -99,8 +99,9 @@ pub(super) async fn run(repository: &Repository, args: &ExportArgs) -> Result<Ou
 
 /// Reports a table as damaged because its backup left out partitions with lost tablets.
 fn mark_incomplete(items: &mut Vec<Item>, table: &str) {
-    let lacks =
-        Error::corrupt("the snapshot lacks its partitions with lost tablets; export an earlier snapshot for those");
+    let lacks = Error::corrupt(
+        "the table is incomplete, because the backup left out its partitions with lost tablets; export those from an earlier snapshot",
+    );
     match items.iter_mut().find(|item| item.name == table) {
         Some(item) if item.status == EXPORTED => (item.status, item.error) = (DAMAGED, Some(lacks.to_string())),
         Some(_) => {}

@@ -56,7 +56,8 @@ async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     );
     let Some(results) = read_all(visit, &statements, is_large).await? else { return Ok(None) };
     let results: HashMap<&str, Result<Arc<Table>>> = statements.into_iter().zip(results).collect();
-    // A statement that failed is a finding. For the jobs, that is the check for stalled ones.
+    // A failed statement leaves its table empty, and is reported as a finding below. If jobs cannot be listed, the check
+    // for stalled jobs fails too and reports it.
     let or_empty = |sql: &str| results[sql].clone().unwrap_or_default();
     let (protection, tablets, jobs, standbys) =
         (results[PROTECTION].clone()?, or_empty(TABLETS), or_empty(&unfinished), or_empty(STANDBYS));
