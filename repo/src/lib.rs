@@ -16,8 +16,8 @@
 //! Every byte read back is checked against a BLAKE3: for blobs it is in the manifest; for parts, meta and info in their
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
-//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `log`, `summary`, `write` | `archive` |
-//! `points`, `view` | `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
+//! Modules, bottom to top: `format`, `period` | `crypto` | `repository` | `read` | `protect` | `log`, `write` | `archive` |
+//! `view` | `points` | `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
 //! modules are exported here.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
@@ -29,11 +29,11 @@ mod delete;
 mod format;
 pub mod log;
 mod offload;
+pub mod period;
 pub mod points;
 mod protect;
 mod read;
 pub mod repository;
-mod summary;
 pub mod verify;
 pub mod view;
 mod write;
@@ -51,11 +51,12 @@ pub use format::info::{
     Content, ManifestRef, MetaRef, Origin, PartitionSummary, RepositoryInfo, ScheduleTag, SnapshotInfo, TableSummary,
     Totals, ViewSummary,
 };
+pub use format::kind::NATIVE_CLUSTER_PREFIX;
 pub use format::layout::{Layout, PackId, PackPrefix, SnapshotId};
 pub use format::manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
 pub use format::manifest_reader::ManifestReader;
 pub use format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
-pub use format::native::{NATIVE_CLUSTER_PREFIX, NATIVE_PROPERTY};
+pub use format::native::NATIVE_PROPERTY;
 pub use format::record::OriginClaim;
 pub use format::stray::{Stray, is_litter};
 pub use format::summary::{LostPartitions, SnapshotSummary};
@@ -67,7 +68,7 @@ pub use read::places::repositories_at;
 pub use read::snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
 pub use repository::summary_cache::SummaryCache;
 pub use repository::{ObjectLock, Opened, Repository};
-pub use summary::Listed;
+pub use view::list::Listed;
 pub use write::base::{BaseContents, BaseIndex, BasePart};
 pub use write::body::{PackBody, PackFile};
 pub use write::commit::{Draft, Published};

@@ -19,9 +19,10 @@ mod write_back;
 
 use crate::cli::{LocationArgs, NativeCommand, VaultArgs, WriteBackArgs};
 use crate::repository::{self, NewTarget, Outcome};
+use coffer_repo::period::Period;
 use coffer_stdx::Result;
 use meter::Meter;
-use retention::{Period, Policy};
+use retention::Policy;
 use source::{Source, check_outside_repository};
 use std::process::ExitCode;
 

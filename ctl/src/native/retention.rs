@@ -4,6 +4,7 @@
 //! each partition keeps its newest sound snapshot. They are matched by name, because TRUNCATE and INSERT OVERWRITE change ids.
 
 use coffer_repo::TableSummary;
+use coffer_repo::period::Period;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::cmp::Reverse;
@@ -12,16 +13,6 @@ use std::fmt;
 
 /// A snapshot that is dated further ahead of this machine's clock replaces no other.
 const MAX_SKEW_MS: u64 = 3_600_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Period {
-    Snapshot,
-    Hour,
-    Day,
-    Week,
-    Month,
-    Year,
-}
 
 #[derive(Debug, Clone)]
 pub(super) struct Policy {
@@ -76,14 +67,7 @@ pub(super) enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reason::Rule(period) => f.write_str(match period {
-                Period::Snapshot => "--keep-last",
-                Period::Hour => "--keep-hourly",
-                Period::Day => "--keep-daily",
-                Period::Week => "--keep-weekly",
-                Period::Month => "--keep-monthly",
-                Period::Year => "--keep-yearly",
-            }),
+            Reason::Rule(period) => write!(f, "--keep-{}", period.rule_suffix()),
             Reason::Recent => {
                 f.write_str("it is as recent as others that stay, but does not count: it is unsound or has no rows")
             }
@@ -253,16 +237,8 @@ pub(super) fn relied_on(decisions: &[Decision], may_go: impl Fn(usize) -> bool) 
 
 /// A number that is equal for times in the same period. `None` if the snapshot is a period of its own.
 fn period_of(period: Period, time_ms: u64, zone: &TimeZone) -> Option<i64> {
-    let time = Timestamp::from_millisecond(time_ms.try_into().ok()?).ok()?.to_zoned(zone.clone());
-    let (year, week) = (i64::from(time.year()), time.date().iso_week_date());
-    match period {
-        Period::Snapshot => None,
-        Period::Hour => Some(time.timestamp().as_second() - i64::from(time.minute()) * 60 - i64::from(time.second())),
-        Period::Day => Some(year * 1_000 + i64::from(time.day_of_year())),
-        Period::Week => Some(i64::from(week.year()) * 100 + i64::from(week.week())),
-        Period::Month => Some(year * 100 + i64::from(time.month())),
-        Period::Year => Some(year),
-    }
+    let time = Timestamp::from_millisecond(time_ms.try_into().ok()?).ok()?;
+    period.number(time.as_second(), zone.to_offset(time).seconds().into())
 }
 
 #[cfg(test)]

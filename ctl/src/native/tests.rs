@@ -4,13 +4,14 @@
 use super::format::info::{self, Product};
 use super::format::{layout, tablet};
 use super::meter::Meter;
-use super::retention::{Period, Policy};
+use super::retention::Policy;
 use super::run::Options;
 use super::source::Source;
 use super::{inspect, run, write_back};
 use crate::cli::VerifyMode;
 use crate::repository::{Outcome, Verdict};
 use bytes::Bytes;
+use coffer_repo::period::Period;
 use coffer_repo::{Remover, Repository};
 use coffer_stdx::{Error, Result};
 use coffer_store::faulty::{Call, Faulty};

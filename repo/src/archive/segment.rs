@@ -43,9 +43,9 @@ pub(crate) struct Segments {
     pub(crate) unreadable: BTreeSet<PackPrefix>,
     /// Whether the folder of rename markers exists.
     pub(crate) has_renames: bool,
-    /// The same for the markers of a corrected clock.
+    /// Whether the folder of markers for misdated backups exists.
     pub(crate) has_misdated: bool,
-    /// The same for the markers of segments that a copy may have cut short.
+    /// Whether the folder of cut markers exists.
     pub(crate) has_cuts: bool,
 }
 
@@ -113,12 +113,7 @@ impl Repository {
         let ids: Vec<PackPrefix> =
             folders.iter().filter_map(|entry| entry.path().rsplit('/').next()?.parse().ok()).collect();
         self.summary_cache.iter().for_each(|cache| cache.retain_segments(&ids.iter().copied().collect()));
-        let heads = concurrently(ids.clone(), |id| self.read_head(id, source).boxed()).await?;
-        let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
-        for (head, last) in self.open_segments.iter() {
-            let lost = || Segment { head: head.clone(), previous: None, known_last: 0, is_closed: false };
-            found.entry(head.id).or_insert_with(lost).known_last = last.number;
-        }
+        let mut found = self.read_heads(ids.clone(), source).await?;
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
         if has(self.layout.cuts()) {
             self.unlink_cut(&mut found).await?;
@@ -146,6 +141,25 @@ impl Repository {
             has_misdated: has(self.layout.misdated()),
             has_cuts: has(self.layout.cuts()),
         })
+    }
+
+    /// The readable ones among these segments, and the open segments. Later segments are not read, so none counts as closed.
+    pub(crate) async fn segments_by_id(&self, ids: Vec<PackPrefix>) -> Result<Segments> {
+        Ok(Segments {
+            readable: self.read_heads(ids, Source::Storage).await?.into_values().collect(),
+            ..Segments::default()
+        })
+    }
+
+    /// Also returns the segments that this cluster is writing, even if their records are lost.
+    async fn read_heads(&self, ids: Vec<PackPrefix>, source: Source) -> Result<BTreeMap<PackPrefix, Segment>> {
+        let heads = concurrently(ids, |id| self.read_head(id, source).boxed()).await?;
+        let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
+        for (head, last) in self.open_segments.iter() {
+            let lost = || Segment { head: head.clone(), previous: None, known_last: 0, is_closed: false };
+            found.entry(head.id).or_insert_with(lost).known_last = last.number;
+        }
+        Ok(found)
     }
 
     /// Starts a new timeline after each segment whose end has not been copied here. Otherwise it would count as damaged.

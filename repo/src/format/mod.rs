@@ -4,6 +4,7 @@ pub mod checksum;
 pub(crate) mod delta;
 pub(crate) mod index;
 pub mod info;
+pub(crate) mod kind;
 pub(crate) mod layered;
 pub mod layout;
 pub mod manifest;

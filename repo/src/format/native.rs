@@ -1,29 +1,14 @@
-//! Recognises native snapshots, which hold the files of a Doris or StarRocks backup instead of Coffer's tables.
+//! Describes native snapshots, which hold the files of a Doris or StarRocks backup instead of Coffer's tables.
 //!
 //! They have ordinary packs and manifests, so verification, copies, holds, drops and prunes need no special case.
 
-use crate::format::info::SnapshotInfo;
 use crate::format::summary::SnapshotSummary;
 use coffer_stdx::Error;
 
-/// How the `cluster_id` of a native snapshot starts. The rest identifies the repository that it was taken from.
-pub const NATIVE_CLUSTER_PREFIX: &str = "native:";
 /// The entry of a native snapshot's database properties that describes it, as JSON.
 pub const NATIVE_PROPERTY: &str = "_native";
 
-impl SnapshotInfo {
-    /// Whether this snapshot holds a backup of Doris or StarRocks.
-    pub fn is_native(&self) -> bool {
-        self.cluster_id.starts_with(NATIVE_CLUSTER_PREFIX)
-    }
-}
-
 impl SnapshotSummary {
-    /// Whether this snapshot holds a backup of Doris or StarRocks.
-    pub fn is_native(&self) -> bool {
-        self.cluster_id.starts_with(NATIVE_CLUSTER_PREFIX)
-    }
-
     /// The JSON under [`NATIVE_PROPERTY`], if this is a native snapshot.
     pub fn native_description(&self) -> Option<&str> {
         self.database_properties.get(NATIVE_PROPERTY).filter(|_| self.is_native()).map(String::as_str)

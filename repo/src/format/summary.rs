@@ -4,15 +4,13 @@ use crate::format::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
 use crate::format::layout::SnapshotId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The entry of a snapshot's database properties that holds its [`LostPartitions`] as JSON.
-const LOST_PARTITIONS: &str = "_lost_partitions";
 /// Maximum tables that a message names.
 const MAX_NAMED: usize = 5;
 
 /// The partitions that a backup left out because they had lost tablets, by table name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct LostPartitions(BTreeMap<String, BTreeSet<String>>);
+pub struct LostPartitions(pub(super) BTreeMap<String, BTreeSet<String>>);
 
 impl LostPartitions {
     /// Whether the snapshot lacks none.
@@ -85,21 +83,6 @@ pub struct SnapshotSummary {
     pub reused_bytes: u64,
     /// The schedule that took the snapshot.
     pub schedule: Option<ScheduleTag>,
-}
-
-impl SnapshotSummary {
-    /// Whether the snapshot holds accounts and definitions instead of a database.
-    pub fn is_global(&self) -> bool {
-        self.database.is_empty()
-    }
-}
-
-impl SnapshotSummary {
-    /// The partitions that the backup left out because they had lost tablets.
-    pub fn lost_partitions(&self) -> LostPartitions {
-        let stored = self.database_properties.get(LOST_PARTITIONS).filter(|_| self.partial);
-        LostPartitions(stored.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default())
-    }
 }
 
 pub(crate) fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummary {

@@ -1,12 +1,14 @@
-//! The interface of Coffer 0.2.0, on top of recovery points.
+//! Released functions that Coffer itself no longer calls, on top of recovery points.
 
+use super::database::RecoveryPoints;
+use super::misdated::{Correction, WrongClock};
 use super::model::{Condition, RecoveryPoint};
 use super::survey::Scope;
 use crate::archive::replay::Replay;
 use crate::archive::{Ending, Located, RestorableRange};
 use crate::format::summary::SnapshotSummary;
 use crate::repository::Repository;
-use crate::summary::Listed;
+use crate::view::list::Listed;
 use coffer_stdx::Result;
 
 impl Repository {
@@ -54,5 +56,18 @@ impl Repository {
         }
         ranges.sort_by_key(|range| range.first.start_ms);
         Ok(ranges)
+    }
+
+    /// Marks those of a cluster's `points` that were dated by a `clock` which was corrected at the true time
+    /// `corrected_ms`. Returns whether any were not yet marked.
+    pub async fn mark_misdated(
+        &self,
+        points: &RecoveryPoints,
+        cluster_id: &str,
+        clock: &WrongClock,
+        corrected_ms: u64,
+    ) -> Result<bool> {
+        let markers = Correction::new(cluster_id, clock.clone(), corrected_ms).markers(points);
+        self.store_markers(&markers).await.map(|()| !markers.0.is_empty())
     }
 }

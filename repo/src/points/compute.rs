@@ -4,16 +4,15 @@ use super::bases::{self, Base};
 use super::clock::{self, Dated, Dating};
 use super::model::{Leg, Mark, RecoveryPoint, Surveyed};
 use crate::archive::Ending;
-use crate::format::info::Content;
+use crate::format::kind::Kind;
 use crate::format::layout::SnapshotId;
-use crate::summary::Listed;
+use crate::view::list::Listed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// The point of a complete, readable snapshot, unless it is native or has only the definitions of tables.
 pub(super) fn instant(listed: &Listed) -> Option<RecoveryPoint> {
-    let summary = listed.summary.as_ref().filter(|summary| summary.content == Content::All || summary.is_global());
-    let summary = summary.filter(|summary| !summary.is_native())?;
+    let summary = listed.summary.as_ref().filter(|summary| matches!(summary.kind(), Kind::Tables | Kind::Global))?;
     Some(RecoveryPoint {
         database: summary.database.clone(),
         cluster_id: summary.cluster_id.clone(),
@@ -102,7 +101,8 @@ fn ranges(instants: &[RecoveryPoint], segments: &[Surveyed], trusted: &[RangeInc
     let bases = bases::nearest(&links, &Vec::from_iter(segments.iter().map(state)));
 
     let mut found: Vec<RecoveryPoint> = Vec::new();
-    // By segment: the range that reaches its end, and the damage between its base and its end.
+    // By the index of a segment: `tails` has the range that reaches the segment's last record, and `damages` the known
+    // damage on the way from the segment's snapshot to that record.
     let (mut tails, mut damages) = (BTreeMap::new(), BTreeMap::<usize, String>::new());
     for (at, one) in segments.iter().enumerate() {
         let Some(base) = bases[at].map(|base| &segments[base].segment.head) else { continue };
@@ -111,8 +111,9 @@ fn ranges(instants: &[RecoveryPoint], segments: &[Surveyed], trusted: &[RangeInc
             Some(before) => damages.get(&before).cloned(),
             None => snapshot.damage.clone(),
         };
-        let damage_at =
-            |ms: u64| inherited.clone().or_else(|| Some(one.damage.clone().filter(|(last_ms, _)| ms > *last_ms)?.1));
+        let damage_at = |ms: u64| {
+            inherited.clone().or_else(|| Some(one.damage.clone().filter(|own| ms > own.intact_until_ms)?.problem))
+        };
         damages.extend(damage_at(u64::MAX).map(|damage| (at, damage)));
         let mut tail: Option<usize> = links[at].and_then(|before| tails.remove(&before));
         for period in periods(one, continued_at.get(&at).copied(), &trusted[at]) {
@@ -151,7 +152,12 @@ fn periods(one: &Surveyed, continued_ms: Option<u64>, trusted: &RangeInclusive<u
     let (first_ms, last_ms) = (one.segment.head.start_ms, one.last_change_ms().max(continued_ms.unwrap_or(0)));
     let after_trusted = trusted.end().saturating_add(1);
     let mut cuts = BTreeSet::from([first_ms, *trusted.start(), after_trusted]);
-    cuts.extend(one.renames.iter().map(|(ms, _)| *ms).chain(one.damage.as_ref().map(|(ms, _)| ms.saturating_add(1))));
+    cuts.extend(
+        one.renames
+            .iter()
+            .map(|(ms, _)| *ms)
+            .chain(one.damage.as_ref().map(|own| own.intact_until_ms.saturating_add(1))),
+    );
     let starts = cuts.range(first_ms..=last_ms.max(first_ms)).copied();
     let ends = starts.clone().skip(1).map(|next| next - 1).chain([last_ms]);
     let without_jump = |(mut start_ms, mut end_ms): (u64, u64)| {

@@ -1,11 +1,11 @@
 //! The recovery points of a repository, by database. Pure.
 
 use super::compute;
-use super::model::{Marks, RecoveryPoint, Stored, Surveyed};
+use super::model::{Markers, Marks, RecoveryPoint, Stored, Surveyed};
 use crate::archive::Ending;
 use crate::archive::segment::Damage;
 use crate::format::layout::{PackPrefix, SnapshotId};
-use crate::summary::Listed;
+use crate::view::list::Listed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use std::sync::Arc;
 #[non_exhaustive]
 pub struct RecoveryPoints {
     /// By cluster id and database id.
-    databases: BTreeMap<(String, u64), DatabasePoints>,
+    pub(super) databases: BTreeMap<(String, u64), DatabasePoints>,
+    pub(super) new_markers: Markers,
 }
 
 /// The points of one database under all its names, or the global snapshots of one cluster.
@@ -28,7 +29,7 @@ pub struct DatabasePoints {
     pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
     /// Corrupt records that only a replay has found.
     pub(super) discovered: Vec<(PackPrefix, Damage)>,
-    /// The same for the metadata of snapshots.
+    /// Snapshots whose metadata only a restore has found unreadable, with the error.
     pub(super) unreadable_bases: BTreeMap<SnapshotId, String>,
 }
 
@@ -59,7 +60,12 @@ impl RecoveryPoints {
             database.nameless = Arc::clone(&nameless);
             database.compute();
         }
-        RecoveryPoints { databases }
+        RecoveryPoints { databases, new_markers: Markers::default() }
+    }
+
+    /// The markers that these points take into account, but that the repository does not have yet.
+    pub fn new_markers(&self) -> &Markers {
+        &self.new_markers
     }
 
     pub(super) fn of_cluster(&self, cluster_id: &str) -> impl Iterator<Item = &DatabasePoints> {
@@ -118,6 +124,12 @@ impl DatabasePoints {
             Some(Ending::Damage(why)) => Some(why.clone()),
             _ => range.damage.clone(),
         }
+    }
+
+    /// Takes into account that a snapshot's metadata cannot be read. Ranges then start from an earlier snapshot, if possible.
+    pub fn add_unreadable_snapshot(&mut self, id: SnapshotId, problem: &str) {
+        self.unreadable_bases.insert(id, problem.to_owned());
+        self.compute();
     }
 
     pub(super) fn compute(&mut self) {

@@ -2,7 +2,7 @@
 
 use super::bases;
 use super::database::{DatabasePoints, RecoveryPoints};
-use super::model::{Marks, Stored};
+use super::model::{Mark, Markers, Marks, Stored};
 use crate::format::layout::SnapshotId;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
@@ -18,34 +18,50 @@ const BEHIND: &str = "behind";
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum WrongClock {
-    /// It gave the times after this one, which is the present.
+    /// The clock was ahead. The value is the present time, so every later time is wrong.
     Ahead(u64),
-    /// It dated the jobs with these ids. The snapshots are those of the jobs that the cluster remembers.
+    /// The clock was behind while the jobs with these ids began. The set has their snapshots, as far as they are known.
     Behind(Range<u64>, BTreeSet<SnapshotId>),
 }
 
-impl Repository {
-    /// Marks those of a cluster's `points` that were dated by a `clock` which was corrected at the true time
-    /// `corrected_ms`. Returns whether any were not yet marked.
-    pub async fn mark_misdated(
-        &self,
-        points: &RecoveryPoints,
-        cluster_id: &str,
-        clock: &WrongClock,
-        corrected_ms: u64,
-    ) -> Result<bool> {
-        let side = if matches!(clock, WrongClock::Ahead(_)) { AHEAD } else { BEHIND };
-        let path = |one: Stored| match &one {
-            Stored::Snapshot(id) => format!("{}/{side}.{corrected_ms}.{}", self.marker_folder(&one), id.timestamp()),
-            Stored::Segment(_) => format!("{}/{side}.{corrected_ms}", self.marker_folder(&one)),
+/// A wrong clock of one cluster, and when it was corrected.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Correction {
+    cluster_id: String,
+    clock: WrongClock,
+    corrected_ms: u64,
+}
+
+impl Correction {
+    /// `corrected_ms` is the true time of the correction.
+    pub fn new(cluster_id: &str, clock: WrongClock, corrected_ms: u64) -> Correction {
+        Correction { cluster_id: cluster_id.to_owned(), clock, corrected_ms }
+    }
+
+    /// Markers for the cluster's `points` that the wrong clock dated, and that have none yet.
+    pub(super) fn markers(&self, points: &RecoveryPoints) -> Markers {
+        let mark = match self.clock {
+            WrongClock::Ahead(_) => Mark { ahead: Some(self.corrected_ms), behind: None },
+            WrongClock::Behind(..) => Mark { ahead: None, behind: Some(self.corrected_ms) },
         };
-        let paths = points
-            .of_cluster(cluster_id)
-            .flat_map(|database| unmarked(database, clock, corrected_ms))
-            .map(path)
-            .collect();
+        let found = points.of_cluster(&self.cluster_id).flat_map(|one| unmarked(one, &self.clock, self.corrected_ms));
+        Markers(found.map(|one| (one, mark)).collect())
+    }
+}
+
+impl Repository {
+    /// Writes the markers, so that every cluster knows which times are wrong.
+    pub async fn store_markers(&self, markers: &Markers) -> Result<()> {
+        let mut paths = Vec::new();
+        for (one, mark) in &markers.0 {
+            let suffix = if let Stored::Snapshot(id) = one { format!(".{}", id.timestamp()) } else { String::new() };
+            for (side, corrected_ms) in [(AHEAD, mark.ahead), (BEHIND, mark.behind)] {
+                paths.extend(corrected_ms.map(|ms| format!("{}/{side}.{ms}{suffix}", self.marker_folder(one))));
+            }
+        }
         let write = |path: String| async move { self.put_small(&path, b"misdated\n".to_vec()).await }.boxed();
-        Ok(!concurrently(paths, write).await?.is_empty())
+        concurrently(paths, write).await.map(drop)
     }
 
     pub(super) async fn marks(&self) -> Result<Marks> {

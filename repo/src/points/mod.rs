@@ -17,8 +17,8 @@ mod survey;
 pub(crate) use bases::Base;
 pub use database::{DatabasePoints, RecoveryPoints};
 pub(crate) use expiry::confirmed_expiry;
-pub use misdated::WrongClock;
-pub use model::{Condition, RecoveryPoint};
+pub use misdated::{Correction, WrongClock};
+pub use model::{Condition, Markers, RecoveryPoint};
 pub use survey::Scope;
 
 #[cfg(test)]

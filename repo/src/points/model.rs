@@ -135,13 +135,32 @@ pub(super) enum Stored {
 /// The true times at which a wrong clock was corrected.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Mark {
-    /// It was ahead, so later times are wrong.
+    /// The clock was ahead, so later times are wrong.
     pub(super) ahead: Option<u64>,
-    /// It was behind, so earlier times are wrong.
+    /// The clock was behind, so earlier times are wrong.
     pub(super) behind: Option<u64>,
 }
 
+impl Mark {
+    pub(super) fn add(&mut self, other: Mark) {
+        (self.ahead, self.behind) = (other.ahead.or(self.ahead), other.behind.or(self.behind));
+    }
+}
+
 pub(super) type Marks = BTreeMap<Stored, Mark>;
+
+/// Markers for snapshots and segments that a wrong clock dated; see [`crate::Repository::store_markers`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Markers(pub(super) Marks);
+
+/// The first known damage in a segment.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct DamageAfter {
+    /// A restore up to this time needs no damaged file.
+    pub(super) intact_until_ms: u64,
+    pub(super) problem: String,
+}
 
 /// What is known about a segment without replaying it.
 #[derive(Debug, Clone)]
@@ -151,10 +170,9 @@ pub(super) struct Surveyed {
     pub(super) is_open: bool,
     /// The number of readable records from record 0 on.
     pub(super) records: u64,
-    /// Why the record after those cannot be read.
+    /// Why the record after the last readable one cannot be read.
     pub(super) unreadable: Option<String>,
-    /// The last time that needs no damaged file, and the damage.
-    pub(super) damage: Option<(u64, String)>,
+    pub(super) damage: Option<DamageAfter>,
     /// When the database got each new name.
     pub(super) renames: Vec<(u64, String)>,
     /// In order: the start and the last readable change. Near a clock step, also all changes between them.

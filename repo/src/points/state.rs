@@ -92,8 +92,7 @@ impl Repository {
                     && !database.unreadable_bases.contains_key(&base) =>
             {
                 self.check_there().await?;
-                database.unreadable_bases.insert(base, error.message().to_owned());
-                database.compute();
+                database.add_unreadable_snapshot(base, error.message());
                 return Ok(None);
             }
             read => read?,

@@ -1,16 +1,19 @@
 //! Reads the facts from which recovery points are computed. No data file is read, and few records.
 
 use super::database::RecoveryPoints;
-use super::model::{Mark, Marks, RecoveryPoint, Stored, Surveyed};
+use super::misdated::Correction;
+use super::model::{DamageAfter, Mark, Marks, RecoveryPoint, Stored, Surveyed};
 use super::{bases, compute};
-use crate::archive::segment::{Segment, unless_outage};
+use crate::archive::segment::{Segment, Segments, unless_outage};
 use crate::format::layout::PackPrefix;
 use crate::format::record::{Record, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present};
 use crate::repository::summary_cache::Renames;
-use crate::summary::Listed;
+use crate::view;
+use crate::view::list::Listed;
 use coffer_stdx::Result;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +27,8 @@ pub enum Scope<'a> {
     Named(&'a str),
     /// Only the segments that start at the listed snapshots.
     Listed,
+    /// Like [`Scope::Named`], for all databases of a listing's scope.
+    Of(&'a view::Scope),
 }
 
 type RenamesBySegment = BTreeMap<PackPrefix, Renames>;
@@ -33,24 +38,61 @@ impl Repository {
     ///
     /// With a [summary cache](Repository::with_summary_cache), a repeated call reads no segment outside `scope`.
     pub async fn recovery_points(&self, listed: &[Listed], scope: Scope<'_>) -> Result<RecoveryPoints> {
-        let all = self.cached_segments().await?;
+        self.corrected_points(listed, scope, None).await
+    }
+
+    /// Like [`Repository::recovery_points`], but also treats as misdated what the clock of `correction` has dated. It
+    /// writes nothing: [`RecoveryPoints::new_markers`] has what the repository does not know yet.
+    pub fn corrected_points<'a>(
+        &'a self,
+        listed: &'a [Listed],
+        scope: Scope<'a>,
+        correction: Option<&'a Correction>,
+    ) -> BoxFuture<'a, Result<RecoveryPoints>> {
+        Box::pin(async move {
+            let all = self.cached_segments().await?;
+            let mut surveyed = self.survey_segments(&all, listed, scope).await?;
+            let mut marks = if all.has_misdated { self.marks().await? } else { Marks::new() };
+            self.apply_marks(&mut surveyed, &marks).await?;
+            let points = |surveyed, marks: &Marks| RecoveryPoints::new(listed, surveyed, all.unreadable.clone(), marks);
+            let new = correction.map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
+            if !new.0.is_empty() {
+                new.0.iter().for_each(|(one, mark)| marks.entry(one.clone()).or_default().add(*mark));
+                self.apply_marks(&mut surveyed, &marks).await?;
+            }
+            // An unmounted file system would look like the end of the archive.
+            self.check_there().await?;
+            Ok(RecoveryPoints { new_markers: new, ..points(surveyed, &marks) })
+        })
+    }
+
+    /// The points of the `listed` snapshots without the archive. Unlike [`RecoveryPoints::of_snapshots`], they include
+    /// what the repository's markers say about wrong clocks.
+    pub async fn snapshot_points(&self, listed: &[Listed]) -> Result<RecoveryPoints> {
+        Ok(RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), &self.marks().await?))
+    }
+
+    /// The segments in `scope`, grouped by database.
+    async fn survey_segments(&self, all: &Segments, listed: &[Listed], scope: Scope<'_>) -> Result<Vec<Surveyed>> {
         let mut renames = if all.has_renames { self.marked_renames().await? } else { RenamesBySegment::new() };
         let is_wanted = selection(scope, listed, &all.readable, &renames);
         let wanted = all.readable.iter().filter(|segment| is_wanted(&segment.head)).cloned().collect();
         let surveyed = concurrently(wanted, |segment| self.survey_segment(segment).boxed()).await?;
         let mut surveyed: Vec<Surveyed> = surveyed.into_iter().flatten().collect();
-        let marks = if all.has_misdated { self.marks().await? } else { Marks::new() };
-        for one in &mut surveyed {
-            one.mark = marks.get(&Stored::Segment(one.segment.head.id)).copied().unwrap_or_default();
-            one.renames = renames.remove(&one.segment.head.id).unwrap_or_default();
-        }
+        surveyed.iter_mut().for_each(|one| one.renames = renames.remove(&one.segment.head.id).unwrap_or_default());
         surveyed.sort_by(|left, right| left.segment.head.source().cmp(&right.segment.head.source()));
-        for at in self.in_need_of_scan(&surveyed) {
+        Ok(surveyed)
+    }
+
+    /// Gives each segment its mark, and then reads all records of the segments that need it.
+    async fn apply_marks(&self, surveyed: &mut [Surveyed], marks: &Marks) -> Result<()> {
+        for one in surveyed.iter_mut() {
+            one.mark = marks.get(&Stored::Segment(one.segment.head.id)).copied().unwrap_or_default();
+        }
+        for at in self.in_need_of_scan(surveyed) {
             self.scan_segment(&mut surveyed[at]).await?;
         }
-        // An unmounted file system would look like the end of the archive.
-        self.check_there().await?;
-        Ok(RecoveryPoints::new(listed, surveyed, all.unreadable.clone(), &marks))
+        Ok(())
     }
 
     /// For each point that has only part of its database, the names of its tables and views. One read for each.
@@ -68,10 +110,10 @@ impl Repository {
         concurrently(partial, read).await
     }
 
-    /// The cluster and database ids of the databases that had this name at some time in the archive.
-    pub(crate) async fn archived_as(&self, name: &str) -> Result<BTreeSet<(String, u64)>> {
+    /// The cluster and database ids of the databases that had a name of `scope` at some time in the archive.
+    pub(crate) async fn archived_in(&self, scope: &view::Scope) -> Result<BTreeSet<(String, u64)>> {
         let (segments, renames) = futures::try_join!(self.cached_segments(), self.marked_renames())?;
-        Ok(sources_named(name, &segments.readable, &renames).map(|(cluster, id)| (cluster.to_owned(), id)).collect())
+        Ok(sources_named(scope, &segments.readable, &renames).map(|(cluster, id)| (cluster.to_owned(), id)).collect())
     }
 
     async fn marked_renames(&self) -> Result<RenamesBySegment> {
@@ -120,7 +162,10 @@ impl Repository {
         }
         if let Some(known) = self.segment_damage(id).await?.filter(|known| known.record < one.records) {
             self.end_of_record(&mut one, known.record).await?;
-            one.damage = Some((self.end_of_records(&mut one, known.record).await?, known.problem));
+            one.damage = Some(DamageAfter {
+                intact_until_ms: self.end_of_records(&mut one, known.record).await?,
+                problem: known.problem,
+            });
         }
         let end_ms = self.end_of_records(&mut one, records).await?;
         one.times.push(end_ms);
@@ -184,7 +229,8 @@ impl Repository {
             };
             let mut packs = record.tablets.iter().flat_map(|tablet| tablet.files()).flat_map(|file| file.pack_id());
             if let Some(pack) = packs.find(|pack| self.suspect_packs.contains(pack)) {
-                let found = (one.last_change_ms(), format!("a job could not read '{}'", self.layout.pack(&pack)));
+                let problem = format!("a job could not read '{}'", self.layout.pack(&pack));
+                let found = DamageAfter { intact_until_ms: one.last_change_ms(), problem };
                 one.damage = one.damage.take().into_iter().chain([found]).min();
             }
             one.records += 1;
@@ -200,12 +246,13 @@ fn renames_in(record: &Record) -> Vec<(u64, String)> {
 }
 
 fn sources_named<'a>(
-    name: &str,
+    scope: &view::Scope,
     segments: &'a [Segment],
     renames: &RenamesBySegment,
 ) -> impl Iterator<Item = (&'a str, u64)> {
     let has_name = move |head: &&SegmentHead| {
-        head.database == name || renames.get(&head.id).into_iter().flatten().any(|(_, new)| new == name)
+        scope.has_name(&head.database)
+            || renames.get(&head.id).into_iter().flatten().any(|(_, new)| scope.has_name(new))
     };
     segments.iter().map(|one| &one.head).filter(has_name).map(SegmentHead::source)
 }
@@ -224,10 +271,13 @@ fn selection<'a>(
             let snapshots: BTreeSet<_> = summaries.map(|one| &one.id).collect();
             Box::new(move |head| snapshots.contains(&head.snapshot))
         }
-        Scope::Named(name) => {
-            let mut sources: BTreeSet<_> = sources_named(name, segments, renames).collect();
+        Scope::Named(name) => selection(Scope::Of(&view::Scope::databases([name])), listed, segments, renames),
+        Scope::Of(scope) => {
+            let mut sources: BTreeSet<_> = sources_named(scope, segments, renames).collect();
             sources.extend(
-                summaries.filter(|one| one.database == name).map(|one| (one.cluster_id.as_str(), one.database_id)),
+                summaries
+                    .filter(|one| scope.has_name(&one.database))
+                    .map(|one| (one.cluster_id.as_str(), one.database_id)),
             );
             Box::new(move |head| sources.contains(&head.source()))
         }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// Maximum entries of an unknown folder to search for snapshots. A larger folder is reported as a [`Stray`].
 const MAX_SEARCHED_ENTRIES: usize = 100_000;
 /// Maximum concurrent label listings and reads of `__info_` objects.
-pub(super) const MAX_CONCURRENT_READS: usize = 32;
+pub(crate) const MAX_CONCURRENT_READS: usize = 32;
 const SNAPSHOT: &str = "a snapshot";
 
 #[derive(Debug, Default)]

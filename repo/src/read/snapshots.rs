@@ -1,4 +1,4 @@
-//! Lists a repository's snapshots and reads their metadata.
+//! Finds the objects of a snapshot and reads its metadata.
 
 use crate::NEWEST_SNAPSHOT_VERSION;
 use crate::format::checksum::Checksum;
@@ -16,7 +16,6 @@ use coffer_stdx::{Error, Result};
 use coffer_store::read_all;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
 
 /// Maximum snapshots, including unfinished ones, in a listing.
 pub const MAX_SNAPSHOTS: usize = 1_000_000;
@@ -56,28 +55,6 @@ pub struct Inspected {
 pub(crate) type Folder = Vec<(SnapshotObject, u64)>;
 
 impl Repository {
-    /// All snapshots, including unfinished ones, ordered by label and timestamp.
-    pub async fn snapshots(&self) -> Result<Vec<SnapshotEntry>> {
-        let mut all = Vec::new();
-        for LabelFolder { label, objects, .. } in self.all_folders().await? {
-            let infos = infos(without_guards(objects)).into_iter();
-            all.extend(infos.map(|(timestamp, infos)| entry(&label, timestamp, &infos)));
-        }
-        self.check_count(all.len()).map(|()| all)
-    }
-
-    async fn all_folders(&self) -> Result<Vec<LabelFolder>> {
-        self.label_folders(&self.labels().await?, Selection::AllStartingWith("")).await?.into_iter().collect()
-    }
-
-    /// All snapshots with this label. Costs one listing.
-    pub async fn snapshots_of(&self, label: &str) -> Result<Vec<SnapshotEntry>> {
-        check_label(label)?;
-        let infos = infos(self.folder(label).await?);
-        let entry = |(timestamp, infos): (String, Vec<SnapshotObject>)| entry(label, timestamp, &infos);
-        Ok(infos.into_iter().map(entry).collect())
-    }
-
     /// Concatenates the results of these futures in order. They are created lazily and run with bounded concurrency,
     /// because a repository may have very many labels.
     pub(crate) async fn gather<T: Send + 'static>(
@@ -96,7 +73,8 @@ impl Repository {
     /// Every `__info_` object of the repository.
     pub(crate) async fn all_infos(&self) -> Result<Vec<(SnapshotId, SnapshotObject)>> {
         let mut all = Vec::new();
-        for LabelFolder { label, objects, .. } in self.all_folders().await? {
+        for folder in self.label_folders(&self.labels().await?, Selection::AllStartingWith("")).await? {
+            let LabelFolder { label, objects, .. } = folder?;
             for (object, _) in objects.into_iter().filter(|(object, _)| object.kind == ObjectKind::Info) {
                 all.push((SnapshotId::new(&label, &object.timestamp)?, object));
             }
@@ -109,16 +87,11 @@ impl Repository {
         Ok(self.root_folder().await?.labels)
     }
 
-    fn check_count(&self, count: usize) -> Result<()> {
+    pub(crate) fn check_count(&self, count: usize) -> Result<()> {
         if count <= MAX_SNAPSHOTS {
             return Ok(());
         }
         Err(Error::limit(format!("repository '{}' has more than {MAX_SNAPSHOTS} snapshots", self.info().name)))
-    }
-
-    /// Whether a complete snapshot has this label. Leftovers of unfinished jobs do not count.
-    pub async fn label_exists(&self, label: &str) -> Result<bool> {
-        Ok(self.snapshots_of(label).await?.iter().any(|entry| entry.status != SnapshotStatus::Incomplete))
     }
 
     /// Reads the `__info_` object of a complete snapshot.
@@ -248,27 +221,6 @@ impl Repository {
     }
 }
 
-pub(crate) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
+pub(super) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
     listing.into_iter().filter(|(object, _)| !object.is_guard()).map(|(object, stat)| (object, stat.bytes)).collect()
-}
-
-/// Groups a label's `__info_` objects by timestamp. An empty list means an incomplete snapshot.
-pub(crate) fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
-    let mut infos: BTreeMap<String, Vec<SnapshotObject>> = BTreeMap::new();
-    for (object, _) in folder {
-        let of_timestamp = infos.entry(object.timestamp.clone()).or_default();
-        if object.kind == ObjectKind::Info {
-            of_timestamp.push(object);
-        }
-    }
-    infos
-}
-
-pub(crate) fn entry(label: &str, timestamp: String, infos: &[SnapshotObject]) -> SnapshotEntry {
-    let status = match infos {
-        [] => SnapshotStatus::Incomplete,
-        [_] => SnapshotStatus::Complete,
-        _ => SnapshotStatus::Contested,
-    };
-    SnapshotEntry { label: label.to_owned(), timestamp, status }
 }

@@ -4,6 +4,7 @@ use super::check::PackContents;
 use super::metadata::{FileUse, Part, SnapshotHead};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Selection};
+use crate::archive::segment::Segments;
 use crate::format::checksum::Checksum;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::pack::{BlobEntry, FOOTER_BYTES};
@@ -44,6 +45,17 @@ pub struct Inventory {
     pub(super) suspects: BTreeSet<PackId>,
     /// Segments of the archive to recheck: a record is unreadable, or an earlier verification found damage.
     pub(super) doubtful_segments: BTreeSet<PackPrefix>,
+    /// The path of an unreadable result of an earlier verification, which may have named damaged packs.
+    pub(super) corrupt_health_record: Option<String>,
+}
+
+/// How an inventory finds the segments after its snapshots.
+#[derive(Clone, Copy)]
+pub(super) enum Reach {
+    /// It reads the first record of every segment, which also shows where each must end.
+    WholeArchive,
+    /// It looks up each snapshot's own segment by id.
+    OwnSegments,
 }
 
 /// A pack to check.
@@ -121,6 +133,10 @@ impl References<'_> {
 impl Repository {
     /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
     pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
+        Box::pin(self.take_inventory(request, from, Reach::WholeArchive)).await
+    }
+
+    pub(super) async fn take_inventory(&self, request: &Request, from: u64, reach: Reach) -> Result<Inventory> {
         let (first, last) = request.selection.bounds();
         let (mut heads, strays) = self.heads(&request.scope).await?;
         self.check_metas(&mut heads).await?;
@@ -128,13 +144,19 @@ impl Repository {
         let mut references = References { selection: request.selection, window: &mut window, packs: BTreeMap::new() };
         self.references(&mut heads, &mut references).await?;
         let mut stored = self.packs_of(&references.packs.keys().map(PackId::prefix).collect()).await?;
+        let segments = match reach {
+            Reach::WholeArchive => self.segments().await?,
+            Reach::OwnSegments => self.segments_by_id(heads.iter().filter_map(|head| head.own_job).collect()).await?,
+        };
         let doubtful_segments =
-            Box::pin(self.archive_references(&heads, &request.scope, &mut references, &mut stored)).await?;
+            Box::pin(self.archive_references(&segments, &heads, &request.scope, &mut references, &mut stored)).await?;
         let referenced = references.packs;
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
 
         let mut inventory = self.describe(&heads, strays, &request.scope).await?;
-        let known = self.health().await?.packs;
+        let health = self.health().await?;
+        inventory.corrupt_health_record = health.corrupt.first().map(|name| self.layout.health_record(name));
+        let known = health.packs;
         inventory.doubtful_segments = doubtful_segments;
         inventory.referenced_packs = referenced.len() as u64;
         let is_short = |pack, found: &Referenced| size(pack) <= found.end.saturating_add(FOOTER_BYTES);
@@ -179,12 +201,13 @@ impl Repository {
     /// Adds the packs of the archive after these snapshots, and lists them in `stored`. Returns the segments to recheck.
     async fn archive_references(
         &self,
+        segments: &Segments,
         heads: &[SnapshotHead],
         scope: &Scope,
         references: &mut References<'_>,
         stored: &mut Packs,
     ) -> Result<BTreeSet<PackPrefix>> {
-        let (segments, is_single) = (self.segments().await?, matches!(scope, Scope::Label { .. }));
+        let is_single = matches!(scope, Scope::Label { .. });
         let snapshots: BTreeSet<&SnapshotId> = heads.iter().map(|head| &head.id).collect();
         let reachable = segments.reachable(|segment| snapshots.contains(&segment.head.snapshot));
         let mut doubtful = if is_single { BTreeSet::new() } else { segments.unreadable.clone() };

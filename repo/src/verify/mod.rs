@@ -8,7 +8,7 @@
 //! drop is not mistaken for damage.
 //!
 //! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `archive` | `inventory`, `impact`,
-//! `rebuild` | `conclusion`, `second_copy`.
+//! `rebuild` | `conclusion`, `quick`, `second_copy`.
 
 mod archive;
 mod check;
@@ -17,6 +17,7 @@ mod hasher;
 mod impact;
 mod inventory;
 mod metadata;
+mod quick;
 mod rebuild;
 mod report;
 mod request;

@@ -4,6 +4,7 @@
 //! index lacks is read, and no deletion uses it. So it may be outdated, damaged or deleted at any time, and two clusters
 //! may update it at once.
 
+use super::list::{Detail, Folders, Query};
 use crate::format::checksum::Checksum;
 use crate::format::index::{Batch, INDEX_VERSION, IndexedSegment, IndexedSnapshot, MAX_BATCH_BYTES};
 use crate::format::info::{parse_json, to_json_within};
@@ -13,7 +14,6 @@ use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently, unless_transient};
 use crate::repository::shelf::Source;
 use crate::repository::summary_cache::Described;
-use crate::summary::trusting;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ struct Stored {
 }
 
 /// The `__info_` objects in `folders`.
-pub(super) fn infos(folders: &[LabelFolder]) -> impl Iterator<Item = (SnapshotId, &SnapshotObject, Stat)> {
+fn infos(folders: &[LabelFolder]) -> impl Iterator<Item = (SnapshotId, &SnapshotObject, Stat)> {
     let objects = folders.iter().flat_map(|folder| folder.objects.iter().map(move |found| (&folder.label, found)));
     let infos = objects.filter(|(_, (object, _))| object.kind == ObjectKind::Info);
     infos.filter_map(|(label, (info, stat))| Some((SnapshotId::new(label, &info.timestamp).ok()?, info, *stat)))
@@ -79,14 +79,12 @@ impl Repository {
     }
 
     async fn current_entries(&self) -> Result<(Vec<IndexedSnapshot>, Vec<IndexedSegment>)> {
-        let folders = self.census(&self.top_level().await?, "").await?.folders;
-        let objects: BTreeMap<_, _> =
-            infos(&folders).map(|(id, info, stat)| (id, (info.checksum, stat.bytes))).collect();
-        let listed = self.describe_folders(folders, trusting(Source::Index)).await?;
-        let snapshots = listed.into_iter().filter_map(|one| {
+        let all = Query::fresh(Folders::All(self.top_level().await?));
+        let found = self.list(Query { trust: Source::Index, detail: Detail::Infos, ..all }).await?;
+        let snapshots = found.snapshots.into_iter().filter_map(|one| {
             let summary = one.summary?;
-            let (info, bytes) = *objects.get(&summary.id)?;
-            Some(IndexedSnapshot::new(summary, info, bytes))
+            let (info, stat) = found.infos.get(&summary.id)?;
+            Some(IndexedSnapshot::new(summary, info.checksum, stat.bytes))
         });
         // The cache has only the heads from a first record, and the links as they are stored.
         let segments = self.cached_segments().await?.readable.into_iter();

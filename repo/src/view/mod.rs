@@ -1,28 +1,28 @@
-//! Listings of a whole repository that read only what their purpose needs.
+//! Listings of snapshots. Each is a query to the one function in `list`.
 //!
-//! Each lists the storage anew, so it shows every snapshot that exists, whichever cluster or release wrote it. They differ
-//! in which `__info_` objects they read, and which they take from the cache or the [`index`].
+//! They list the storage anew, so they show every snapshot that exists, whichever cluster or release wrote it. They differ
+//! in which `__info_` objects they read, and which they take from the cache or the index.
 
+mod compat;
 mod index;
+pub(crate) mod list;
+mod scope;
+
+pub use scope::Scope;
 
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::{SnapshotId, SnapshotObject};
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
 use crate::format::tally::Tally;
-use crate::read::bulk_listing::Selection;
-use crate::read::census::{LabelFolder, TopLevel};
+use crate::read::census::TopLevel;
+use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
 use crate::repository::Repository;
+use crate::repository::objects::Stat;
 use crate::repository::shelf::Source;
-use crate::repository::summary_cache::Described;
-use crate::summary::{Listed, trusting};
 use coffer_stdx::{Error, Result};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
-/// How many of a database's snapshots before the wanted time are checked for a restore.
-const CHECKED_FOR_RESTORE: usize = 32;
+use list::{Detail, Folders, Listed, Query};
+use std::collections::BTreeMap;
 
 /// A repository whose labels are listed, so that the caller can size its timeout for the rest.
 #[derive(Debug)]
@@ -37,17 +37,34 @@ pub struct Labels {
 #[non_exhaustive]
 pub struct Infos {
     repository: Repository,
-    objects: BTreeMap<SnapshotId, SnapshotObject>,
+    objects: BTreeMap<SnapshotId, (SnapshotObject, Stat)>,
 }
 
 impl Repository {
-    /// Like [`Repository::overview`] of all labels, but without requests for each unchanged snapshot; see
-    /// [`Repository::with_summary_cache`]. On HDFS, each label is still listed.
-    ///
-    /// For up to 15 minutes it can miss damage to an `__info_` object that changed neither its size nor its modification
-    /// time, unless a verification or another read has found it.
-    pub async fn cached_overview(&self) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        self.begin_listing().await?.cached_overview().await
+    /// All snapshots with this label. Costs one listing.
+    pub async fn snapshots_of(&self, label: &str) -> Result<Vec<SnapshotEntry>> {
+        Ok(self.list(Query { detail: Detail::Names, ..Query::fresh(Folders::Label(label)) }).await?.entries())
+    }
+
+    /// Whether a complete snapshot has this label. Leftovers of unfinished jobs do not count.
+    pub async fn label_exists(&self, label: &str) -> Result<bool> {
+        Ok(self.snapshots_of(label).await?.iter().any(|entry| entry.status != SnapshotStatus::Incomplete))
+    }
+
+    /// The snapshots with these labels. Beyond the listings, it takes one read per snapshot.
+    pub async fn summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
+        Ok(self.list(Query::fresh(Folders::Labels(labels))).await?.snapshots)
+    }
+
+    /// Like [`Repository::summaries`], with the cache and the caveat of [`Labels::in_scope`].
+    pub async fn cached_summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
+        Ok(self.list(Query { trust: Source::Recent, ..Query::fresh(Folders::Labels(labels)) }).await?.snapshots)
+    }
+
+    /// The snapshots of one label or of all, and the unreadable entries that may be snapshots or holds.
+    pub async fn overview(&self, label: Option<&str>) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        let Some(label) = label else { return self.begin_listing().await?.overview().await };
+        Ok(self.list(Query::fresh(Folders::Label(label))).await?.with_strays())
     }
 
     /// Lists the top level.
@@ -64,95 +81,40 @@ impl Labels {
 
     /// [`Repository::overview`] of all labels.
     pub async fn overview(self) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        self.list(Source::Storage).await
+        Ok(self.repository.list(Query::fresh(Folders::All(self.top))).await?.with_strays())
     }
 
-    /// [`Repository::cached_overview`].
-    pub async fn cached_overview(self) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        self.list(Source::Recent).await
-    }
-
-    async fn list(self, source: Source) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        let census = self.repository.census_with_holds(&self.top).await?;
-        Ok((self.repository.list_folders(census.folders, trusting(source)).await?, census.strays))
-    }
-
-    /// Like [`Labels::cached_overview`] for the snapshots of the databases that ever had this name. The others may come
-    /// from an old read or from the index, and then do not show whether their info is still intact.
-    pub async fn for_database(self, name: &str) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        self.focused(name, |_| ()).await
-    }
-
-    /// Like [`Labels::for_database`], but checks only the snapshots that a restore to `until_ms` is likely to use.
-    pub async fn for_restore(self, name: &str, until_ms: u64) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        let nearest = |own: &mut Vec<&SnapshotSummary>| {
-            own.retain(|one| one.backup_time_ms <= until_ms);
-            own.sort_by_key(|one| Reverse(one.backup_time_ms));
-            own.truncate(CHECKED_FOR_RESTORE);
-        };
-        self.focused(name, nearest).await
+    /// Like [`Labels::overview`], but without requests for each unchanged snapshot; see
+    /// [`Repository::with_summary_cache`]. On HDFS, each label is still listed.
+    ///
+    /// For up to 15 minutes it can miss damage to an `__info_` object in `scope` that changed neither its size nor its
+    /// modification time, unless a verification or another read has found it.
+    pub async fn in_scope(self, scope: &Scope) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        let query = Query { scope: scope.clone(), trust: Source::Recent, ..Query::fresh(Folders::All(self.top)) };
+        Ok(self.repository.list(query).await?.with_strays())
     }
 
     /// The readable snapshots, without checking any that the cache or the index knows. For choices that are checked later.
     pub async fn unchecked(self) -> Result<Vec<SnapshotSummary>> {
-        let census = self.repository.census(&self.top, "").await?;
-        if self.top.has_index {
-            self.repository.consult_index(&census.folders).await;
-        }
-        let listed = self.repository.describe_folders(census.folders, trusting(Source::Index)).await?;
-        Ok(listed.into_iter().filter_map(|one| one.summary).collect())
-    }
-
-    async fn focused(
-        self,
-        name: &str,
-        narrow: impl FnOnce(&mut Vec<&SnapshotSummary>),
-    ) -> Result<(Vec<Listed>, Vec<Stray>)> {
-        let census = self.repository.census_with_holds(&self.top).await?;
-        if self.top.has_index {
-            self.repository.consult_index(&census.folders).await;
-        }
-        let archived = if self.top.has_renames { self.repository.archived_as(name).await? } else { BTreeSet::new() };
-        // Whatever is not known yet is about to be read.
-        let checked = chosen(&self.repository.known_infos(&census.folders), name, &archived, narrow);
-        let trust = move |id: &SnapshotId| if checked.contains(id) { Source::Recent } else { Source::Index };
-        Ok((self.repository.list_folders(census.folders, Arc::new(trust)).await?, census.strays))
+        let query =
+            Query { scope: Scope::databases([]), detail: Detail::Infos, ..Query::fresh(Folders::All(self.top)) };
+        Ok(self.repository.list(query).await?.snapshots.into_iter().filter_map(|one| one.summary).collect())
     }
 
     /// The snapshots whose labels begin with `start`, for retention. An info may come from a read of days ago, so the
     /// caller must [read](Infos::read) those on which it relies. Fails if a folder cannot be listed.
-    pub async fn starting_with(mut self, start: &str) -> Result<(Vec<Listed>, Infos)> {
-        let repository = self.repository;
-        self.top.labels.retain(|label| label.starts_with(start));
-        let folders = repository.label_folders(&self.top.labels, Selection::AllStartingWith(start)).await?;
-        let folders: Vec<LabelFolder> = folders.into_iter().collect::<Result<_>>()?;
-        let objects = index::infos(&folders).map(|(id, info, _)| (id, info.clone())).collect();
-        let listed = repository.list_folders(folders, trusting(Source::Known)).await?;
-        Ok((listed, Infos { repository, objects }))
+    pub async fn starting_with(self, start: &str) -> Result<(Vec<Listed>, Infos)> {
+        let query = Query { trust: Source::Known, ..Query::fresh(Folders::StartingWith(self.top.labels, start)) };
+        let found = self.repository.list(query).await?;
+        Ok((found.snapshots, Infos { repository: self.repository, objects: found.infos }))
     }
-}
-
-/// Those of the snapshots of the databases that ever had this name which `narrow` leaves. The `archived` databases had the
-/// name in the archive, and may have no snapshot under it.
-fn chosen(
-    known: &[Arc<Described>],
-    name: &str,
-    archived: &BTreeSet<(String, u64)>,
-    narrow: impl FnOnce(&mut Vec<&SnapshotSummary>),
-) -> BTreeSet<SnapshotId> {
-    let known = || known.iter().map(|one| &one.summary);
-    let named = known().filter(|one| one.database == name);
-    let mut sources: BTreeSet<_> = named.map(|one| (&one.cluster_id, one.database_id)).collect();
-    sources.extend(archived.iter().map(|(cluster, id)| (cluster, *id)));
-    let mut own = known().filter(|one| sources.contains(&(&one.cluster_id, one.database_id))).collect();
-    narrow(&mut own);
-    own.into_iter().map(|one| one.id.clone()).collect()
 }
 
 impl Infos {
     /// Reads a listed snapshot's info and tally from the storage. If that fails for good, the next listing reads it again.
     pub async fn read(&self, id: &SnapshotId) -> Result<(SnapshotInfo, Tally)> {
-        let object = self.objects.get(id).ok_or_else(|| Error::not_found(format!("snapshot {id} was not listed")))?;
+        let (object, _) =
+            self.objects.get(id).ok_or_else(|| Error::not_found(format!("snapshot {id} was not listed")))?;
         let stored = self.repository.read_listed(id, object).await?;
         Ok((stored.info, stored.tally.unwrap_or_default()))
     }

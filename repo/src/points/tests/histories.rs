@@ -41,7 +41,14 @@ async fn work(world: &mut World, random: &mut SmallRng) {
 
 async fn mark_misdated(world: &World, clock: WrongClock) {
     let (points, cluster) = (list(&world.repository, Scope::All).await, &world.databases[world.live().start].cluster);
-    world.repository.mark_misdated(&points, cluster, &clock, world.true_ms).await.unwrap();
+    let (listed, correction) = (
+        world.repository.overview(None).await.unwrap().0,
+        crate::points::Correction::new(cluster, clock, world.true_ms),
+    );
+    let corrected = world.repository.corrected_points(&listed, Scope::All, Some(&correction)).await.unwrap();
+    assert!(list(&world.repository, Scope::All).await.iter().eq(points.iter()), "computing points writes nothing");
+    world.repository.store_markers(corrected.new_markers()).await.unwrap();
+    assert!(list(&world.repository, Scope::All).await.iter().eq(corrected.iter()));
 }
 
 /// The clock is months off for a while. A step back ends every timeline, and schedules run after each step.

@@ -1,0 +1,196 @@
+//! The one function that lists snapshots. Every public listing is a [`Query`] to it.
+
+use super::scope::Scope;
+use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label};
+use crate::format::stray::Stray;
+use crate::format::summary::SnapshotSummary;
+use crate::read::bulk_listing::Selection;
+use crate::read::census::{Census, LabelFolder, MAX_CONCURRENT_READS, TopLevel};
+use crate::read::health::SnapshotHealth;
+use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
+use crate::repository::Repository;
+use crate::repository::objects::{Stat, unless_transient};
+use crate::repository::shelf::Source;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A snapshot in a listing, complete or not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// Label, timestamp and status.
+    pub entry: SnapshotEntry,
+    /// `Some` if the snapshot is complete and its `__info_` object is readable.
+    pub summary: Option<SnapshotSummary>,
+    /// Why the snapshot's `__info_` object is not readable.
+    pub damage: Option<Error>,
+    /// Whether the snapshot is on hold.
+    pub held: bool,
+    /// What verifications have found.
+    pub health: SnapshotHealth,
+}
+
+pub(super) struct Query<'a> {
+    pub(super) folders: Folders<'a>,
+    pub(super) scope: Scope,
+    /// What may answer in place of reading an `__info_` object that is in scope.
+    pub(super) trust: Source,
+    pub(super) detail: Detail,
+}
+
+/// The label folders to list. They are always listed anew, so no cache hides a snapshot.
+pub(super) enum Folders<'a> {
+    /// All of them. One that cannot be listed is reported as a [`Stray`].
+    All(TopLevel),
+    /// The folder of one label.
+    Label(&'a str),
+    /// The folders of these labels. Fails if one cannot be listed.
+    Labels(Vec<String>),
+    /// Like [`Folders::Labels`], for those of the repository's labels that have this prefix.
+    StartingWith(Vec<String>, &'a str),
+}
+
+/// How much is found out about each snapshot. Each level includes the one before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// Label, timestamp and status.
+    Names,
+    /// The content of the `__info_` object.
+    Infos,
+    /// Holds, known damage, and the unreadable entries that may be snapshots or holds.
+    Full,
+}
+
+#[derive(Default)]
+pub(super) struct Found {
+    /// In the order of their folders and timestamps.
+    pub(super) snapshots: Vec<Listed>,
+    pub(super) strays: Vec<Stray>,
+    /// The `__info_` object of each complete snapshot.
+    pub(super) infos: BTreeMap<SnapshotId, (SnapshotObject, Stat)>,
+}
+
+impl<'a> Query<'a> {
+    /// Everything about the snapshots in `folders`, read from the storage.
+    pub(super) fn fresh(folders: Folders<'a>) -> Query<'a> {
+        Query { folders, scope: Scope::ALL, trust: Source::Storage, detail: Detail::Full }
+    }
+}
+
+impl Found {
+    pub(super) fn entries(self) -> Vec<SnapshotEntry> {
+        self.snapshots.into_iter().map(|one| one.entry).collect()
+    }
+
+    pub(super) fn with_strays(self) -> (Vec<Listed>, Vec<Stray>) {
+        (self.snapshots, self.strays)
+    }
+
+    fn add_folder(&mut self, LabelFolder { label, objects, .. }: LabelFolder) -> Result<()> {
+        let mut by_timestamp: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for (object, stat) in objects.into_iter().filter(|(object, _)| !object.is_guard()) {
+            let infos = by_timestamp.entry(object.timestamp.clone()).or_default();
+            infos.extend((object.kind == ObjectKind::Info).then_some((object, stat)));
+        }
+        for (timestamp, infos) in by_timestamp {
+            let status = match &infos[..] {
+                [] => SnapshotStatus::Incomplete,
+                [info] => {
+                    self.infos.insert(SnapshotId::new(&label, &timestamp)?, info.clone());
+                    SnapshotStatus::Complete
+                }
+                _ => SnapshotStatus::Contested,
+            };
+            let entry = SnapshotEntry { label: label.clone(), timestamp, status };
+            self.snapshots.push(Listed { entry, summary: None, damage: None, held: false, health: Default::default() });
+        }
+        Ok(())
+    }
+}
+
+impl Repository {
+    pub(super) fn list<'a>(&'a self, query: Query<'a>) -> BoxFuture<'a, Result<Found>> {
+        Box::pin(async move {
+            let Census { folders, strays } = self.list_folders(&query).await?;
+            let in_scope = self.resolve_scope(&query, &folders).await?;
+            let mut found = Found { strays, ..Found::default() };
+            folders.into_iter().try_for_each(|folder| found.add_folder(folder))?;
+            self.check_count(found.snapshots.len())?;
+            if query.detail != Detail::Names {
+                let is_in_scope = |id: &SnapshotId| in_scope.as_ref().is_none_or(|ids| ids.contains(id));
+                self.add_summaries(&mut found, &|id| if is_in_scope(id) { query.trust } else { Source::Index }).await?;
+            }
+            if query.detail == Detail::Full {
+                self.add_holds_and_health(&mut found.snapshots).await?;
+            }
+            Ok(found)
+        })
+    }
+
+    async fn list_folders(&self, query: &Query<'_>) -> Result<Census> {
+        let folders = match (&query.folders, query.detail) {
+            (Folders::All(top), Detail::Full) => return self.census_with_holds(top).await,
+            (Folders::All(top), _) => return self.census(top, "").await,
+            (Folders::Label(label), Detail::Full) => return check_label(label).map(|()| self.census_of(label))?.await,
+            (Folders::Label(label), _) => vec![check_label(label).map(|()| self.label_folder(label))?.await],
+            (Folders::Labels(labels), _) => {
+                labels.iter().try_for_each(|label| check_label(label))?;
+                self.label_folders(labels, Selection::Scattered).await?
+            }
+            (Folders::StartingWith(all, start), _) => {
+                let labels = Vec::from_iter(all.iter().filter(|label| label.starts_with(start)).cloned());
+                self.label_folders(&labels, Selection::AllStartingWith(start)).await?
+            }
+        };
+        Ok(Census { folders: folders.into_iter().collect::<Result<_>>()?, strays: Vec::new() })
+    }
+
+    /// The snapshots in scope among those that the cache or the index knows; `None` for all. An unknown one is read anyway.
+    async fn resolve_scope(&self, query: &Query<'_>, folders: &[LabelFolder]) -> Result<Option<BTreeSet<SnapshotId>>> {
+        let (top, scope) = match &query.folders {
+            Folders::All(top) if query.scope != Scope::ALL => (top, &query.scope),
+            _ => return Ok(None),
+        };
+        if top.has_index {
+            self.consult_index(folders).await;
+        }
+        let has_names = scope.databases.as_ref().is_some_and(|names| !names.is_empty());
+        let archived = if top.has_renames && has_names { self.archived_in(scope).await? } else { BTreeSet::new() };
+        Ok(Some(scope.select(self.known_infos(folders).iter().map(|one| &one.summary).collect(), &archived)))
+    }
+
+    /// Leaves out the snapshots that were dropped after their folder was listed.
+    async fn add_summaries(&self, found: &mut Found, trust: &(dyn Fn(&SnapshotId) -> Source + Sync)) -> Result<()> {
+        let infos = &found.infos;
+        let describe = |mut listed: Listed| {
+            async move {
+                let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
+                let Some((info, stat)) = infos.get(&id) else { return Ok(Some(listed)) };
+                match unless_transient(self.describe_info(&id, info, *stat, trust(&id)).await)? {
+                    Ok(described) => listed.summary = Some(described.summary.clone()),
+                    Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                    Err(error) => listed.damage = Some(error),
+                }
+                Ok::<_, Error>(Some(listed))
+            }
+            .boxed()
+        };
+        let mut all =
+            stream::iter(std::mem::take(&mut found.snapshots)).map(describe).buffered(MAX_CONCURRENT_READS).boxed();
+        while let Some(listed) = all.try_next().await? {
+            found.snapshots.extend(listed);
+        }
+        Ok(())
+    }
+
+    async fn add_holds_and_health(&self, all: &mut [Listed]) -> Result<()> {
+        let (holds, mut health) = (self.holds().await?, self.health().await?.snapshots);
+        for listed in all {
+            let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
+            (listed.held, listed.health) = (holds.contains(&id), health.remove(&id).unwrap_or_default());
+            listed.health.data_damage = listed.health.data_damage.take().or_else(|| self.unrecorded_damage_of(&id));
+        }
+        Ok(())
+    }
+}
