@@ -57,8 +57,8 @@ pub(crate) mod in_exec {
 pub(crate) mod in_backup {
     use super::*;
 
-    #[deprecated(note = "moved to `coffer_fe_backup::submit::backup`")]
-    pub use coffer_fe_backup::submit::backup::properties;
+    #[deprecated(note = "moved to `coffer_fe_backup::backup::submit`")]
+    pub use coffer_fe_backup::backup::submit::properties;
     #[deprecated(note = "use `show_snapshots`")]
     pub async fn show_snapshot(
         context: &Context,

@@ -54,6 +54,8 @@ pub(crate) mod in_runner {
 }
 
 pub(crate) mod in_submit {
+    #[deprecated(note = "moved to `backup::submit`")]
+    pub use crate::backup::submit as backup;
     #[deprecated(note = "moved to `restore::submit`")]
     pub use crate::restore::submit as restore;
 }
@@ -70,7 +72,7 @@ pub(crate) mod in_statement {
     use super::*;
 
     /// The BACKUP statement equivalent to a schedule's run, or `None` if the database is skipped.
-    #[deprecated(note = "schedules submit a `submit::backup::BackupRequest`")]
+    #[deprecated(note = "schedules submit a `backup::submit::BackupRequest`")]
     pub fn backup(
         state: &State,
         schedule: &Schedule,

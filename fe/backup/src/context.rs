@@ -1,13 +1,8 @@
 //! The frontend handles that backup operations need.
 
-use crate::foreign_bases::ForeignBases;
-use crate::handover::Handover;
 use crate::job::lease::LeaseAttempts;
 use crate::job::progress::ProgressBoard;
-use crate::manifest_readers::ManifestReaders;
-use crate::prunes::Prunes;
-use crate::recent_opens::RecentOpens;
-use crate::unindexed::Unindexed;
+use crate::repository_state::{RepositoryState, RepositoryStates};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{Purpose, Repositories};
@@ -18,6 +13,7 @@ use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, RepositoryId};
 use coffer_stdx::{Error, Result};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// Frontend handles for statements, schedules and jobs; see [`Jobs::context`](crate::Jobs::context). Cheap to clone.
 #[derive(Clone)]
@@ -25,14 +21,14 @@ pub struct Context {
     pub(crate) meta: Meta,
     pub(crate) backends: Backends,
     pub(crate) config: Arc<Config>,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// The in-memory state that all statements and jobs of a frontend share.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) repositories: RepositoryStates,
     pub(crate) lease_attempts: LeaseAttempts,
-    pub(crate) prunes: Prunes,
-    pub(crate) handover: Handover,
-    pub(crate) summaries: coffer_repo::SummaryCache,
-    pub(crate) foreign_bases: ForeignBases,
-    pub(crate) unindexed: Unindexed,
-    pub(crate) recent_opens: RecentOpens,
-    pub(crate) manifest_readers: ManifestReaders,
     pub(crate) board: ProgressBoard,
     /// Makes every archive write its pending changes without waiting for its interval.
     pub(crate) flush_archives: tokio::sync::watch::Sender<()>,
@@ -83,20 +79,28 @@ impl Context {
         self.open_for(repository, Purpose::Statement).await
     }
 
-    /// Like [`Context::open`], for a schedule's step that only adds to the repository.
+    /// Like [`Context::open`], for a schedule's step that only adds to the repository. The steps of a run share one request.
     pub(crate) async fn open_to_add(&self, repository: &Repository) -> Result<coffer_repo::Repository> {
-        match self.recent_opens.get(repository) {
+        match self.state_of(repository.id).handle(repository, Instant::now()) {
             Some(opened) => self.repositories().reconnect(repository, &opened).await,
-            None => self.open(repository).await.inspect(|open| self.recent_opens.put(repository, open)),
+            None => self.open(repository).await,
         }
     }
 
+    /// Opens the repository in the storage, and keeps the handle for reuse.
     pub(crate) async fn open_for(
         &self,
         repository: &Repository,
         purpose: Purpose<'_>,
     ) -> Result<coffer_repo::Repository> {
         let open = self.repositories().open(repository, purpose).await?;
-        Ok(open.with_summary_cache(&self.summaries, repository.id.0))
+        let open = open.with_summary_cache(&self.shared.repositories.summaries, repository.id.0);
+        self.state_of(repository.id).remember(repository, &open);
+        self.meta.view(|state| self.shared.repositories.forget_dropped(state));
+        Ok(open)
+    }
+
+    pub(crate) fn state_of(&self, repository: RepositoryId) -> Arc<RepositoryState> {
+        self.shared.repositories.of(repository)
     }
 }

@@ -1,29 +1,38 @@
 //! Lists the leader's background work. The groups are those that the released entry points start separately.
 
+use crate::backup::kind::BackingUp;
+use crate::backup::sweeps::Sweeps;
 use crate::context::Context;
+use crate::copy::kind::Copying;
+use crate::drill::kind::Drilling;
 use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::repository::index::Indexes;
-use crate::scheduler::duty::{Drivers, Sweeps};
+use crate::restore::kind::Restoring;
+use crate::scheduler::duty::Drivers;
 use crate::status::health::Monitor;
+use crate::verify::tasks::Verifying;
 use crate::{archive, attachment, copy, drill, history, log, lost, notification, schedule};
 use coffer_fe_raft::duty::{self, Duties};
 use coffer_stdx::shutdown::Shutdown;
 
 pub(crate) async fn run(context: Context, shutdown: Shutdown, duties: impl Fn(&Context) -> Duties) {
-    duty::run(&context.meta, &shutdown, &context.flush_archives, || duties(&context)).await;
+    duty::run(&context.meta, &shutdown, &context.shared.flush_archives, || duties(&context)).await;
 }
 
 pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monitor) -> Duties {
     duties
-        .with(Drivers { context: context.clone(), drills: None })
+        .with(Drivers::of(context, |_, _| Some(BackingUp::default())))
+        .with(Drivers::of(context, |_, _| Some(Restoring::default())))
+        .with(Drivers::of(context, |_, _| Some(Verifying::default())))
+        .with(Drivers::of(context, Copying::of))
         .with(Sweeps(context.clone()))
         .with(copy::scheduled::ScheduledCopies(context.clone()))
         .with(copy::archive::ArchiveCopies(context.clone()))
         .with(log::write::Batches(context.clone()))
         .with(lost::detect::Watch(context.clone()))
         .with(lost::automatic::Rebuilds(context.clone()))
-        .with(archive::Rounds { context: context.clone(), flushes: context.flush_archives.subscribe() })
+        .with(archive::Rounds { context: context.clone(), flushes: context.shared.flush_archives.subscribe() })
         .with(archive::SnapshotRequests(context.clone()))
         .with(audit::AfterEvents(context.clone()))
         .with(audit::Bases { context: context.clone(), checked: Default::default() })
@@ -39,7 +48,8 @@ pub(crate) fn schedules(duties: Duties, context: &Context) -> Duties {
 }
 
 pub(crate) fn drills(duties: Duties, context: &Context, query: &drill::Query) -> Duties {
+    let query = query.clone();
     duties
-        .with(Drivers { context: context.clone(), drills: Some(query.clone()) })
+        .with(Drivers::of(context, move |_, _| Some(Drilling::new(query.clone()))))
         .with(drill::scheduled::ScheduledDrills(context.clone()))
 }

@@ -1,7 +1,7 @@
 //! What the tasks of every kind of job use: the job's clock, its progress reports, its repository and the backends.
 
 use crate::context::Context;
-use crate::job::action::Key;
+use crate::job::action::{Fact, Key};
 use crate::job::clock::Clock;
 use crate::job::stall::StallDetector;
 use coffer_fe_cluster::repositories::{JobTask, Purpose};
@@ -12,22 +12,29 @@ use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Timeout for one attempt to write or remove a lease or a snapshot's metadata.
+const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Belongs to one job under one leader. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct JobContext {
+    pub(crate) id: JobId,
     pub(crate) context: Context,
     pub(crate) clock: Clock,
-    pub(crate) first_handle: Arc<OnceLock<Repository>>,
+    began: Instant,
     stall: Arc<Mutex<StallDetector>>,
 }
 
 impl JobContext {
-    pub(crate) fn new(context: Context) -> JobContext {
+    pub(crate) fn new(context: Context, id: JobId) -> JobContext {
         let clock = Clock::start();
         let stall = Arc::new(Mutex::new(StallDetector::new(Timeouts::current().stall_ms, clock.now_ms())));
-        JobContext { context, clock, first_handle: Arc::default(), stall }
+        JobContext { id, context, clock, began: Instant::now(), stall }
     }
 
     pub(crate) fn stall_detector(&self) -> MutexGuard<'_, StallDetector> {
@@ -35,26 +42,18 @@ impl JobContext {
         self.stall.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn report(&self, job: JobId, key: Key, progress: &v1::Progress) {
-        self.context.board.report(job, key, progress);
+    pub(crate) fn report(&self, key: Key, progress: &v1::Progress) {
+        self.context.shared.board.report(self.id, key, progress);
         self.stall_detector().report(key, progress, self.clock.now_ms());
     }
 
-    pub(crate) async fn send(
-        &self,
-        job: JobId,
-        key: Key,
-        backend: BackendId,
-        id: String,
-        work: Work,
-    ) -> Result<Option<Output>> {
-        self.context.backends.run_with_progress(backend, id, work, |progress| self.report(job, key, progress)).await
+    pub(crate) async fn send(&self, key: Key, backend: BackendId, id: String, work: Work) -> Result<Option<Output>> {
+        self.context.backends.run_with_progress(backend, id, work, |progress| self.report(key, progress)).await
     }
 
     /// The storage spec through which `backend` reaches a repository for a task, and the repository's remote name.
     pub(crate) fn storage(
         &self,
-        job: JobId,
         key: Key,
         repository: RepositoryId,
         backend: BackendId,
@@ -65,27 +64,69 @@ impl JobContext {
             // Pass the task number to choose the broker: it is unique within the job, so tasks spread over brokers.
             let spec = self.context.backends.storage_spec(state, &found, host, u64::from(part_of(key)))?;
             // Tag every broker request, including the backend's, with the job and task.
-            let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
+            let spec = v1::StorageSpec { job_id: self.id.0, task_id: key.name_of(self.id), ..spec };
             Ok((spec, found.remote_name.clone()))
         })
     }
 
-    pub(crate) async fn open(&self, job: JobId, key: Key, repository: RepositoryId) -> Result<Repository> {
-        let name = key.name_of(job);
-        let task = JobTask { job, name: &name, turn: part_of(key), first_handle: &self.first_handle };
+    pub(crate) async fn open(&self, key: Key, repository: RepositoryId) -> Result<Repository> {
+        self.open_as(&key.name_of(self.id), key, repository).await
+    }
+
+    pub(crate) async fn open_for_lease(&self, repository: RepositoryId) -> Result<Repository> {
+        self.open_as(&format!("lease/{}", self.id), Key::Meta, repository).await
+    }
+
+    /// Opens a repository in the way that the task with this `key` needs. Brokers log its requests under `name`.
+    async fn open_as(&self, name: &str, key: Key, repository: RepositoryId) -> Result<Repository> {
+        let (context, record) = (&self.context, self.context.repository(repository)?);
+        // Writes check that the repository exists, so they need not open it again.
+        let known =
+            context.state_of(repository).handle(&record, self.began).filter(|_| matches!(key, Key::Meta | Key::Info));
+        let first_handle = &known.map(OnceLock::from).unwrap_or_default();
+        let task = JobTask { job: self.id, name, turn: part_of(key), first_handle };
         let purpose = match key {
             Key::Meta => Purpose::Write(task),
             Key::Info => Purpose::Commit(task),
             Key::Leftovers => Purpose::Cleanup(task),
             _ => Purpose::Read(task),
         };
-        self.context.open_for(&self.context.repository(repository)?, purpose).await
+        match first_handle.get() {
+            Some(_) => context.repositories().open(&record, purpose).await,
+            None => context.open_for(&record, purpose).await,
+        }
     }
 
-    pub(crate) async fn open_for_lease(&self, job: JobId, repository: RepositoryId) -> Result<Repository> {
-        let task = JobTask { job, name: &format!("lease/{job}"), turn: 0, first_handle: &self.first_handle };
-        self.context.open_for(&self.context.repository(repository)?, Purpose::Write(task)).await
+    /// The properties of each repository that the job uses.
+    pub(crate) fn repository_properties(&self) -> Vec<BTreeMap<String, String>> {
+        self.context.meta.view(|state| {
+            let used = state.job_summary(self.id).into_iter().flat_map(|job| job.repositories());
+            used.filter_map(|id| Some(state.repositories.get(&id)?.properties.clone())).collect()
+        })
     }
+
+    /// Waits until the job's stopped tasks have ended on a backend. Their names begin with one of `kinds`.
+    pub(crate) async fn await_tasks(&self, backend: BackendId, kinds: &[&str]) {
+        let prefixes = Vec::from_iter(kinds.iter().map(|kind| format!("{kind}/{}/", self.id)));
+        self.context.backends.settled(backend, &prefixes).await;
+    }
+
+    /// Removes the job's files on a backend.
+    pub(crate) async fn remove_files(&self, backend: BackendId) -> Result<Fact> {
+        let work = Work::Release(v1::ReleaseJob { job_id: self.id.0 });
+        let id = format!("release/{}/{}", self.id, self.context.backends.unique());
+        self.send(Key::Release(backend), backend, id, work).await.map(|_| Fact::Done)
+    }
+}
+
+pub(crate) async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    with_longer_timeout(Duration::ZERO, work).await
+}
+
+pub(crate) async fn with_longer_timeout<T>(extra: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let limit = REPOSITORY_TIMEOUT + extra;
+    let late = |_| Error::timeout(format!("the repository took longer than {} s", limit.as_secs()));
+    tokio::time::timeout(limit, work).await.map_err(late)?
 }
 
 /// The number of an upload, download or check task; 0 for other tasks.

@@ -6,9 +6,9 @@
 //! actions. Each state is logged before its tasks run, and every task is idempotent. A proposal names the state it was
 //! made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job`, `prunes` | `context`, `backup` | `job_context`, `log`, `erasure` | `repository` |
-//! `submit` | `restore` | `global`, `lost` | `schedule`, `recover` | `past_rows`, `verify`, `status`, `drill`, `copy` | `scheduler`, `notification`, `archive`,
-//! `attachment` | `history` | `duties`.
+//! Modules, bottom to top: `job`, `dating`, `repository_state`, `submit` | `context` | `job_context`, `log`, `erasure` |
+//! `job_kind`, `job_lease`, `repository` | `scheduler`, `backup` | `restore`, `past_rows` | `global`, `lost`, `copy`, `archive`,
+//! `attachment` | `schedule`, `recover`, `history` | `verify`, `status`, `drill` | `notification` | `duties`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod archive;
@@ -20,21 +20,19 @@ pub mod copy;
 pub mod drill;
 mod duties;
 pub mod erasure;
-mod foreign_bases;
 pub mod global;
-mod handover;
 pub mod history;
 pub mod job;
 mod job_context;
+mod job_kind;
+mod job_lease;
 pub mod log;
 pub mod lost;
-mod manifest_readers;
 pub mod notification;
 pub mod past_rows;
-mod prunes;
-mod recent_opens;
 pub mod recover;
 pub mod repository;
+mod repository_state;
 pub mod restore;
 #[cfg(test)]
 mod scale_tests;
@@ -44,7 +42,6 @@ mod scheduler;
 mod simulation;
 pub mod status;
 pub mod submit;
-mod unindexed;
 pub mod verify;
 
 pub use compat::*;
@@ -59,32 +56,15 @@ use coffer_fe_raft::Meta;
 use coffer_fe_raft::duty::Duties;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
-use foreign_bases::ForeignBases;
-use handover::Handover;
-use job::lease::LeaseAttempts;
-use job::progress::ProgressBoard;
-use manifest_readers::ManifestReaders;
-use prunes::Prunes;
-use recent_opens::RecentOpens;
 use status::health::Monitor;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
-use unindexed::Unindexed;
 
 /// A cheaply cloned handle through which statements reach the job scheduler.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
-    board: ProgressBoard,
-    lease_attempts: LeaseAttempts,
+    shared: Arc<context::Shared>,
     monitor: Monitor,
-    prunes: Prunes,
-    handover: Handover,
-    summaries: coffer_repo::SummaryCache,
-    foreign_bases: ForeignBases,
-    unindexed: Unindexed,
-    recent_opens: RecentOpens,
-    manifest_readers: ManifestReaders,
-    flush_archives: tokio::sync::watch::Sender<()>,
 }
 
 // Every field is a cache or a signal whose entries are replaced whole.
@@ -106,31 +86,17 @@ pub fn start_all(meta: Meta, backends: Backends, config: Arc<Config>, query: dri
 impl Jobs {
     /// The context for backup operations on the frontend that runs these jobs.
     pub fn context(&self, meta: Meta, backends: Backends, config: Arc<Config>) -> Context {
-        Context {
-            meta,
-            backends,
-            config,
-            lease_attempts: self.lease_attempts.clone(),
-            prunes: self.prunes.clone(),
-            handover: self.handover.clone(),
-            summaries: self.summaries.clone(),
-            foreign_bases: self.foreign_bases.clone(),
-            unindexed: self.unindexed.clone(),
-            recent_opens: self.recent_opens.clone(),
-            manifest_readers: self.manifest_readers.clone(),
-            board: self.board.clone(),
-            flush_archives: self.flush_archives.clone(),
-        }
+        Context { meta, backends, config, shared: Arc::clone(&self.shared) }
     }
 
     /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.
     pub async fn wait_for_lease(&self, job: JobId) {
-        self.lease_attempts.wait(job).await;
+        self.shared.lease_attempts.wait(job).await;
     }
 
     /// Like [`remover`], but also includes the leases that this frontend failed to release.
     pub fn remover(&self, state: &coffer_fe_meta::state::State, now_ms: u64) -> coffer_repo::Remover {
-        self.lease_attempts.remover(state, now_ms)
+        self.shared.lease_attempts.remover(state, now_ms)
     }
 
     /// The source of every report on the health of backups.
@@ -140,6 +106,6 @@ impl Jobs {
 
     /// A job's progress; `None` if this frontend is not running it.
     pub fn progress(&self, job: JobId) -> Option<JobProgress> {
-        self.board.job(job)
+        self.shared.board.job(job)
     }
 }

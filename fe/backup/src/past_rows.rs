@@ -1,7 +1,7 @@
 //! How many rows tables had earlier, where that is cheap to know: in their history, and in scheduled snapshots.
 
+use crate::backup::row_counts::{self, Rows};
 use crate::context::Context;
-use crate::schedule::row_counts::{self, Rows};
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::database::Database;

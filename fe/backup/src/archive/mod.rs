@@ -134,7 +134,7 @@ async fn attempt(context: &Context, state: &State, repository: &Repository, mut 
     let job = JobId(batch.record.segment.job);
     if state.job(job).is_some_and(|job| job.is_active()) && batch.record.number == 0 {
         // Without the backup's lease, PRUNE would find that no snapshot leads to the segment.
-        context.lease_attempts.wait(job).await;
+        context.shared.lease_attempts.wait(job).await;
     }
     let backends: Vec<_> = state.backends.keys().copied().collect();
     context.backends.acquainted(&backends, context.config.heartbeat_timeout()).await;

@@ -3,8 +3,8 @@
 //! The backup history names the candidates, so the cost does not depend on the number of snapshots. Only if none of them
 //! exists is the repository searched for a snapshot of the same database.
 
-use crate::foreign_bases::ForeignBases;
 use crate::job::carried::Carried;
+use crate::repository_state::foreign_bases::ForeignBases;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::job::{BackupJob, RestoreJob, RestoreState};
 use coffer_fe_meta::catalog::table::{Partition, Table};

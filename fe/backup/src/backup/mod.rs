@@ -1,4 +1,5 @@
-//! The BACKUP planner: `plan(job, memory, facts) -> actions`. Pure: no I/O, clock or randomness.
+//! BACKUP. [`submit`] turns a request into a job, [`plan`] decides its steps without I/O, clock or randomness, and `kind`
+//! runs them.
 //!
 //! PENDING -> SNAPSHOTING -> UPLOAD_SNAPSHOT -> UPLOADING -> SAVE_META -> UPLOAD_INFO -> FINISHED, or CANCELLED from
 //! any state. A plan either proposes one change or starts tasks, and omits tasks that already run. It is therefore
@@ -14,12 +15,22 @@
 //! A leader crash loses only in-memory state. The next leader repeats the snapshot tasks, which find the existing
 //! links, and resumes the parts that are not recorded as done.
 
+mod backend_tasks;
 pub(crate) mod bases;
 pub mod boundaries;
 pub(crate) mod commit;
 pub mod estimate;
+pub(crate) mod kind;
+pub(crate) mod label;
+mod leased_bases;
+pub(crate) mod loss;
 mod replicas;
+mod repository_tasks;
+pub(crate) mod row_counts;
 pub mod snapshot;
+pub mod submit;
+pub(crate) mod sweeps;
+pub(crate) mod tally;
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::{AWAIT_HOLDER_MS, Facts, GIVE_UP_AFTER_MS, Health};

@@ -89,7 +89,7 @@ impl BackendMover<'_> {
     /// A backend that fails takes no further batch, and leaves its batch to the others.
     async fn spread(&self, packs: Vec<PackCopy>) -> Result<Damaged> {
         let (context, bytes) = (self.route.context, packs.iter().map(|pack| pack.contents.bytes).sum::<u64>());
-        context.lease_attempts.record(self.route.job);
+        context.shared.lease_attempts.record(self.route.job);
         self.progress.send_modify(|progress| progress.total_bytes = progress.total_bytes.max(progress.bytes + bytes));
         failpoint::wait(&context.config.job_hold_dir, failpoint::BEFORE, || Some("COPYING")).await;
         let mut workers = context.live_backends().await.repeat(CALLS_PER_BACKEND);

@@ -3,13 +3,13 @@
 
 pub(crate) mod archive;
 pub(crate) mod backends;
-pub(crate) mod runner;
+pub(crate) mod kind;
 pub(crate) mod scheduled;
 
+use crate::backup::submit::properties::{lower_keys, none_left, timeout};
 use crate::context::Context;
 use crate::repository::{check_apart, check_copy_target};
 use crate::restore::submit::choose;
-use crate::submit::backup::properties::{lower_keys, none_left, timeout};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::copy::CopySpec;
 use coffer_fe_meta::command::{Extension, Outcome};
@@ -34,7 +34,7 @@ pub async fn submit(context: &Context, statement: &CopySnapshots) -> Result<JobI
     let Outcome::Created(job) = context.propose(Extension::CreateCopy(spec)).await? else {
         return Err(Error::bug("a new COPY job has no id"));
     };
-    context.lease_attempts.wait(JobId(job)).await;
+    context.shared.lease_attempts.wait(JobId(job)).await;
     Ok(JobId(job))
 }
 

@@ -4,7 +4,7 @@
 mod batch;
 mod compare;
 pub(crate) mod hidden;
-pub(crate) mod runner;
+pub(crate) mod kind;
 pub(crate) mod scheduled;
 
 pub use crate::compat::in_drill::*;

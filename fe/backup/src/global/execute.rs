@@ -1,11 +1,11 @@
 //! BACKUP GLOBAL SNAPSHOT and RESTORE GLOBAL SNAPSHOT. They move little data, so they run to completion without a job.
 
 use super::{Change, Content, Options, Plan};
+use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;
 use crate::log;
 use crate::repository::{check_writable, exposure};
 use crate::restore::submit::choose;
-use crate::submit::backup::properties::{lower_keys, none_left};
 use crate::submit::simulate;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, Who};

@@ -17,7 +17,7 @@ const FIRST_ELAPSED_RECORD_MS: u64 = 1_000;
 /// Maximum interval between records of a job's elapsed time.
 const MAX_ELAPSED_RECORD_INTERVAL_MS: u64 = 300_000;
 
-/// The only task of a copy or a drill. `Key` is closed, so they borrow the key of a verification's last task.
+/// The key of the task of a job that has only one, such as a copy or a drill. The released `Key` cannot get a variant for it.
 pub(crate) const WHOLE_JOB: Key = Key::Conclude;
 
 /// The time that a job may run.

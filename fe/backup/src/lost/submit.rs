@@ -212,7 +212,7 @@ fn by_table<'a>(
 /// Starts a planned job. A statement may start several, and a repetition finds those that are running.
 pub(super) async fn start(context: &Context, job: LostChange) -> Result<()> {
     if let Outcome::Created(job) = preparatory(context.propose(Extension::Lost(job))).await? {
-        context.lease_attempts.wait(JobId(job)).await;
+        context.shared.lease_attempts.wait(JobId(job)).await;
     }
     Ok(())
 }

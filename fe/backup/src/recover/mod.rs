@@ -6,6 +6,7 @@
 mod choose;
 mod databases;
 
+use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;
 use crate::global::{self, Change, Content};
 use crate::repository::points::{self, Listing};
@@ -13,7 +14,6 @@ use crate::repository::weakening;
 use crate::restore::submit::as_of;
 use crate::restore::submit::properties::{self, parse_bool};
 use crate::restore::submit::search::{self, Search};
-use crate::submit::backup::properties::{lower_keys, none_left};
 use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::within;

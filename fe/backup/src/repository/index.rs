@@ -8,6 +8,7 @@ use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::RepositoryId;
 use coffer_stdx::Result;
 use futures::FutureExt;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Fewer snapshots take a reader only one round trip.
@@ -24,7 +25,8 @@ impl Duty for Indexes {
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, RepositoryId>) {
         for id in state.repositories.values().filter(|one| !one.read_only).map(|one| one.id) {
-            let (has_waited, count) = (plan.has_waited(&id, MIN_INTERVAL), self.0.unindexed.count(id));
+            let (has_waited, count) =
+                (plan.has_waited(&id, MIN_INTERVAL), self.0.state_of(id).unindexed.load(Ordering::Relaxed));
             if has_waited && count >= MIN_SNAPSHOTS && (count >= MAX_SNAPSHOTS || !is_busy(state, id)) {
                 plan.start(id);
             }
@@ -34,7 +36,7 @@ impl Duty for Indexes {
     /// A failure is not retried before more snapshots are added: the index is only a hint, and the storage may be full.
     async fn run(self, id: RepositoryId, _: u64) -> Result<()> {
         let Self(context) = self;
-        context.unindexed.reset(id);
+        context.state_of(id).unindexed.store(0, Ordering::Relaxed);
         let open = within("the repository", context.open(&context.repository(id)?)).await?;
         within_more("the repository", READ_TIMEOUT, open.update_index().boxed()).await
     }

@@ -101,7 +101,7 @@ pub(crate) async fn expire(
 pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
     check_writable(repository)?;
     let open = within("the repository", context.open(repository)).await?;
-    let (remover, progress) = (remover(context), context.prunes.register(repository.id));
+    let (remover, progress) = (remover(context), context.state_of(repository.id).register_prune());
     let pruning = open.prune_with_progress(&remover, dry_run, &progress);
     let report = within_more("the repository", REMOVE_TIMEOUT, pruning).await;
     let report = report.context(|| format!("prune repository {}", repository.name))?;
@@ -119,11 +119,11 @@ pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) ->
 
 /// What a running [`prune`] of the repository is doing.
 pub fn prune_progress(context: &Context, repository: RepositoryId) -> Option<String> {
-    context.prunes.progress(repository)
+    context.state_of(repository).prune_progress()
 }
 
 fn remover(context: &Context) -> Remover {
-    context.meta.view(|state| context.lease_attempts.remover(state, now_ms()))
+    context.meta.view(|state| context.shared.lease_attempts.remover(state, now_ms()))
 }
 
 #[derive(Debug, Default, PartialEq)]

@@ -1,5 +1,5 @@
 //! RESTORE. [`submit`] turns a statement into a job, [`plan`] decides its steps without I/O, clock or randomness, and
-//! `tasks` runs them.
+//! `kind` runs them.
 //!
 //! PENDING -> SNAPSHOTING -> DOWNLOAD -> DOWNLOADING -> COMMIT -> COMMITTING -> FINISHED, or CANCELLED up to COMMIT.
 //!
@@ -15,6 +15,7 @@
 //! replicas move to others (`lost_backend`). A crash before the switch leaves the old data intact, and the next leader
 //! repeats the tasks that are not recorded as done.
 
+pub(crate) mod kind;
 mod lost_backend;
 pub(crate) mod manifest_index;
 mod rebuild;

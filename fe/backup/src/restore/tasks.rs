@@ -17,39 +17,38 @@ use coffer_repo::SnapshotId;
 use coffer_stdx::{Error, Result};
 use coffer_table::schema::RestoreSchema;
 
-/// State shared by the tasks of one restore under one leader.
+/// State shared by the downloads of one restore under one leader.
 #[derive(Default)]
-pub(crate) struct Restoring {
+pub(crate) struct Downloads {
     pub(crate) placement: PlacementCache,
     contents: ManifestIndexes,
 }
 
-impl Restoring {
+impl Downloads {
     pub(crate) async fn download(
         &self,
         runner: &JobContext,
-        job: JobId,
         backend: BackendId,
         part: u32,
         task: &Task,
     ) -> Result<Fact> {
+        let job = runner.id;
         // Work on a clone, which is cheap, so that backend status is not queried under the state's lock.
         let state = runner.context.meta.view(State::clone);
         let record = state.restores.get(&job).ok_or_else(|| gone(job))?;
         let mut work = self.download_work(&runner.context, &state, record, part, task)?;
-        let open = runner.open(job, task.key, record.repository);
-        let (snapshot, readers) =
-            (SnapshotId::new(&work.label, &work.timestamp)?, runner.context.manifest_readers.of(record.repository));
-        let index = self.contents.index(record, &snapshot, open, &readers).await?;
+        let open = runner.open(task.key, record.repository);
+        let (snapshot, known) =
+            (SnapshotId::new(&work.label, &work.timestamp)?, runner.context.state_of(record.repository));
+        let index = self.contents.index(record, &snapshot, open, &known.manifest_readers).await?;
         // Drop the index on failure, so that the retry rereads a part that seemed damaged.
         index.fill_task(&record.manifests, &mut work).inspect_err(|_| self.contents.forget())?;
-        let (storage, name) = runner.storage(job, task.key, record.repository, backend)?;
+        let (storage, name) = runner.storage(task.key, record.repository, backend)?;
         (work.storage, work.repository) = (Some(storage), name);
         // A backend answers a repeated task id from its cache, so a repeated download needs a new id.
         let again = if record.repeats == 0 { String::new() } else { format!("/{}", record.repeats) };
         drop((state, index));
-        match runner.send(job, task.key, backend, format!("download/{job}/{part}{again}"), Work::Download(work)).await?
-        {
+        match runner.send(task.key, backend, format!("download/{job}/{part}{again}"), Work::Download(work)).await? {
             Some(Output::Downloaded(v1::Downloaded { sources: Some(bytes), .. })) => {
                 Ok(Fact::Restored(RestoredBytes {
                     downloaded: bytes.downloaded,
@@ -93,12 +92,13 @@ impl Restoring {
     }
 }
 
-pub(crate) async fn prepare(runner: &JobContext, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
+pub(crate) async fn prepare(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
+    let job = runner.id;
     // If sizes are unknown, request only the directories. Each download then checks for space itself.
     let share = |job: &RestoreJob| job.shares.iter().find(|(to, _)| *to == backend).map_or(0, |(_, bytes)| *bytes);
     let bytes = runner.context.meta.view(|state| state.restores.get(&job).map(share)).ok_or_else(|| gone(job))?;
     let work = Work::PrepareRestore(v1::PrepareRestore { job_id: job.0, bytes, tablets: task.tablets.len() as u64 });
-    runner.send(job, task.key, backend, format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
+    runner.send(task.key, backend, format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
 }
 
 /// Erases the tablets that a restore with `purge_replaced` removed. Any that this misses belong to no table, so the
@@ -115,10 +115,11 @@ pub(crate) async fn purge(context: &Context, job: JobId, backend: BackendId) -> 
     Ok(())
 }
 
-pub(crate) async fn activate(runner: &JobContext, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
+pub(crate) async fn activate(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
+    let job = runner.id;
     let tablet_ids = task.tablets.iter().map(|(tablet, _)| tablet.0).collect();
     let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
-    match runner.send(job, task.key, backend, format!("activate/{job}/{backend}"), work).await? {
+    match runner.send(task.key, backend, format!("activate/{job}/{backend}"), work).await? {
         Some(Output::Tablets(done)) => match failures(done.failures).into_iter().next() {
             Some((tablet, error)) => {
                 Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")))

@@ -2,9 +2,9 @@
 
 use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, retention_pass, timing};
+use crate::backup::submit::objects;
 use crate::context::Context;
 use crate::repository::{check_apart, check_copy_target, exposure};
-use crate::submit::backup::objects;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};

@@ -1,8 +1,8 @@
 //! Validation and meaning of a schedule's PROPERTIES. Each key is valid on its own, so concurrent ALTERs merge safely.
 
 use super::retention::{Period, Policy};
+use crate::backup::submit::properties::timeout;
 use crate::repository::properties::space_limit;
-use crate::submit::backup::properties::timeout;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
 use coffer_fe_meta::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
 use coffer_fe_meta::catalog::schedule::{

@@ -1,7 +1,8 @@
 //! Chooses one database's expired snapshots, and reads from the repository what that choice relies on.
 
 use super::retention::{Candidate, Policy, expired, hold_before_losses, successors};
-use super::{row_counts, tally, timing};
+use super::timing;
+use crate::backup::{row_counts, tally};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::{Schedule, Success};
 use coffer_repo::verify::{Depth, Request, Scope, Selection};

@@ -4,8 +4,8 @@ pub use crate::compat::in_runner::*;
 
 use super::planner::{self, Step, Task};
 use super::{retention_pass, rotation, statement};
+use crate::backup::submit;
 use crate::context::Context;
-use crate::submit::backup;
 use crate::{global, lost};
 use coffer_fe_meta::catalog::schedule::GLOBAL;
 use coffer_fe_meta::command::{Command, LedgerChange, Outcome, ScheduleChange, VerifyChange};
@@ -92,7 +92,7 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
         return Ok(false);
     };
     lost::detect::refresh(context, state.database(database)?.id).await?;
-    let new = backup::prepare(context, &request).await?;
+    let new = submit::prepare(context, &request).await?;
     propose(context, task, ScheduleChange::Start { ticket, backup: Box::new(new) }, now_ms()).await?;
     tracing::info!(database, label = %request.label, "scheduled backup started");
     Ok(true)

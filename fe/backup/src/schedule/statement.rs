@@ -2,9 +2,11 @@
 
 pub use crate::compat::in_statement::*;
 
+pub use crate::backup::label::label_part;
+
 use super::properties::Options;
-use crate::submit::backup::BackupRequest;
-use crate::submit::backup::properties::BackupOptions;
+use crate::backup::submit::BackupRequest;
+use crate::backup::submit::properties::BackupOptions;
 use coffer_fe_meta::catalog::schedule::{Schedule, ScheduleSpec, Selection, Timing};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_TEXT_BYTES;
@@ -13,10 +15,6 @@ use coffer_fe_schema::text::quoted;
 use coffer_fe_sql::ast::{Objects, Properties, ScheduleTiming, ScheduleUnit, TableRef};
 use coffer_repo::ScheduleTag;
 use coffer_repo::layout::timestamp_text;
-use coffer_table::name::is_name_char;
-
-/// Bytes of the schedule name, and of the database name, that go into a label. Labels have at most 128 characters.
-const LABEL_PART_BYTES: usize = 48;
 
 /// The stored form of CRON or EVERY.
 pub fn stored_timing(timing: &ScheduleTiming) -> Timing {
@@ -116,12 +114,6 @@ pub(super) fn label(schedule: &str, database: &str, now_ms: u64, nonce: u32) -> 
     let digits = timestamp_text(now_ms).replace('-', "");
     let (date, time) = digits.split_at(digits.len() - "hhmmss".len());
     format!("{}{}{date}T{time}Z_{nonce:08x}", label_part(schedule), label_part(database))
-}
-
-/// Encodes a name for use in a label. Retention relies on every label of a schedule starting with its encoded name.
-pub fn label_part(name: &str) -> String {
-    let fitting = name.char_indices().take_while(|(at, c)| at + c.len_utf8() <= LABEL_PART_BYTES);
-    fitting.map(|(_, c)| if is_name_char(c) { c } else { '_' }).chain(['_']).collect()
 }
 
 /// The name of a schedule's repository, which exists as long as the schedule does.

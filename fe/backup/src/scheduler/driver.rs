@@ -7,71 +7,78 @@
 //!
 //! Losing leadership stops all drivers and cancels their tasks on the backends. The next leader restarts them.
 
-use super::runner::Runner;
 use super::watchdog;
-use crate::backup::snapshot;
-use crate::job::action::{Action, Event, Key};
+use crate::job::action::{Action, Event, Key, Task};
 use crate::job::cluster_status::{Facts, Health};
+use crate::job::failpoint;
+use crate::job::retry_policy::with_new_keys;
 use crate::job::runtime_state::Memory;
 use crate::job::stall::StallDetector;
-use crate::job::{common, failpoint};
-use crate::{backup, restore, verify};
+use crate::job_context::JobContext;
+use crate::job_kind::{JobKind, Position};
+use crate::job_lease::RETRY_AFTER;
 use coffer_fe_cluster::backends::Presence;
-use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError, RestoreState, UploadPart};
+use coffer_fe_cluster::timeouts::Timeouts;
+use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
 use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_fe_meta::feature_version;
-use coffer_fe_meta::job_summary::Kind;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
-use coffer_stdx::error::Reason;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
 
 /// Delay before replanning after a failed proposal.
 const REPLAN_AFTER: Duration = Duration::from_millis(500);
+/// Renewals per lease duration.
+const RENEWALS: u32 = 6;
 
 /// Runs until the job is cleaned up.
-pub(super) async fn drive(runner: Runner, job: JobId) -> Result<()> {
-    Driver::new(runner.clone(), job).run().await;
-    runner.clean_up(job).await
+pub(super) async fn drive(kind: Arc<dyn JobKind>, job: JobContext) -> Result<()> {
+    Driver::new(Arc::clone(&kind), job.clone()).run().await;
+    kind.clean_up(&job).await
 }
 
-/// A summary of a job record, compared to detect changes that need a new plan: state, progress count, cleanup flag.
-type Stamp = (u8, usize, bool);
+fn empty_memory() -> Memory {
+    Memory { timeouts: Timeouts::current(), ..Memory::default() }
+}
 
-fn stamp(state: &State, job: JobId) -> Option<Stamp> {
-    let Some(record) = state.job(job) else { return state.job_summary(job).map(|copy| (0, 0, !copy.is_active)) };
-    match record {
-        JobRef::Backup(job) => {
-            let done = match &job.state {
-                BackupState::Uploading { parts } => {
-                    parts.values().filter(|part| part.done.is_some()).count() + parts.len()
-                }
-                _ => 0,
-            };
-            Some((job.state.step(), done, job.cleaned))
+/// Runs a task. If it is denied access, it is retried provided that the credentials have changed meanwhile.
+async fn perform(kind: Arc<dyn JobKind>, job: JobContext, task: Task) -> Event {
+    let (key, name, known) = (task.key, task.key.name_of(job.id), job.repository_properties());
+    let outcome = kind.perform(&job, task).instrument(tracing::error_span!("task", job = job.id.0, task = name)).await;
+    let outcome =
+        outcome.map_err(|error| if job.repository_properties() == known { error } else { with_new_keys(error) });
+    if let Err(error) = &outcome {
+        tracing::warn!(job = job.id.0, task = name, %error, "a task of a job failed");
+    }
+    Event { key, now_ms: job.clock.now_ms(), outcome }
+}
+
+/// Takes the job's lease, and renews it until this task is aborted.
+async fn keep_lease(kind: Arc<dyn JobKind>, job: JobContext) {
+    let mut outcome = kind.take_lease(&job).await;
+    loop {
+        let mut pause = Duration::from_secs(job.context.config.repository_lease_s.get()) / RENEWALS;
+        if let Err(error) = outcome {
+            tracing::warn!(job = job.id.0, %error, "cannot write the job's lease to the repository");
+            pause = pause.min(RETRY_AFTER);
         }
-        JobRef::Restore(job) => {
-            let done = match &job.state {
-                RestoreState::Downloading { done } => done.len(),
-                RestoreState::Commit => state.unsettled(job),
-                _ => 0,
-            };
-            Some((job.state.step(), done + job.moves.len(), job.cleaned))
-        }
-        JobRef::Verify(job) => Some((job.state as u8, 0, job.is_over())),
+        tokio::time::sleep(pause).await;
+        outcome = kind.renew_lease(&job).await;
     }
 }
 
 struct Driver {
-    runner: Runner,
-    job: JobId,
+    kind: Arc<dyn JobKind>,
+    job: JobContext,
     memory: Memory,
     running: JoinSet<Event>,
     handles: HashMap<Key, AbortHandle>,
@@ -82,34 +89,23 @@ struct Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.runner.context.board.forget(self.job);
+        self.job.context.shared.board.forget(self.job.id);
     }
 }
 
 impl Driver {
-    fn new(runner: Runner, job: JobId) -> Driver {
-        let spent = |state: &State| state.job_summary(job).map(|job| job.used_ms);
+    fn new(kind: Arc<dyn JobKind>, job: JobContext) -> Driver {
+        let spent = |state: &State| state.job_summary(job.id).map(|job| job.used_ms);
         Driver {
-            spent_ms: runner.context.meta.view(spent).unwrap_or_default(),
-            began_ms: runner.clock.now_ms(),
-            memory: runner.new_memory(),
-            runner,
+            spent_ms: job.context.meta.view(spent).unwrap_or_default(),
+            began_ms: job.clock.now_ms(),
+            memory: empty_memory(),
+            kind,
             job,
             running: JoinSet::new(),
             handles: HashMap::new(),
             keys: HashMap::new(),
         }
-    }
-
-    /// Fails a backup whose metadata would be too large to restore, before any work starts. The check visits all
-    /// objects, so it runs once, on a blocking thread and outside the catalog lock.
-    async fn check(&mut self) {
-        let pending = |job: &&BackupJob| job.state == BackupState::Pending;
-        let found = self.runner.context.meta.view(|state| state.backups.get(&self.job).filter(pending).cloned());
-        let Some(job) = found else { return };
-        let checked = tokio::task::spawn_blocking(move || snapshot::check_size(&job)).await;
-        let ended = |error| Error::bug(format!("the check of the job's objects ended without a result: {error}"));
-        self.memory.fatal = checked.map_err(ended).and_then(|size| size).err();
     }
 
     /// Records transfer progress and repository outages.
@@ -118,26 +114,26 @@ impl Driver {
             self.memory.repository_away();
         }
         for key in self.handles.keys().filter(|key| matches!(key, Key::Upload(_) | Key::Download(_))) {
-            self.memory.stored(*key, self.runner.context.board.files_done(self.job, *key));
+            self.memory.stored(*key, self.job.context.shared.board.files_done(self.job.id, *key));
         }
     }
 
     async fn run(mut self) {
-        self.check().await;
-        let _renewal = AbortOnDropHandle::new(tokio::spawn(self.runner.clone().keep_lease(self.job)));
-        let _watchdog = AbortOnDropHandle::new(tokio::spawn(watchdog::run(self.runner.clone(), self.job)));
-        self.memory.carried = self.runner.tentatively_carried(self.job);
+        let (kind, job) = (Arc::clone(&self.kind), self.job.clone());
+        kind.prepare(&job, &mut self.memory).await;
+        let _renewal = AbortOnDropHandle::new(tokio::spawn(keep_lease(Arc::clone(&kind), job.clone())));
+        let _watchdog = AbortOnDropHandle::new(tokio::spawn(watchdog::run(Arc::clone(&kind), job.clone())));
         let mut carrying = JoinSet::new();
         if self.memory.carried.is_tentative {
-            carrying.spawn(self.runner.clone().carried(self.job));
+            carrying.spawn(async move { kind.carried(&job).await });
         }
-        let mut applied = self.runner.context.meta.applied();
-        let mut changes = self.runner.context.backends.changes();
+        let mut applied = self.job.context.meta.applied();
+        let mut changes = self.job.context.backends.changes();
         loop {
             self.pause_at_failpoint(failpoint::BEFORE).await;
             applied.borrow_and_update();
             changes.borrow_and_update();
-            if let Some(pause) = self.runner.context.meta.view(|state| state.holding_pause(self.job)) {
+            if let Some(pause) = self.job.context.meta.view(|state| state.holding_pause(self.job.id)) {
                 self.sit_out(pause, &mut applied).await;
                 continue;
             }
@@ -146,10 +142,11 @@ impl Driver {
             let Some((actions, seen)) = self.plan(&facts) else { return self.running.shutdown().await };
             let Some(wake_ms) = self.execute(actions, seen).await else { continue };
             self.pause_at_failpoint(failpoint::BEGUN).await;
-            let (meta, job) = (self.runner.context.meta.clone(), self.job);
-            let moved_on =
-                move || meta.view(|state| stamp(state, job) != Some(seen) || state.holding_pause(job).is_some());
-            let sleep = Duration::from_millis(wake_ms.saturating_sub(self.runner.clock.now_ms()));
+            let (meta, kind, job) = (&self.job.context.meta, &self.kind, self.job.id);
+            let moved_on = move || {
+                meta.view(|state| kind.position(job, state) != Some(seen) || state.holding_pause(job).is_some())
+            };
+            let sleep = Duration::from_millis(wake_ms.saturating_sub(self.job.clock.now_ms()));
             tokio::select! {
                 Some(ended) = self.running.join_next_with_id(), if !self.running.is_empty() => {
                     self.ended(ended);
@@ -167,12 +164,12 @@ impl Driver {
 
     /// Stops the job's tasks and its timeout until the pause ends or changes. Backends keep what they have transferred.
     async fn sit_out(&mut self, pause: Pause, applied: &mut tokio::sync::watch::Receiver<u64>) {
-        let (meta, job) = (self.runner.context.meta.clone(), self.job);
+        let (meta, job) = (self.job.context.meta.clone(), self.job.id);
         self.handles.drain().for_each(|(_, handle)| handle.abort());
         self.memory.tasks.clear();
-        self.runner.context.board.end_transfer(job);
-        self.runner.context.board.publish(job, &self.memory, None);
-        self.spent_ms += self.runner.clock.now_ms().saturating_sub(self.began_ms);
+        self.job.context.shared.board.end_transfer(job);
+        self.job.context.shared.board.publish(job, &self.memory, None);
+        self.spent_ms += self.job.clock.now_ms().saturating_sub(self.began_ms);
         // If this leader's clock is behind that of the one that paused the job, the pause starts over.
         let left = Duration::from_millis(pause.until_ms.saturating_sub(now_ms().max(pause.since_ms)));
         let expire = async {
@@ -188,81 +185,51 @@ impl Driver {
             () = changed(applied, || meta.view(|state| state.holding_pause(job)) != Some(pause)) => (),
             () = expire => (),
         }
-        self.began_ms = self.runner.clock.now_ms();
+        self.began_ms = self.job.clock.now_ms();
         self.memory.repository_away();
-        *self.runner.stall_detector() = StallDetector::new(self.memory.timeouts.stall_ms, self.began_ms);
+        *self.job.stall_detector() = StallDetector::new(self.memory.timeouts.stall_ms, self.began_ms);
     }
 
     async fn pause_at_failpoint(&self, when: &str) {
-        let (meta, job) = (&self.runner.context.meta, self.job);
-        failpoint::wait(&self.runner.context.config.job_hold_dir, when, || {
+        let (meta, job) = (&self.job.context.meta, self.job.id);
+        failpoint::wait(&self.job.context.config.job_hold_dir, when, || {
             meta.view(|state| state.job_summary(job).map(|job| job.state))
         })
         .await;
     }
 
     /// Plans the next actions; `None` once the job no longer needs a driver.
-    fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Stamp)> {
-        self.runner.context.meta.view(|state| {
-            let summary = state.job_summary(self.job)?;
-            let (mut actions, moved) = match state.job(self.job).filter(|_| summary.kind != Kind::Drill) {
-                None => (summary.is_active.then(|| common::plan_whole_job(&summary, &self.memory, facts))?, None),
-                Some(job) if job.is_cleaned() => return None,
-                Some(JobRef::Backup(job)) => {
-                    let moved = match &job.state {
-                        BackupState::Uploading { parts } => {
-                            // Count finished uploads whether or not they are recorded yet.
-                            let done = |(number, part): (&u32, &UploadPart)| {
-                                part.done.as_ref().or(self.memory.uploaded.get(number)).map(|done| done.data_bytes)
-                            };
-                            Some(parts.iter().filter_map(done).sum())
-                        }
-                        _ => None,
-                    };
-                    (backup::plan(job, &self.memory, facts), moved)
-                }
-                Some(JobRef::Restore(job)) => {
-                    let moved = matches!(job.state, RestoreState::Downloading { .. })
-                        .then(|| self.memory.downloaded.values().sum());
-                    (restore::plan(job, &self.memory, facts), moved)
-                }
-                Some(JobRef::Verify(job)) => (verify::plan(job, &self.memory, facts), None),
-            };
-            if let [Action::Propose(Command::CancelJob { error, now_ms, .. })] = &actions[..] {
-                actions = self.failure(state, error.clone(), *now_ms);
+    fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Position)> {
+        let (context, id) = (&self.job.context, self.job.id);
+        context.meta.view(|state| {
+            let position = self.kind.position(id, state)?;
+            let mut actions = self.kind.plan(id, state, &self.memory, facts)?;
+            if let Some(Action::Propose(command)) = actions.last_mut()
+                && let Command::CancelJob { error, now_ms, .. } = command
+            {
+                tracing::warn!(job = id.0, kind = %error.kind, error = %error.message, "a job fails");
+                *command = state.cancellation(id, error.clone(), *now_ms);
             }
-            self.runner.context.board.publish(self.job, &self.memory, moved);
-            Some((actions, stamp(state, self.job)?))
+            context.shared.board.publish(id, &self.memory, self.kind.moved_bytes(id, state, &self.memory));
+            Some((actions, position))
         })
     }
 
-    /// The proposals that end the job with `error`, after recording the damage that it has found.
-    fn failure(&self, state: &State, mut error: JobError, now_ms: u64) -> Vec<Action> {
-        let damage = self.memory.fatal.as_ref().filter(|fatal| fatal.reason() == Some(Reason::SnapshotDamaged));
-        // A drill tells a damaged snapshot from other failures of its restore by this kind.
-        if damage.is_some() && state.job_summary(self.job).is_some_and(|job| job.parent.is_some()) {
-            ErrorKind::Corrupt.name().clone_into(&mut error.kind);
-        }
-        tracing::warn!(job = self.job.0, kind = %error.kind, error = %error.message, "a job fails");
-        let found = damage.and_then(|damage| verify::unrecorded::of_failure(state, self.job, damage));
-        found.into_iter().chain([state.cancellation(self.job, error, now_ms)]).map(Action::Propose).collect()
-    }
-
     fn facts(&self) -> Facts {
-        let (backends, unsettled, repository, mixed) = self.runner.context.meta.view(|state| {
-            let committing = state.restores.get(&self.job).filter(|job| job.state == RestoreState::Commit);
+        let (backends, unsettled, repository, mixed) = self.job.context.meta.view(|state| {
+            let committing = state.restores.get(&self.job.id).filter(|job| job.state == RestoreState::Commit);
             let backends: Vec<_> = state.backends.values().cloned().collect();
-            let repository = state.job(self.job).map(JobRef::repository);
+            let repository = state.job(self.job.id).map(JobRef::repository);
             (
                 backends,
                 committing.map_or(0, |job| state.unsettled(job)),
                 repository,
-                feature_version::check(state, &Command::JobTime { job: self.job, used_ms: 0 }).is_err(),
+                feature_version::check(state, &Command::JobTime { job: self.job.id, used_ms: 0 }).is_err(),
             )
         });
-        let repository_away = repository.is_some_and(|id| self.runner.context.backends.repository_fault(id).is_some());
+        let repository_away = repository.is_some_and(|id| self.job.context.backends.repository_fault(id).is_some());
         let health = |backend: &coffer_fe_meta::catalog::cluster::Backend| match self
-            .runner
+            .job
             .context
             .backends
             .presence(backend.id)
@@ -273,12 +240,11 @@ impl Driver {
                     Presence::Down { since } => since.as_millis() as u64,
                     Presence::Up | Presence::Unknown => 0,
                 };
-                let why =
-                    self.runner.context.backends.status(backend.id).map(|status| status.error).unwrap_or_default();
+                let why = self.job.context.backends.status(backend.id).map(|status| status.error).unwrap_or_default();
                 Health::Down { for_ms, cause: format!("backend {} is not alive: {why}", backend.address()) }
             }
         };
-        let now_ms = self.runner.clock.now_ms();
+        let now_ms = self.job.clock.now_ms();
         let leaving = backends.iter().filter(|backend| backend.decommissioned).map(|backend| backend.id).collect();
         let backends = backends.iter().map(|backend| (backend.id, health(backend))).collect();
         Facts {
@@ -294,32 +260,31 @@ impl Driver {
     }
 
     /// Executes the actions. Returns the time by which to plan again, or `None` to plan at once.
-    async fn execute(&mut self, actions: Vec<Action>, seen: Stamp) -> Option<u64> {
-        let mut wake = self.runner.clock.now_ms() + 3_600_000;
+    async fn execute(&mut self, actions: Vec<Action>, seen: Position) -> Option<u64> {
+        let mut wake = self.job.clock.now_ms() + 3_600_000;
         let mut proposed = false;
         for action in actions {
             match action {
                 Action::Propose(command) => {
                     proposed = true;
-                    log_command(self.job, &command);
+                    log_command(self.job.id, &command);
                     let cleaned = matches!(command, Command::JobCleaned { .. });
                     if cleaned || finishes(&command) {
-                        // Release the lease first: once FINISHED is visible, any cluster may drop the snapshot.
-                        self.runner.release_lease(self.job).await;
+                        self.kind.release_lease(&self.job).await;
                     }
-                    if let Err(error) = self.runner.context.meta.propose(command).await {
+                    if let Err(error) = self.job.context.meta.propose(command).await {
                         self.on_proposal_failed(&error, seen).await;
                         return None;
                     }
                     if cleaned {
                         // Forget the finished tasks, so that a repeated cleanup (`Command::Sweep`) reruns them.
-                        self.memory = self.runner.new_memory();
+                        self.memory = empty_memory();
                     }
                 }
                 Action::Start(task) => {
                     self.memory.started(&task);
                     let key = task.key;
-                    let handle = self.running.spawn(self.runner.clone().perform(self.job, task));
+                    let handle = self.running.spawn(perform(Arc::clone(&self.kind), self.job.clone(), task));
                     self.keys.insert(handle.id(), key);
                     self.handles.insert(key, handle);
                 }
@@ -333,15 +298,15 @@ impl Driver {
             }
         }
         // Publish started tasks now, because the next plan may not come until a long transfer ends.
-        self.runner.context.board.publish(self.job, &self.memory, None);
+        self.job.context.shared.board.publish(self.job.id, &self.memory, None);
         (!proposed).then_some(wake)
     }
 
     /// Handles a failed proposal. If the record has changed, for example by CANCEL, the next plan deals with it.
     /// Otherwise a permanent error fails the job.
-    async fn on_proposal_failed(&mut self, error: &Error, seen: Stamp) {
-        let moved_on = self.runner.context.meta.view(|state| stamp(state, self.job)) != Some(seen);
-        tracing::warn!(job = self.job.0, %error, moved_on, "cannot record a job's state change");
+    async fn on_proposal_failed(&mut self, error: &Error, seen: Position) {
+        let moved_on = self.job.context.meta.view(|state| self.kind.position(self.job.id, state)) != Some(seen);
+        tracing::warn!(job = self.job.id.0, %error, moved_on, "cannot record a job's state change");
         if moved_on {
             return;
         }
@@ -362,17 +327,17 @@ impl Driver {
             return;
         }
         self.handles.remove(&key);
-        self.memory.stored(key, self.runner.context.board.files_done(self.job, key));
+        self.memory.stored(key, self.job.context.shared.board.files_done(self.job.id, key));
         let event = outcome.unwrap_or_else(|error| Event {
             key,
-            now_ms: self.runner.clock.now_ms(),
+            now_ms: self.job.clock.now_ms(),
             outcome: Err(Error::bug(format!("task {key} ended without a result: {error}"))),
         });
         let now_ms = event.now_ms;
         self.memory.observe(event);
         match self.memory.tasks.get(&key).and_then(|task| task.error.as_ref()) {
-            Some(error) => self.runner.stall_detector().failed(error, now_ms),
-            None => self.runner.stall_detector().succeeded(key, now_ms),
+            Some(error) => self.job.stall_detector().failed(error, now_ms),
+            None => self.job.stall_detector().succeeded(key, now_ms),
         }
     }
 }

@@ -1,6 +1,5 @@
-//! Runs jobs on the leader. The driver calls the planners after each event, and the runner executes their tasks.
+//! Runs jobs on the leader. It knows each job only as a [`JobKind`](crate::job_kind::JobKind).
 
 pub(crate) mod driver;
 pub(crate) mod duty;
-pub(crate) mod runner;
 mod watchdog;

@@ -1,44 +1,42 @@
 //! Records in the metadata when a job stalls, and when it makes progress again.
 
-use super::runner::Runner;
 use crate::context::Context;
 use crate::job::action::Key;
 use crate::job::common::{TASKS_PER_BACKEND, WHOLE_JOB};
 use crate::job::lease::is_active;
 use crate::job::progress::{JobProgress, ProgressBoard, TaskProgress};
 use crate::job::stall::{Surroundings, Verdict};
+use crate::job_context::JobContext;
+use crate::job_kind::{JobKind, Transfer};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::{protection, rate_hours};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
-use coffer_fe_meta::catalog::job::{BackupState, JobError, RestoreState};
+use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::job_condition::{ConditionChange, Stall};
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
-use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::JobId;
 use coffer_stdx::Error;
 use coffer_stdx::time::now_ms;
+use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The most bytes that one task transfers without reporting them: 16 packs in flight, with 4 MiB buffered for each.
 const UNREPORTED_BYTES: u64 = 64 << 20;
 
-/// A low estimate of how fast a commit rewrites manifests, which reports no progress.
-const COMMITTED_FILES_PER_MS: u64 = 20;
-
 /// How long a copy, verification or drill may be silent without an error. Each compares metadata or rows for long
 /// stretches, which report no progress.
 const COMPARING_MS: u64 = 3_600_000;
 
 /// Runs until the job ends.
-pub(super) async fn run(runner: Runner, job: JobId) {
+pub(super) async fn run(kind: Arc<dyn JobKind>, runner: JobContext) {
+    let job = runner.id;
     while runner.context.meta.view(|state| is_active(state, job)) {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let Some(change) = runner.context.meta.view(|state| next_change(&runner, state, job)) else { continue };
+        let Some(change) = runner.context.meta.view(|state| next_change(&*kind, &runner, state)) else { continue };
         match &change {
             ConditionChange::Stall(stall) => tracing::warn!(job = job.0, error = stall.error.message, "job stalled"),
             _ => tracing::info!(job = job.0, "a stalled job makes progress again"),
@@ -49,33 +47,28 @@ pub(super) async fn run(runner: Runner, job: JobId) {
     }
 }
 
-fn next_change(runner: &Runner, state: &State, id: JobId) -> Option<ConditionChange> {
+fn next_change(kind: &dyn JobKind, runner: &JobContext, state: &State) -> Option<ConditionChange> {
+    let id = runner.id;
     let job = state.job_summary(id).filter(|job| job.is_active && state.holding_pause(id).is_none())?;
     feature_version::check(state, &Command::JobCondition { job: id, change: ConditionChange::Progress }).ok()?;
-    // While a drill restores, that job's watchdog decides.
-    let is_part = |other: &JobSummary<'_>| other.is_active && other.parent == Some(id);
-    if let Some(part) = (job.kind == Kind::Drill).then(|| state.all_jobs().find(is_part)).flatten() {
+    if let Some(delegate) = kind.delegate(id, state) {
         runner.stall_detector().succeeded(WHOLE_JOB, runner.clock.now_ms());
-        return match (job.stall, part.stall) {
+        return match (job.stall, state.stall(delegate)) {
             (None, Some(stall)) => Some(ConditionChange::Stall(stall.clone())),
             (Some(_), None) => Some(ConditionChange::Progress),
             _ => None,
         };
     }
-    let (backends, progress) = (&runner.context.backends, runner.context.board.job(id)?);
+    let (backends, progress) = (&runner.context.backends, runner.context.shared.board.job(id)?);
     let dead = awaited_dead_backend(backends, state, &progress);
     let awaits_backend = dead.is_some();
-    let mut surroundings = match state.job(id).filter(|_| job.database.is_some()) {
-        Some(job) => surroundings(&runner.context, state, job, &progress)?,
-        None => {
-            // A drill that compares rows needs no repository.
-            let fault =
-                job.repositories().find_map(|id| backends.repository_fault(id)).filter(|_| job.kind != Kind::Drill);
-            let fault = fault.map(|fault| Error::unavailable(fault.message));
-            Surroundings { fault, report_lag_ms: COMPARING_MS, ..Surroundings::default() }
-        }
+    let mut surroundings = match kind.transfer(id, state, &progress) {
+        Some(transfer) => surroundings(&runner.context, state, state.job(id)?, &transfer, &progress)?,
+        None => Surroundings { report_lag_ms: COMPARING_MS, ..Surroundings::default() },
     };
-    surroundings.fault = dead.or(surroundings.fault);
+    let outage =
+        job.repositories().find_map(|id| backends.repository_fault(id)).filter(|_| kind.needs_repository(id, state));
+    surroundings.fault = dead.or(outage.map(|fault| Error::unavailable(fault.message)));
     let clock_ms = runner.clock.now_ms();
     let verdict = runner.stall_detector().verdict(&surroundings, clock_ms);
     // Messages name changing objects, so only another kind of stall is worth a log entry.
@@ -120,7 +113,13 @@ fn awaited_dead_backend(backends: &Backends, state: &State, progress: &JobProgre
     Some(Error::unavailable(format!("Backend {} is not alive; start it. {}", status.address, status.error)))
 }
 
-fn surroundings(context: &Context, state: &State, job: JobRef<'_>, progress: &JobProgress) -> Option<Surroundings> {
+fn surroundings(
+    context: &Context,
+    state: &State,
+    job: JobRef<'_>,
+    transfer: &Transfer,
+    progress: &JobProgress,
+) -> Option<Surroundings> {
     let repository = state.repositories.get(&job.repository())?;
     let running = || progress.tasks.iter().filter(|(_, task)| task.running);
     // With Object Lock, the commit makes requests for every pack.
@@ -128,37 +127,19 @@ fn surroundings(context: &Context, state: &State, job: JobRef<'_>, progress: &Jo
     let is_unmetered = |key: &Key| {
         matches!(key, Key::Snapshot(_) | Key::Prepare(_) | Key::Activate(_)) || (locks && *key == Key::Info)
     };
-    let unreachable = context.backends.repository_fault(repository.id).filter(|_| needs_repository(job));
-    let (bytes, direction): (u64, fn(RateLimits) -> u64) = match job {
-        JobRef::Backup(job) => (job.bytes, |limits| limits.upload),
-        JobRef::Restore(job) => (job.bytes, |limits| limits.download),
-        JobRef::Verify(_) => return None,
-    };
-    let unreported = bytes.min(UNREPORTED_BYTES * running().count() as u64);
+    let unreported = transfer.bytes.min(UNREPORTED_BYTES * running().count() as u64);
     let shares_limit = |other: &Repository| {
         other.id == repository.id || (matches!(other.access, Access::Broker(_)) && other.access == repository.access)
     };
     let repositories = state.active_jobs().filter_map(|other| state.repositories.get(&other.repository()));
     let sharing = repositories.filter(|other| shares_limit(other)).count() as u64;
     let lag = |rate| unreported.saturating_mul(sharing * 1_000) / rate;
-    let manifests_ms = match job {
-        JobRef::Backup(job) if progress.tasks.contains_key(&Key::Info) => job.files / COMMITTED_FILES_PER_MS,
-        _ => 0,
-    };
     Some(Surroundings {
-        fault: unreachable.map(|fault| Error::unavailable(fault.message)),
-        report_lag_ms: lowest_rate(state, repository, direction).map_or(0, lag).saturating_add(manifests_ms),
-        is_queued: is_queued(&context.board, state, job, progress),
+        fault: None,
+        report_lag_ms: lowest_rate(state, repository, transfer.limit).map_or(0, lag).saturating_add(transfer.silent_ms),
+        is_queued: is_queued(&context.shared.board, state, job, progress),
         is_unmetered: running().any(|(key, _)| is_unmetered(key)),
     })
-}
-
-fn needs_repository(job: JobRef<'_>) -> bool {
-    match job {
-        JobRef::Backup(job) => job.state != BackupState::Snapshoting,
-        JobRef::Restore(job) => matches!(job.state, RestoreState::Downloading { .. }),
-        JobRef::Verify(_) => true,
-    }
 }
 
 /// The lowest limit of the repository and its brokers in one direction; `None` if there is none.

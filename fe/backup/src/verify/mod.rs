@@ -1,10 +1,11 @@
-//! VERIFY and REPAIR jobs. Everything but `submit` is pure; `scheduler::runner::verify` does the work.
+//! VERIFY and REPAIR jobs. [`submit()`] turns a statement into a job, [`plan`] decides its steps, and `tasks` runs them.
 
+mod kind;
 mod planner;
 pub mod request;
 pub(crate) mod result;
 mod submit;
-pub(crate) mod unrecorded;
+pub(crate) mod tasks;
 
 pub use planner::plan;
 pub use submit::submit;

@@ -1,8 +1,8 @@
 //! Converts a VERIFY or REPAIR statement to a job spec, and a spec to a repository check request.
 
+use crate::backup::submit::properties::{lower_keys, none_left, timeout};
 use crate::repository::properties::space_limit;
 use crate::schedule::statement::label_part;
-use crate::submit::backup::properties::{lower_keys, none_left, timeout};
 use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
 use coffer_fe_meta::error::{Context, Error, Result};

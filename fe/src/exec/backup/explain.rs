@@ -3,7 +3,7 @@
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use coffer_fe_backup::submit::backup::estimate;
+use coffer_fe_backup::backup::submit::estimate;
 use coffer_fe_meta::error::Result;
 use coffer_fe_sql::ast::Backup;
 

@@ -1,6 +1,6 @@
 //! Parses and validates the PROPERTIES of RESTORE. Pure.
 
-use crate::submit::backup::properties::{lower_keys, none_left, timeout};
+use crate::backup::submit::properties::{lower_keys, none_left, timeout};
 use coffer_fe_meta::catalog::database::STANDBY_OWNER;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_REPLICAS;

@@ -38,7 +38,7 @@ pub(crate) struct Recorded {
 impl Recorded {
     pub(crate) async fn confirm(self, context: &Context) -> Result<Accepted> {
         if let Some(job) = self.job {
-            context.lease_attempts.wait(job).await;
+            context.shared.lease_attempts.wait(job).await;
             cancel_if_snapshot_dropped(context, &self.open, &self.snapshot, job).await?;
         }
         Ok(self.done)

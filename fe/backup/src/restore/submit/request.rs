@@ -3,10 +3,10 @@
 use super::properties::{self, Options};
 use super::search::Found;
 use super::{as_of, by_name, choose, own_history};
+use crate::backup::submit::properties::lower_keys;
 use crate::context::Context;
 use crate::repository::points::Listing;
 use crate::submit::KEEP_ON_LOCAL;
-use crate::submit::backup::properties::lower_keys;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};

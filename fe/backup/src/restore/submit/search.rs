@@ -42,7 +42,7 @@ pub(crate) async fn flush(context: &Context, repository: RepositoryId, database:
         })
     };
     if !is_done(&asked) {
-        context.flush_archives.send_replace(());
+        context.shared.flush_archives.send_replace(());
         // After a timeout, `Shortfall` reports the missing changes.
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, context.until(|state| is_done(state).then_some(()))).await;
     }

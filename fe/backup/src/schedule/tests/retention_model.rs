@@ -1,7 +1,7 @@
 //! Retention on seeded histories, against a model that knows the true times and every run's rows.
 
 use super::*;
-use crate::schedule::loss::{self, Compared};
+use crate::backup::loss::{self, Compared};
 use coffer_fe_meta::command::UndoChange;
 use coffer_repo::{Run, Tally};
 

@@ -1,11 +1,16 @@
-//! The task of a COPY job, and its leases.
+//! A COPY as a kind of job: its one task, and its leases.
 
 use super::backends::{BackendMover, Route};
 use crate::context::Context;
-use crate::job::common::WHOLE_JOB;
+use crate::job::action::{Action, Fact, Task};
+use crate::job::cluster_status::Facts;
+use crate::job::common::{WHOLE_JOB, plan_whole_job};
 use crate::job::lease::{self, LEASE_TIMEOUT};
-use crate::job_context::JobContext;
+use crate::job::runtime_state::Memory;
+use crate::job_context::{JobContext, with_timeout};
+use crate::job_kind::JobKind;
 use crate::restore::submit::search;
+use async_trait::async_trait;
 use coffer_fe_cluster::repositories::{JobTask, Purpose, within};
 use coffer_fe_meta::catalog::copy::{CopyJob, CopyProgress, CopyResult, GLOBAL_DB};
 use coffer_fe_meta::catalog::job::JobError;
@@ -40,8 +45,42 @@ pub(crate) struct Copying {
     progress: watch::Sender<CopyProgress>,
 }
 
+#[async_trait]
+impl JobKind for Copying {
+    fn unfinished(state: &State) -> Vec<JobId> {
+        state.extensions().copies.values().filter(|job| !job.is_over()).map(|job| job.id).collect()
+    }
+
+    fn plan(&self, id: JobId, state: &State, memory: &Memory, facts: &Facts) -> Option<Vec<Action>> {
+        Some(plan_whole_job(&state.job_summary(id)?, memory, facts))
+    }
+
+    async fn perform(&self, job: &JobContext, _: Task) -> Result<Fact> {
+        self.attempt(job).boxed().await.map(|()| Fact::Done)
+    }
+
+    /// The task takes the leases, once it knows the snapshots.
+    async fn take_lease(&self, _: &JobContext) -> Result<()> {
+        Ok(())
+    }
+
+    /// Keeps the leases during a pause and between attempts.
+    async fn renew_lease(&self, job: &JobContext) -> Result<()> {
+        if !self.may_hold_leases.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (source, target) = self.open(&job.context).await?;
+        with_timeout(self.leases.renew(&source, &target)).await
+    }
+
+    async fn clean_up(&self, job: &JobContext) -> Result<()> {
+        self.release(&job.context, false).await;
+        Ok(())
+    }
+}
+
 impl Copying {
-    /// `None` for a job of another kind.
+    /// `None` if the job's record is gone.
     pub(crate) fn of(context: &Context, id: JobId) -> Option<Copying> {
         context.meta.view(|state| {
             let job = state.extensions().copies.get(&id)?.clone();
@@ -59,7 +98,7 @@ impl Copying {
     }
 
     /// Copies what the target lacks, and ends the job.
-    pub(crate) async fn attempt(&self, runner: &JobContext) -> Result<()> {
+    async fn attempt(&self, runner: &JobContext) -> Result<()> {
         let context = &runner.context;
         let copied = tokio::select! {
             copied = self.copy(context) => copied,
@@ -68,7 +107,7 @@ impl Copying {
         self.progress.send_modify(|progress| progress.retrying = copied.as_ref().err().map(ToString::to_string));
         let saved = self.save_progress(context).await;
         let report = copied?;
-        context.unindexed.add(self.job.spec.target, report.entries.len());
+        context.state_of(self.job.spec.target).unindexed.fetch_add(report.entries.len(), Ordering::Relaxed);
         let end = saved.map(|()| context.meta.view(|state| conclude(state, &self.job, report)))?;
         self.release(context, end.error.is_none()).await;
         context.propose(Extension::EndCopy { job: self.job.id, end }).await.map(drop)
@@ -123,7 +162,7 @@ impl Copying {
         let mut changes = self.progress.subscribe();
         while changes.changed().await.is_ok() {
             let CopyProgress { bytes: bytes_done, packs: files_done, .. } = *changes.borrow();
-            runner.report(self.job.id, WHOLE_JOB, &v1::Progress { bytes_done, files_done, ..Default::default() });
+            runner.report(WHOLE_JOB, &v1::Progress { bytes_done, files_done, ..Default::default() });
             if let Err(error) = self.save_progress(&runner.context).await {
                 tracing::debug!(job = self.job.id.0, %error, "cannot record the progress of a copy");
             }
@@ -132,17 +171,8 @@ impl Copying {
         std::future::pending().await
     }
 
-    /// Keeps the leases during a pause and between attempts.
-    pub(crate) async fn renew(&self, context: &Context) -> Result<()> {
-        if !self.may_hold_leases.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let (source, target) = self.open(context).await?;
-        self.leases.renew(&source, &target).await
-    }
-
-    pub(crate) async fn release(&self, context: &Context, has_finished: bool) {
-        context.lease_attempts.record(self.job.id);
+    async fn release(&self, context: &Context, has_finished: bool) {
+        context.shared.lease_attempts.record(self.job.id);
         let release = async {
             let (source, target) = self.open(context).await?;
             self.leases.release(&source, &target, has_finished).await

@@ -6,16 +6,30 @@ use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
+use coffer_repo::Layout;
 use coffer_repo::archive::Point;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{PackId, SnapshotId};
 use coffer_stdx::Error;
 use coffer_stdx::error::{Damaged, Reason};
 
-/// The id of the object at `path`, if it is a pack.
-fn pack_at(path: &str) -> Option<String> {
-    let (_, name) = path.split_once("/packs/")?.1.rsplit_once('/')?;
-    name.parse::<PackId>().is_ok().then(|| name.to_owned())
+/// The object that made a restore fail, decoded from the job's error.
+enum DamagedPart {
+    Pack(PackId),
+    ArchiveRecord,
+    /// The snapshot's metadata, or an object that the error does not name.
+    Other,
+}
+
+impl DamagedPart {
+    /// `None` if the error is not about damage.
+    fn decode(error: &Error) -> Option<DamagedPart> {
+        (error.reason() == Some(Reason::SnapshotDamaged)).then(|| match error.damaged() {
+            Some(Damaged::Pack(pack)) => pack.parse().map_or(DamagedPart::Other, DamagedPart::Pack),
+            Some(Damaged::ArchiveRecord) => DamagedPart::ArchiveRecord,
+            _ => DamagedPart::Other,
+        })
+    }
 }
 
 /// `None` for a READ ONLY repository, where no verification could ever record the damage.
@@ -34,19 +48,15 @@ pub(crate) fn of_failure(state: &State, id: JobId, error: &Error) -> Option<Comm
 
 /// The damage that `error` shows, if it ends the restore of this snapshot.
 fn found_by(error: &Error, label: &str, timestamp: &str, reads_archive: bool) -> Option<UnrecordedDamage> {
-    if error.reason() != Some(Reason::SnapshotDamaged) {
-        return None;
-    }
-    let pack: Option<PackId> = match error.damaged() {
-        Some(Damaged::Pack(pack)) => pack.parse().ok(),
-        _ => None,
+    let (pack, is_in_archive) = match DamagedPart::decode(error)? {
+        DamagedPart::Pack(pack) => (Some(pack.to_string()), pack.is_archived()),
+        DamagedPart::ArchiveRecord => (None, true),
+        DamagedPart::Other => (None, false),
     };
-    // Damage in the archive says nothing against the snapshot.
-    let is_in_archive = reads_archive
-        && (pack.is_some_and(|pack| pack.is_archived()) || error.damaged() == Some(&Damaged::ArchiveRecord));
     Some(UnrecordedDamage {
-        pack: pack.map(|pack| pack.to_string()),
-        labels: Vec::from_iter((!is_in_archive).then(|| label.to_owned())),
+        pack,
+        // Damage in the archive says nothing against the snapshot.
+        labels: Vec::from_iter((!(reads_archive && is_in_archive)).then(|| label.to_owned())),
         timestamp: timestamp.to_owned(),
     })
 }
@@ -62,9 +72,15 @@ pub(crate) fn of_bases<'a>(state: &State, id: JobId, bases: impl Iterator<Item =
 }
 
 /// What to record after a verification could not store its result.
-pub(crate) fn of_unstored(state: &State, id: JobId, result: &VerifyResult, now_ms: u64) -> Option<Command> {
+pub(crate) fn of_unstored(
+    state: &State,
+    id: JobId,
+    layout: &Layout,
+    result: &VerifyResult,
+    now_ms: u64,
+) -> Option<Command> {
     let entry = |object: &DamagedObject| UnrecordedDamage {
-        pack: pack_at(&object.object),
+        pack: layout.parse_pack(&object.object).map(|pack| pack.to_string()),
         labels: object.snapshots.clone(),
         timestamp: timestamp_text(now_ms),
     };

@@ -1,18 +1,25 @@
-//! The task of a drill.
+//! A drill as a kind of job, and its one task.
 
 use super::batch::{self, Part};
 use super::compare::{Compared, Query, Verdict, compare};
 use super::hidden;
 use crate::context::Context;
-use crate::job::common::WHOLE_JOB;
+use crate::job::action::{Action, Fact, Task};
+use crate::job::cluster_status::Facts;
+use crate::job::common::{WHOLE_JOB, plan_whole_job};
 use crate::job::failpoint;
+use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, gone};
+use crate::job_kind::JobKind;
 use crate::restore::submit::{choose, sizes};
+use async_trait::async_trait;
 use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::catalog::drill::Drill;
+use coffer_fe_meta::catalog::drill::{Drill, job_of};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
 use coffer_fe_meta::command::{Command, Extension, VerifyChange};
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
@@ -35,14 +42,44 @@ pub(crate) struct Drilling {
     failures: AtomicU32,
 }
 
+#[async_trait]
+impl JobKind for Drilling {
+    fn unfinished(state: &State) -> Vec<JobId> {
+        let active =
+            state.extensions().drills.keys().copied().filter(|id| state.job(*id).is_some_and(JobRef::is_active));
+        active.chain(state.databases.values().filter_map(|hidden| job_of(&hidden.name))).collect()
+    }
+
+    fn plan(&self, id: JobId, state: &State, memory: &Memory, facts: &Facts) -> Option<Vec<Action>> {
+        Some(plan_whole_job(&state.job_summary(id)?, memory, facts))
+    }
+
+    async fn perform(&self, job: &JobContext, _: Task) -> Result<Fact> {
+        self.attempt(job).boxed().await.map(|()| Fact::Done)
+    }
+
+    async fn clean_up(&self, job: &JobContext) -> Result<()> {
+        hidden::erase(&job.context, job.id).await
+    }
+
+    /// Only the drill's restore job needs the repository for long.
+    fn needs_repository(&self, _: JobId, _: &State) -> bool {
+        false
+    }
+
+    fn delegate(&self, id: JobId, state: &State) -> Option<JobId> {
+        state.all_jobs().find(|other| other.is_active && other.parent == Some(id)).map(|restore| restore.id)
+    }
+}
+
 impl Drilling {
     pub(crate) fn new(query: Query) -> Drilling {
         Drilling { query, failures: AtomicU32::new(0) }
     }
 
     /// Checks the remaining batches, erases the database and ends the job.
-    pub(crate) async fn attempt(&self, runner: &JobContext, id: JobId) -> Result<()> {
-        let context = &runner.context;
+    async fn attempt(&self, runner: &JobContext) -> Result<()> {
+        let (context, id) = (&runner.context, runner.id);
         let found = context
             .meta
             .view(|state| state.verifications.get(&id).cloned().zip(state.extensions().drills.get(&id).cloned()));
@@ -51,7 +88,7 @@ impl Drilling {
         let erased = hidden::erase(context, id).await;
         if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             // A drill opens its repository as RESTORE does, which fails if it is unmounted. A job waits for it instead.
-            runner.open(id, WHOLE_JOB, job.spec.repository).await?;
+            runner.open(WHOLE_JOB, job.spec.repository).await?;
         }
         let end = match outcome.and_then(|drill| erased.map(|()| result(drill))) {
             Ok(result) => Command::Verify { change: VerifyChange::Finish { job: id, result }, now_ms: now_ms() },

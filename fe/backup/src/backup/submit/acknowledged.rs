@@ -1,8 +1,8 @@
 //! Waits for loads that were acknowledged before a BACKUP but are not yet visible, since a backup contains only visible
 //! versions.
 
+use crate::backup::submit::objects::Chosen;
 use crate::context::Context;
-use crate::submit::backup::objects::Chosen;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, PartitionId};

@@ -18,11 +18,11 @@ const MAX_REASONS: usize = 256;
 
 /// A table of the earlier run, and what has become of it.
 #[derive(Debug)]
-pub(super) struct Compared {
-    pub(super) table: String,
-    pub(super) rows: u64,
+pub(crate) struct Compared {
+    pub(crate) table: String,
+    pub(crate) rows: u64,
     /// Its name and rows in the later run.
-    pub(super) now: Option<(String, u64)>,
+    pub(crate) now: Option<(String, u64)>,
 }
 
 impl Compared {
@@ -33,7 +33,7 @@ impl Compared {
 
 /// The losses that are still within `keep_ms` after the time from one run to the next. Long steps of the clock do not
 /// count, and a short step back takes back what the step forward added.
-pub(super) fn aged(mut losses: Vec<Loss>, from_ms: u64, to_ms: u64, clock: &Clock, keep_ms: u64) -> Vec<Loss> {
+pub(crate) fn aged(mut losses: Vec<Loss>, from_ms: u64, to_ms: u64, clock: &Clock, keep_ms: u64) -> Vec<Loss> {
     let is_between = |jump: &&Step| jump.is_long() && from_ms < jump.to_ms && jump.to_ms <= to_ms;
     let forward_ms =
         to_ms.saturating_sub(from_ms + clock.jumps.iter().filter(is_between).map(Step::size_ms).sum::<u64>());
@@ -53,7 +53,7 @@ pub(super) fn carried(losses: Vec<Loss>, previous: Range<u64>, to_ms: u64, clock
 }
 
 /// Adds the losses since the run `before`, except for tables that already have one.
-pub(super) fn add(losses: &mut Vec<Loss>, before: &Run, tables: &[Compared]) {
+pub(crate) fn add(losses: &mut Vec<Loss>, before: &Run, tables: &[Compared]) {
     let names: BTreeMap<_, _> = tables.iter().filter_map(|one| Some((&one.table, &one.now.as_ref()?.0))).collect();
     let known: BTreeSet<String> = losses.iter().map(|loss| loss.table.clone()).collect();
     let room = MAX_LOSSES.saturating_sub(losses.len()).max(1);

@@ -1,6 +1,4 @@
-//! Validates backup requests, computes their job records and proposes them. Restores share its helpers.
-
-pub mod backup;
+//! What the statements that start jobs have in common.
 
 pub use crate::compat::in_submit::*;
 

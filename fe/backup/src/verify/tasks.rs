@@ -1,15 +1,15 @@
 //! The tasks of VERIFY and REPAIR. The leader reads the metadata, and backends read and rewrite the packs.
 
-use super::Runner;
 use crate::copy::backends::Route;
 use crate::job::action::{Fact, Key};
 use crate::job::batches;
 use crate::job::common::TASKS_PER_BACKEND;
+use crate::job::unrecorded;
 use crate::job::verify_state::{Batch, Listing};
-use crate::job_context::{gone, unexpected};
-use crate::verify::{request, result, unrecorded};
+use crate::job_context::{JobContext, gone, unexpected};
+use crate::verify::{request, result};
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
-use coffer_proto::ids::{BackendId, JobId};
+use coffer_proto::ids::BackendId;
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::v1::{self, PackCheck};
@@ -29,28 +29,20 @@ const MAX_NAMED_BACKENDS: usize = 10;
 
 /// State shared by the tasks of one verification under one leader.
 #[derive(Default)]
-pub(crate) struct Verification {
+pub(crate) struct Verifying {
     inventory: Mutex<Arc<Inventory>>,
     batches: Mutex<Vec<Vec<PackContents>>>,
     suspects: Mutex<BTreeSet<PackId>>,
     repaired: Mutex<BTreeSet<PackId>>,
 }
 
-impl Runner {
-    fn verify_job(&self, id: JobId) -> Result<VerifyJob> {
-        self.context.meta.view(|state| state.verifications.get(&id).cloned()).ok_or_else(|| gone(id))
-    }
-
-    fn all_backends(&self) -> Vec<BackendId> {
-        self.context.meta.view(|state| state.backends.keys().copied().collect())
-    }
-
-    pub(super) async fn inventory(&self, id: JobId, from: u64) -> Result<Fact> {
-        let job = self.verify_job(id)?;
-        self.shared.verification.batches.lock().await.clear();
-        let repository = self.open(id, Key::Inventory(from), job.spec.repository).await?;
+impl Verifying {
+    pub(super) async fn inventory(&self, runner: &JobContext, from: u64) -> Result<Fact> {
+        let job = verify_job(runner)?;
+        self.batches.lock().await.clear();
+        let repository = runner.open(Key::Inventory(from), job.spec.repository).await?;
         let mut inventory = repository.inventory(&request::of(&job.spec), from).await?;
-        let wanted = self.all_backends().len() * TASKS_PER_BACKEND;
+        let wanted = all_backends(runner).len() * TASKS_PER_BACKEND;
         let packs = std::mem::take(&mut inventory.packs);
         let split = batches::split(packs, wanted, |pack| (pack.contents.bytes, pack.contents.blobs.len()));
         let batches = split.iter().map(|packs| Batch {
@@ -65,54 +57,37 @@ impl Runner {
             committed_ms: inventory.newest_ms,
         };
         let contents = split.into_iter().map(|packs| packs.into_iter().map(|pack| pack.contents).collect());
-        *self.shared.verification.batches.lock().await = contents.collect();
-        *self.shared.verification.inventory.lock().await = Arc::new(inventory);
+        *self.batches.lock().await = contents.collect();
+        *self.inventory.lock().await = Arc::new(inventory);
         Ok(Fact::Listed(listing))
     }
 
-    pub(super) async fn check(&self, id: JobId, backend: BackendId, number: u32) -> Result<Fact> {
-        let job = self.verify_job(id)?;
-        let packs = self.shared.verification.batches.lock().await.get(number as usize).cloned();
-        let packs = packs.ok_or_else(|| Error::bug(format!("job {id} has no batch {number}")))?;
+    pub(super) async fn check(&self, runner: &JobContext, backend: BackendId, number: u32) -> Result<Fact> {
+        let job = verify_job(runner)?;
+        let packs = self.batches.lock().await.get(number as usize).cloned();
+        let packs = packs.ok_or_else(|| Error::bug(format!("job {} has no batch {number}", job.id)))?;
         let check = if job.spec.mode == VerifyMode::Quick { PackCheck::Quick } else { PackCheck::Full };
-        let checked = self.check_on(&job, Key::Check(number), backend, work(check, &packs, &[])?).await?;
+        let checked = check_on(runner, &job, Key::Check(number), backend, work(check, &packs, &[])?).await?;
         let suspects: Vec<PackId> = checked.suspects.iter().map(|id| PackId::from_slice(id)).collect::<Result<_>>()?;
-        self.shared.verification.suspects.lock().await.extend(&suspects);
+        self.suspects.lock().await.extend(&suspects);
         Ok(Fact::Checked(suspects.iter().map(PackId::to_string).collect()))
     }
 
-    async fn check_on(
-        &self,
-        job: &VerifyJob,
-        key: Key,
-        backend: BackendId,
-        work: v1::CheckPacks,
-    ) -> Result<v1::PacksChecked> {
-        let (storage, repository) = self.storage(job.id, key, job.spec.repository, backend)?;
-        let work = Work::CheckPacks(v1::CheckPacks { storage: Some(storage), repository, ..work });
-        // Make the task id unique, because a backend would answer a repeated id with its cached result.
-        let id = format!("{}/{}", key.name_of(job.id), self.context.backends.unique());
-        match self.send(job.id, key, backend, id, work).await? {
-            Some(Output::PacksChecked(checked)) => Ok(checked),
-            other => Err(unexpected(backend, "CheckPacks", other.as_ref())),
-        }
-    }
-
-    pub(super) async fn conclude(&self, id: JobId) -> Result<Fact> {
-        let job = self.verify_job(id)?;
-        let mut suspects = self.shared.verification.suspects.lock().await.clone();
+    pub(super) async fn conclude(&self, runner: &JobContext) -> Result<Fact> {
+        let job = verify_job(runner)?;
+        let mut suspects = self.suspects.lock().await.clone();
         for pack in job.checkpoint.iter().flat_map(|checkpoint| &checkpoint.suspects) {
             suspects.insert(pack.parse()?);
         }
         let read_only =
-            self.context.meta.view(|state| state.repositories.get(&job.spec.repository).is_some_and(|r| r.read_only));
+            runner.context.meta.view(|state| state.repositories.get(&job.spec.repository).is_some_and(|r| r.read_only));
         let verified =
             job.completed_cycle().map(|cycle| Verified { since_ms: cycle.since_ms, committed_ms: cycle.committed_ms });
         let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified });
-        let inventory = Arc::clone(&*self.shared.verification.inventory.lock().await);
-        let examiner = BackendExaminer { runner: self, job: &job, unavailable: Mutex::default() };
-        let if_stored = self.context.meta.view(|state| unrecorded::of_stored(state, &job));
-        let repository = self.open(id, Key::Conclude, job.spec.repository).await?;
+        let inventory = Arc::clone(&*self.inventory.lock().await);
+        let examiner = BackendExaminer { runner, repaired: &self.repaired, job: &job, unavailable: Mutex::default() };
+        let if_stored = runner.context.meta.view(|state| unrecorded::of_stored(state, &job));
+        let repository = runner.open(Key::Conclude, job.spec.repository).await?;
         let Conclusion { mut report, was_refused, .. } =
             repository.conclusion(&inventory, suspects, &examiner, stamp).await?;
         if read_only {
@@ -123,13 +98,40 @@ impl Runner {
             let warn = |(source, error)| format!("{source} may have the missing files, but failed: {error}");
             report.warnings.extend(unavailable.map(warn));
         }
-        let repaired = self.shared.verification.repaired.lock().await.len() as u64;
+        let repaired = self.repaired.lock().await.len() as u64;
         let result = result::of(report, repaired);
-        let unstored = |state: &_| unrecorded::of_unstored(state, id, &result, coffer_stdx::time::now_ms());
-        if let Some(change) = if was_refused { self.context.meta.view(unstored) } else { if_stored } {
-            self.context.meta.propose(change).await?;
+        let unstored = |state: &_| {
+            unrecorded::of_unstored(state, job.id, repository.layout(), &result, coffer_stdx::time::now_ms())
+        };
+        if let Some(change) = if was_refused { runner.context.meta.view(unstored) } else { if_stored } {
+            runner.context.meta.propose(change).await?;
         }
         Ok(Fact::Concluded(result))
+    }
+}
+
+fn verify_job(runner: &JobContext) -> Result<VerifyJob> {
+    runner.context.meta.view(|state| state.verifications.get(&runner.id).cloned()).ok_or_else(|| gone(runner.id))
+}
+
+fn all_backends(runner: &JobContext) -> Vec<BackendId> {
+    runner.context.meta.view(|state| state.backends.keys().copied().collect())
+}
+
+async fn check_on(
+    runner: &JobContext,
+    job: &VerifyJob,
+    key: Key,
+    backend: BackendId,
+    work: v1::CheckPacks,
+) -> Result<v1::PacksChecked> {
+    let (storage, repository) = runner.storage(key, job.spec.repository, backend)?;
+    let work = Work::CheckPacks(v1::CheckPacks { storage: Some(storage), repository, ..work });
+    // Make the task id unique, because a backend would answer a repeated id with its cached result.
+    let id = format!("{}/{}", key.name_of(job.id), runner.context.backends.unique());
+    match runner.send(key, backend, id, work).await? {
+        Some(Output::PacksChecked(checked)) => Ok(checked),
+        other => Err(unexpected(backend, "CheckPacks", other.as_ref())),
     }
 }
 
@@ -146,7 +148,8 @@ fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Resu
 
 /// Diagnoses packs that failed their check, on any backend. A repair then asks each backend in turn for the lost data.
 struct BackendExaminer<'a> {
-    runner: &'a Runner,
+    runner: &'a JobContext,
+    repaired: &'a Mutex<BTreeSet<PackId>>,
     job: &'a VerifyJob,
     unavailable: Mutex<BTreeMap<String, Error>>,
 }
@@ -161,7 +164,7 @@ impl Examiner for BackendExaminer<'_> {
 
 impl BackendExaminer<'_> {
     async fn examine_batch(&self, number: usize, mut packs: Vec<PackContents>) -> Result<Vec<PackDamage>> {
-        let mut backends = self.runner.all_backends();
+        let mut backends = all_backends(self.runner);
         let first = number % backends.len().max(1);
         backends.rotate_left(first);
         let mut damage = self.diagnose(&backends, &packs).await?;
@@ -179,13 +182,13 @@ impl BackendExaminer<'_> {
                 Err(error) => {
                     self.unavailable.lock().await.insert(format!("Backend {backend}"), error);
                     // The backend may have rewritten some packs before it failed.
-                    damage = self.diagnose(&self.runner.all_backends(), &packs).await?;
+                    damage = self.diagnose(&all_backends(self.runner), &packs).await?;
                 }
             }
         }
         let damage = self.repair_from_copies(number, &packs, damage).await?;
         healed.retain(|pack| damage.iter().all(|found| found.pack != *pack));
-        self.runner.shared.verification.repaired.lock().await.extend(healed);
+        self.repaired.lock().await.extend(healed);
         Ok(damage)
     }
 
@@ -238,7 +241,7 @@ impl BackendExaminer<'_> {
         packs: &[PackContents],
         damage: &[PackDamage],
     ) -> Result<Vec<PackDamage>> {
-        let checked = self.runner.check_on(self.job, Key::Conclude, backend, work(check, packs, damage)?).await?;
+        let checked = check_on(self.runner, self.job, Key::Conclude, backend, work(check, packs, damage)?).await?;
         serde_json::from_str(&checked.damage)
             .map_err(|error| Error::bug(format!("read the damage that backend {backend} reported: {error}")))
     }

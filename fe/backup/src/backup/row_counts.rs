@@ -99,7 +99,7 @@ pub(super) async fn estimate(open: &Repository, info: &SnapshotInfo) -> Result<R
 }
 
 /// Whether a snapshot restores any row; `None` if it has no counts, and DELETEs may have removed all that it stores.
-pub(super) async fn has_rows(open: &Repository, id: &SnapshotId) -> Result<Option<bool>> {
+pub(crate) async fn has_rows(open: &Repository, id: &SnapshotId) -> Result<Option<bool>> {
     let (info, tally) = open.read_tallied(id).await?;
     let has_any = tally.rows.iter().any(|rows| *rows > Some(0));
     if has_any || (!tally.rows.is_empty() && !tally.rows.contains(&None)) {

@@ -1,11 +1,10 @@
 //! Builds the [`Tally`] of a scheduled backup from that of the run before it, and announces new losses.
 
+use super::label::label_part;
 use super::loss::{self, Compared};
 use super::row_counts::{self, Rows};
-use super::statement::label_part;
 use crate::backup::snapshot;
 use crate::context::Context;
-use coffer_fe_meta::catalog::database::LOST_PARTITIONS;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::catalog::ledger::Ledger;
 use coffer_fe_meta::catalog::schedule::{Schedule, Success};
@@ -144,7 +143,7 @@ fn uncounted(state: &State, job: &BackupJob, rows: &Rows) -> Vec<Partition> {
 }
 
 /// A snapshot that is gone or damaged must not fail the next backup. An outage does, so that no loss is forgotten.
-pub(super) fn readable<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn readable<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if !error.kind().is_transient() => {
             tracing::warn!(%error, "cannot read the row counts of an earlier snapshot");
@@ -212,11 +211,10 @@ async fn compare(
     };
     let (mut all, mut meta) = (Vec::new(), None);
     // Health reports the tables with lost tablets, and retention keeps their last snapshot.
-    let lacking = job.db_properties.get(LOST_PARTITIONS).and_then(|json| serde_json::from_str(json).ok());
-    let lacking: BTreeMap<String, Vec<String>> = lacking.unwrap_or_default();
+    let lacking = snapshot::origin(job).lost_partitions();
     let is_lacking = |old: &TableSummary| {
         let renamed = state.table_by_id(job.db, TableId(old.id)).map(|(_, table)| &table.name);
-        renamed.into_iter().chain([&old.name]).any(|name| lacking.contains_key(name))
+        renamed.into_iter().chain([&old.name]).any(|name| lacking.has_table(name))
     };
     for old in earlier.info.tables.iter().filter(|old| !is_lacking(old)) {
         let table =

@@ -4,12 +4,12 @@ mod acknowledged;
 pub mod objects;
 pub mod properties;
 
-use super::{KEEP_ON_LOCAL, simulate};
 use crate::backup::estimate::{self, PartitionEstimate};
 use crate::context::Context;
 use crate::erasure;
 use crate::repository::check_writable;
 use crate::repository::overlap::is_same;
+use crate::submit::{KEEP_ON_LOCAL, simulate};
 use coffer_fe_cluster::repositories::{Purpose, within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
@@ -71,7 +71,7 @@ pub async fn submit(context: &Context, request: &BackupRequest) -> Result<Vec<St
     let new = prepare(context, request).await?;
     let warnings = new.warnings.clone();
     if let Outcome::Created(job) = context.meta.propose(Command::CreateBackup(new)).await? {
-        context.lease_attempts.wait(JobId(job)).await;
+        context.shared.lease_attempts.wait(JobId(job)).await;
     }
     Ok(warnings)
 }
@@ -79,7 +79,6 @@ pub async fn submit(context: &Context, request: &BackupRequest) -> Result<Vec<St
 /// Runs the checks of a backup and returns what it would upload and reuse, by partition.
 pub async fn estimate(context: &Context, request: &BackupRequest) -> Result<Vec<PartitionEstimate>> {
     let new = prepare(context, request).await?;
-    context.handover.take(&new.pack_prefix);
     let mut state = context.meta.view(State::clone);
     simulate(&mut state, &Command::CreateBackup(new))?;
     let job = state.backups.values().next_back().ok_or_else(|| Error::bug("the planned backup has no record"))?;
@@ -115,9 +114,9 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
         context.config.check_job_tablets(objects::tablet_count(&finished, &chosen))?;
         Ok((repository, database.id, (chosen, warnings)))
     })?;
-    let (open, is_taken) = match request.is_label_random {
-        true => (within("the repository", Box::pin(context.open_to_add(&repository))).await?, false),
-        false => within("the repository", open_and_find_label(context, &repository, label)).await?,
+    let is_taken = match request.is_label_random {
+        true => within("the repository", Box::pin(context.open_to_add(&repository))).await.map(|_| false)?,
+        false => within("the repository", is_label_taken(context, &repository, label)).await?,
     };
     if is_taken {
         return Err(Error::already_exists(format!(
@@ -137,9 +136,6 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
     let now_ms = now_ms();
     let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));
     let pack_prefix = PackPrefix::random().to_string();
-    if options.incremental {
-        context.handover.put(pack_prefix.clone(), open);
-    }
     Ok(NewBackup {
         db,
         label: label.clone(),
@@ -156,11 +152,7 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
 }
 
 /// Opens a repository and checks whether a snapshot has the label, in one round trip where the storage allows it.
-async fn open_and_find_label(
-    context: &Context,
-    repository: &Repository,
-    label: &str,
-) -> Result<(coffer_repo::Repository, bool)> {
+async fn is_label_taken(context: &Context, repository: &Repository, label: &str) -> Result<bool> {
     let early = async {
         let (store, credential) = context.repositories().connect(repository, Purpose::Statement).await?;
         match coffer_repo::Repository::unchecked(store, &repository.remote_name, &credential)? {
@@ -170,11 +162,10 @@ async fn open_and_find_label(
     };
     // The error from opening says more, so it goes first.
     let (open, early) = futures::try_join!(context.open(repository), async { Ok(early.await) })?;
-    let is_taken = match early? {
-        Some(is_taken) => is_taken,
-        None => open.label_exists(label).await?,
-    };
-    Ok((open, is_taken))
+    match early? {
+        Some(is_taken) => Ok(is_taken),
+        None => open.label_exists(label).await,
+    }
 }
 
 /// The running backup that will write this label to the repository. Two jobs that start at the same time both pass this

@@ -1,0 +1,111 @@
+//! The tasks of a backup that backends run: linking, uploading and unlinking tablet files.
+
+use super::leased_bases::LeasedBases;
+use crate::job::action::{Fact, Task};
+use crate::job_context::{JobContext, failures, gone, unexpected};
+use coffer_fe_meta::catalog::job::ManifestPart;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::Counts;
+use coffer_proto::ids::{BackendId, TabletId};
+use coffer_proto::v1;
+use coffer_proto::v1::task::Work;
+use coffer_proto::v1::task_result::Output;
+use coffer_stdx::{Error, Result};
+use futures::future::join_all;
+use std::collections::{BTreeMap, HashSet};
+
+pub(super) async fn snapshot(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
+    let job = runner.id;
+    let tablets =
+        task.tablets.iter().map(|(tablet, version)| v1::TabletVersion { tablet_id: tablet.0, version: *version });
+    let work = Work::MakeSnapshot(v1::MakeSnapshot { job_id: job.0, tablets: tablets.collect() });
+    // Each attempt may have different tablets, so it needs its own task id to avoid a cached result.
+    let id = format!("snapshot/{job}/{}", runner.context.backends.unique());
+    match runner.send(task.key, backend, id, work).await? {
+        Some(Output::Snapshot(made)) => {
+            let size = |size: &v1::TabletSize| {
+                let v1::TabletSize { tablet_id, files, bytes, rows } = *size;
+                let deleted_rows = if made.all_deleted { rows } else { 0 };
+                (TabletId(tablet_id), Counts { bytes, files, rows, deleted_rows })
+            };
+            let mut sizes: BTreeMap<TabletId, Counts> = made.sizes.iter().map(size).collect();
+            let failures = failures(made.failures);
+            if sizes.is_empty()
+                && let Some(first) = first_made(task, &failures)
+            {
+                // An older backend reports only totals, so attribute them all to the first tablet.
+                sizes.insert(first, Counts { bytes: made.bytes, files: made.files, rows: made.rows, deleted_rows: 0 });
+            }
+            Ok(Fact::Made { failures, sizes })
+        }
+        other => Err(unexpected(backend, "MakeSnapshot", other.as_ref())),
+    }
+}
+
+pub(super) async fn upload(
+    runner: &JobContext,
+    bases: &LeasedBases,
+    backend: BackendId,
+    part: u32,
+    task: &Task,
+) -> Result<Fact> {
+    let job = runner.id;
+    let find = |state: &coffer_fe_meta::state::State| {
+        let job = state.backups.get(&job)?;
+        Some((job.repository, job.label.clone(), job.timestamp.clone(), job.pack_prefix.clone()))
+    };
+    let (repository, label, timestamp, pack_prefix) = runner.context.meta.view(find).ok_or_else(|| gone(job))?;
+    let reuse = bases.get(runner).await?.map(|bases| bases.reuse(&task.tablets));
+    let (storage, name) = runner.storage(task.key, repository, backend)?;
+    let work = Work::Upload(v1::UploadSnapshot {
+        job_id: job.0,
+        storage: Some(storage),
+        repository: name,
+        label,
+        timestamp,
+        part,
+        tablet_ids: task.tablets.iter().map(|(tablet, _)| tablet.0).collect(),
+        pack_target_bytes: coffer_repo::plan::DEFAULT_TARGET_BYTES,
+        pack_prefix,
+        reuse,
+    });
+    match runner.send(task.key, backend, format!("upload/{job}/{part}"), work).await? {
+        Some(Output::Uploaded(done)) => Ok(Fact::Uploaded(ManifestPart {
+            name: done.manifest,
+            bytes: done.manifest_bytes,
+            tablets: done.tablets,
+            data_bytes: done.bytes,
+            reused_bytes: done.reused_bytes,
+            files: done.blobs,
+        })),
+        other => Err(unexpected(backend, "UploadSnapshot", other.as_ref())),
+    }
+}
+
+/// Removes the tablets' snapshot hard links on all live backends. Any that remain are removed when the job ends.
+pub(super) async fn unlink(runner: &JobContext, task: &Task) -> Result<Fact> {
+    let job = runner.id;
+    let wanted: HashSet<TabletId> = task.tablets.iter().map(|(tablet, _)| *tablet).collect();
+    let mut holders: BTreeMap<BackendId, Vec<u64>> = BTreeMap::new();
+    runner.context.meta.view(|state| {
+        let tables = state.backups.get(&job).into_iter().flat_map(|job| &job.tables);
+        for (_, tablet) in tables.flat_map(Table::tablets).filter(|(_, tablet)| wanted.contains(&tablet.id)) {
+            tablet.replicas.iter().for_each(|backend| holders.entry(*backend).or_default().push(tablet.id.0));
+        }
+    });
+    holders.retain(|backend, _| runner.context.backends.alive(*backend));
+    let calls = holders.into_iter().map(|(backend, tablet_ids)| {
+        let work = Work::Unlink(v1::UnlinkSnapshots { job_id: job.0, tablet_ids });
+        runner.context.backends.run(backend, task.key.name_of(job), work)
+    });
+    for error in join_all(calls).await.into_iter().filter_map(Result::err) {
+        tracing::debug!(job = job.0, %error, "cannot release the hard links of an uploaded part yet");
+    }
+    Ok(Fact::Done)
+}
+
+/// The first tablet of a snapshot task that is not among the failures.
+fn first_made(task: &Task, failures: &[(TabletId, Error)]) -> Option<TabletId> {
+    let mut tablets = task.tablets.iter().map(|(tablet, _)| *tablet);
+    tablets.find(|tablet| failures.iter().all(|(failed, _)| failed != tablet))
+}

@@ -1,0 +1,103 @@
+//! The tasks of a backup that the leader runs itself: writing `__meta`, committing, and cleaning up after a cancellation.
+
+use super::bases::Bases;
+use super::commit::Commit;
+use super::leased_bases::{LeasedBases, record_of};
+use super::{snapshot, tally};
+use crate::job::action::Key;
+use crate::job::lease;
+use crate::job_context::{JobContext, with_longer_timeout};
+use coffer_fe_cluster::protection::LOCK_RETENTION;
+use coffer_fe_meta::catalog::job::{BackupJob, Sweep};
+use coffer_repo::{PackPrefix, Repository, SnapshotId};
+use coffer_stdx::Result;
+use coffer_stdx::time::now_ms;
+use futures::FutureExt;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long a broker may still complete a write after its client is gone.
+const LATE_WRITE_GRACE: Duration = Duration::from_millis(1_500);
+/// How long after the start of its commit a cancelled backup may still delete its intact snapshot.
+const WITHDRAWAL_WINDOW_MS: u64 = 5 * 60_000;
+
+pub(super) async fn write_meta(job: &JobContext) -> Result<String> {
+    let record = record_of(job)?;
+    let commit = job.context.meta.view(|state| Commit::new(state, &record))?;
+    commit.save_meta(&job.open(Key::Meta, record.repository).await?).await
+}
+
+pub(super) async fn commit(job: &JobContext, bases: &LeasedBases) -> Result<()> {
+    let record = record_of(job)?;
+    let writing = write_info(job, &record, bases).boxed();
+    // With S3 Object Lock the commit makes two requests per pack, so only the job's timeout bounds it.
+    if uses_object_lock(job) {
+        return writing.await;
+    }
+    // Rewriting the manifests gets a millisecond per file, which is about 300 kB/s.
+    with_longer_timeout(Duration::from_millis(record.files), writing).await
+}
+
+fn uses_object_lock(job: &JobContext) -> bool {
+    job.repository_properties().iter().any(|properties| properties.contains_key(LOCK_RETENTION))
+}
+
+async fn write_info(job: &JobContext, record: &BackupJob, leased: &LeasedBases) -> Result<()> {
+    let context = &job.context;
+    let mut commit = context.meta.view(|state| Commit::new(state, record))?;
+    let (repository, none) = (job.open(Key::Info, record.repository).await?, Bases::default());
+    let bases = leased.get(job).await?.unwrap_or(&none);
+    let tallied = tally::take(context, &repository, record, &bases.tallied()).boxed().await?;
+    commit.tally = tallied.as_ref().map(|tallied| tallied.tally.clone());
+    let published = commit.publish(&repository, bases).await?;
+    // The info now protects the snapshot's objects. Locking takes long, and the lease keeps drops away until it ends.
+    if uses_object_lock(job) {
+        repository.confirm(published).await?;
+    } else {
+        futures::join!(repository.confirm(published), leased.lease.release(job)).0?;
+    }
+    context.state_of(record.repository).unindexed.fetch_add(1, Ordering::Relaxed);
+    let Some(tallied) = tallied else { return Ok(()) };
+    tally::announce(context, &repository, record, &tallied).boxed().await
+}
+
+pub(super) async fn remove_leftovers(job: &JobContext) -> Result<()> {
+    let record = record_of(job)?;
+    let repository = match job.open(Key::Leftovers, record.repository).await {
+        // Skip the cleanup if the repository was dropped. Otherwise return the error, as it may only be unmounted.
+        Err(_) if job.context.repository(record.repository).is_err() => return Ok(()),
+        opened => opened?,
+    };
+    let (id, meta) = (SnapshotId::new(&record.label, &record.timestamp)?, snapshot::meta(&record));
+    let packs: PackPrefix = record.pack_prefix.parse()?;
+    let remover = job.context.meta.view(|state| lease::remover(state, job.clock.now_ms()));
+    let remove = || async {
+        if record.times.transfer_finished == 0 {
+            repository.abandon(&id, &packs, &meta).await
+        } else if is_cleanup_late(&record, now_ms()) && repository.has_intact_snapshot(&id, &packs, &meta).await? {
+            keep(&repository, &id).await
+        } else {
+            repository.withdraw(&id, &packs, &meta, &remover).await
+        }
+    };
+    remove().await?;
+    // Delete a second time, because a broker may still have been completing a write for a stopped backend.
+    tokio::time::sleep(LATE_WRITE_GRACE).await;
+    remove().await
+}
+
+/// Whether a cancelled job's snapshot may have been listed as OK for so long that people or COPY jobs rely on it. An
+/// outage, a hold or an Object Lock can delay the cleanup by days.
+fn is_cleanup_late(job: &BackupJob, now_ms: u64) -> bool {
+    job.sweep != Sweep::No || now_ms.abs_diff(job.times.transfer_finished) > WITHDRAWAL_WINDOW_MS
+}
+
+/// Gives the snapshot of a cancelled backup the Object Lock that its repository promises, or else lists it as not OK.
+async fn keep(repository: &Repository, id: &SnapshotId) -> Result<()> {
+    tracing::warn!(snapshot = %id, "keeping the complete snapshot of a cancelled backup");
+    let locked = repository.lock_if_unlocked(&repository.read_info(id).await?).await;
+    if locked.as_ref().is_err_and(|error| !error.kind().is_transient()) {
+        repository.record_metadata_damage(id, "its backup failed, and the storage refuses to lock it; drop it").await?;
+    }
+    locked
+}

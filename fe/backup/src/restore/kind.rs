@@ -1,0 +1,98 @@
+//! A restore as a kind of job.
+
+use super::tasks::{self, Downloads};
+use crate::job::action::{Action, Fact, Key, Task};
+use crate::job::cluster_status::Facts;
+use crate::job::progress::JobProgress;
+use crate::job::runtime_state::Memory;
+use crate::job::unrecorded;
+use crate::job_context::{JobContext, with_timeout};
+use crate::job_kind::{JobKind, Position, Transfer, foreign_task};
+use crate::job_lease::JobLease;
+use async_trait::async_trait;
+use coffer_fe_meta::catalog::job::RestoreState;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::JobId;
+use coffer_stdx::error::Reason;
+use coffer_stdx::{ErrorKind, Result};
+
+#[derive(Default)]
+pub(crate) struct Restoring {
+    downloads: Downloads,
+    lease: JobLease,
+}
+
+fn is_downloading(id: JobId, state: &State) -> bool {
+    state.restores.get(&id).is_some_and(|job| matches!(job.state, RestoreState::Downloading { .. }))
+}
+
+#[async_trait]
+impl JobKind for Restoring {
+    fn unfinished(state: &State) -> Vec<JobId> {
+        state.restores.values().filter(|job| !job.cleaned).map(|job| job.id).collect()
+    }
+
+    fn position(&self, id: JobId, state: &State) -> Option<Position> {
+        let job = state.restores.get(&id).filter(|job| !job.cleaned)?;
+        let done = match &job.state {
+            RestoreState::Downloading { done } => done.len(),
+            RestoreState::Commit => state.unsettled(job),
+            _ => 0,
+        };
+        Some(Position { step: job.state.step(), progress: done + job.moves.len() })
+    }
+
+    fn plan(&self, id: JobId, state: &State, memory: &Memory, facts: &Facts) -> Option<Vec<Action>> {
+        let mut actions = super::plan(state.restores.get(&id)?, memory, facts);
+        if let [Action::Propose(Command::CancelJob { error, .. })] = &mut actions[..]
+            && let Some(damage) = memory.fatal.as_ref().filter(|fatal| fatal.reason() == Some(Reason::SnapshotDamaged))
+        {
+            // A drill tells a damaged snapshot from other failures of its restore by this kind.
+            if state.job_summary(id)?.parent.is_some() {
+                ErrorKind::Corrupt.name().clone_into(&mut error.kind);
+            }
+            // Record the damage before the job ends.
+            actions.splice(..0, unrecorded::of_failure(state, id, damage).map(Action::Propose));
+        }
+        Some(actions)
+    }
+
+    async fn perform(&self, job: &JobContext, task: Task) -> Result<Fact> {
+        match (task.key, task.backend) {
+            (Key::Prepare(backend), _) => tasks::prepare(job, backend, &task).await,
+            (Key::Download(part), Some(backend)) => self.downloads.download(job, backend, part, &task).await,
+            (Key::Activate(backend), _) => tasks::activate(job, backend, &task).await,
+            (Key::Release(backend), _) => {
+                job.await_tasks(backend, &["prepare", "download", "activate"]).await;
+                tasks::purge(&job.context, job.id, backend).await?;
+                job.remove_files(backend).await
+            }
+            _ => Err(foreign_task(&task)),
+        }
+    }
+
+    async fn prepare(&self, _: &JobContext, memory: &mut Memory) {
+        memory.placement = self.downloads.placement.share();
+    }
+
+    async fn renew_lease(&self, job: &JobContext) -> Result<()> {
+        with_timeout(self.lease.write(job, None)).await
+    }
+
+    async fn release_lease(&self, job: &JobContext) {
+        self.lease.release(job).await;
+    }
+
+    fn moved_bytes(&self, id: JobId, state: &State, memory: &Memory) -> Option<u64> {
+        is_downloading(id, state).then(|| memory.downloaded.values().sum())
+    }
+
+    fn transfer(&self, id: JobId, state: &State, _: &JobProgress) -> Option<Transfer> {
+        Some(Transfer { bytes: state.restores.get(&id)?.bytes, limit: |limits| limits.download, silent_ms: 0 })
+    }
+
+    fn needs_repository(&self, id: JobId, state: &State) -> bool {
+        is_downloading(id, state)
+    }
+}
