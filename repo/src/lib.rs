@@ -23,6 +23,7 @@
 #![warn(missing_docs)]
 
 pub mod archive;
+mod compat;
 pub mod copy;
 pub mod crypto;
 mod delete;

@@ -14,6 +14,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_fe_raft::duty::Duties;
 use coffer_fe_sql::ast::{Backup, Properties};
+use coffer_proto::ids::{BackendId, JobId};
 use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
@@ -33,6 +34,57 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
     let listed = move |context: &Context| duties::jobs_and_upkeep(Duties::default(), context, &monitor);
     shutdown.spawn(duties::run(jobs.context(meta, backends, config), shutdown.clone(), listed));
     jobs
+}
+
+impl Jobs {
+    /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.
+    pub async fn wait_for_lease(&self, job: JobId) {
+        self.shared.lease_attempts.wait(job).await;
+    }
+
+    /// Like [`remover`](crate::remover), but also includes the leases that this frontend failed to release.
+    pub fn remover(&self, state: &State, now_ms: u64) -> coffer_repo::Remover {
+        self.shared.lease_attempts.remover(state, now_ms)
+    }
+}
+
+impl runtime_state::Memory {
+    pub fn running_on(&self, backend: BackendId) -> usize {
+        self.tasks.values().filter(|task| task.running && task.backend == Some(backend)).count()
+    }
+}
+
+pub(crate) mod in_snapshot {
+    use coffer_repo::{Checksum, MetaRef, SnapshotMeta};
+
+    /// A reference (name and size) to the `__meta` object `name`; `None` if the checksum in `name` does not match `meta`.
+    pub fn meta_ref(meta: &SnapshotMeta, name: &str) -> Option<MetaRef> {
+        let bytes = serde_json::to_vec(meta).ok()?;
+        let same = name.ends_with(&Checksum::of(&bytes).to_string());
+        same.then(|| MetaRef { name: name.to_owned(), bytes: bytes.len() as u64 })
+    }
+}
+
+pub(crate) mod in_coverage {
+    use super::*;
+    use crate::status::coverage::{Newest, Observed, Status, assess};
+    use std::collections::{BTreeMap, BTreeSet};
+
+    /// The statuses and texts of a database's findings, without those that come from repository checks.
+    pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now_ms: u64) -> Vec<(Status, String)> {
+        let health = assess(
+            state,
+            database,
+            Observed {
+                newest: newest.cloned(),
+                gone: Vec::new(),
+                lost_globals: &BTreeSet::new(),
+                faults: &BTreeMap::new(),
+                now_ms,
+            },
+        );
+        health.findings.into_iter().map(|finding| (finding.status, finding.text)).collect()
+    }
 }
 
 pub(crate) mod in_drill {

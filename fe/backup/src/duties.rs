@@ -9,10 +9,12 @@ use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::repository::index::Indexes;
 use crate::restore::kind::Restoring;
+use crate::schedule::destination::Role;
+use crate::schedule::runner::Schedules;
 use crate::scheduler::duty::Drivers;
 use crate::status::health::Monitor;
 use crate::verify::tasks::Verifying;
-use crate::{archive, attachment, copy, drill, history, log, lost, notification, schedule};
+use crate::{archive, attachment, copy, drill, history, log, lost, notification};
 use coffer_fe_raft::duty::{self, Duties};
 use coffer_stdx::shutdown::Shutdown;
 
@@ -27,7 +29,7 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(Drivers::of(context, |_, _| Some(Verifying::default())))
         .with(Drivers::of(context, Copying::of))
         .with(Sweeps(context.clone()))
-        .with(copy::scheduled::ScheduledCopies(context.clone()))
+        .with(Schedules(context.clone(), Role::Copy))
         .with(copy::archive::ArchiveCopies(context.clone()))
         .with(log::write::Batches(context.clone()))
         .with(lost::detect::Watch(context.clone()))
@@ -44,7 +46,7 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
 }
 
 pub(crate) fn schedules(duties: Duties, context: &Context) -> Duties {
-    duties.with(schedule::runner::Schedules(context.clone()))
+    duties.with(Schedules(context.clone(), Role::First))
 }
 
 pub(crate) fn drills(duties: Duties, context: &Context, query: &drill::Query) -> Duties {

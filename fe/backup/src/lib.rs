@@ -17,6 +17,7 @@ pub mod backup;
 mod compat;
 mod context;
 pub mod copy;
+mod dating;
 pub mod drill;
 mod duties;
 pub mod erasure;
@@ -87,16 +88,6 @@ impl Jobs {
     /// The context for backup operations on the frontend that runs these jobs.
     pub fn context(&self, meta: Meta, backends: Backends, config: Arc<Config>) -> Context {
         Context { meta, backends, config, shared: Arc::clone(&self.shared) }
-    }
-
-    /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.
-    pub async fn wait_for_lease(&self, job: JobId) {
-        self.shared.lease_attempts.wait(job).await;
-    }
-
-    /// Like [`remover`], but also includes the leases that this frontend failed to release.
-    pub fn remover(&self, state: &coffer_fe_meta::state::State, now_ms: u64) -> coffer_repo::Remover {
-        self.shared.lease_attempts.remover(state, now_ms)
     }
 
     /// The source of every report on the health of backups.

@@ -30,7 +30,7 @@ const MAX_MARKER_PREFIXES: usize = 100_000;
 const PUT_BACK_ATTEMPTS: u32 = 5;
 
 /// Returns an error if a job of the calling cluster uses the snapshot.
-pub(super) type InUse<'a> = &'a (dyn Fn() -> Result<()> + Send + Sync);
+pub(crate) type InUse<'a> = &'a (dyn Fn() -> Result<()> + Send + Sync);
 
 /// The result of removing a snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -40,11 +40,6 @@ pub struct Removed {
 }
 
 impl Repository {
-    /// [`Repository::drop_snapshot`] for a caller that has no leases of its own.
-    pub async fn remove_snapshot(&self, snapshot: &SnapshotId, now_ms: u64, in_use: InUse<'_>) -> Result<Removed> {
-        Ok(self.drop_snapshot(snapshot, &Remover { now_ms, ..Remover::default() }, in_use).await?.0)
-    }
-
     /// Removes a snapshot and everything that only it references. Also returns warnings about objects that had to be
     /// kept. `Conflict` if the snapshot is held, locked or in use. After a failure, call it again to finish.
     pub async fn drop_snapshot(

@@ -38,16 +38,17 @@ impl Repository {
     ///
     /// With a [summary cache](Repository::with_summary_cache), a repeated call reads no segment outside `scope`.
     pub async fn recovery_points(&self, listed: &[Listed], scope: Scope<'_>) -> Result<RecoveryPoints> {
-        self.corrected_points(listed, scope, None).await
+        self.corrected_points(listed, scope, &|| None).await
     }
 
     /// Like [`Repository::recovery_points`], but also treats as misdated what the clock of `correction` has dated. It
-    /// writes nothing: [`RecoveryPoints::new_markers`] has what the repository does not know yet.
+    /// writes nothing: [`RecoveryPoints::new_markers`] has what the repository does not know yet. `correction` is called
+    /// once the archive has been read.
     pub fn corrected_points<'a>(
         &'a self,
         listed: &'a [Listed],
         scope: Scope<'a>,
-        correction: Option<&'a Correction>,
+        correction: &'a (dyn Fn() -> Option<Correction> + Sync),
     ) -> BoxFuture<'a, Result<RecoveryPoints>> {
         Box::pin(async move {
             let all = self.cached_segments().await?;
@@ -55,7 +56,7 @@ impl Repository {
             let mut marks = if all.has_misdated { self.marks().await? } else { Marks::new() };
             self.apply_marks(&mut surveyed, &marks).await?;
             let points = |surveyed, marks: &Marks| RecoveryPoints::new(listed, surveyed, all.unreadable.clone(), marks);
-            let new = correction.map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
+            let new = correction().map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
             if !new.0.is_empty() {
                 new.0.iter().for_each(|(one, mark)| marks.entry(one.clone()).or_default().add(*mark));
                 self.apply_marks(&mut surveyed, &marks).await?;

@@ -2,7 +2,6 @@
 
 use super::inventory::Reach;
 use super::request::{Depth, Request, Scope, Selection};
-use crate::format::layout::SnapshotId;
 use crate::repository::Repository;
 use coffer_stdx::Result;
 use futures::FutureExt;
@@ -11,8 +10,8 @@ use futures::future::BoxFuture;
 impl Repository {
     /// Reads a snapshot's metadata, the footers of its packs and its own segment of the archive from the storage. Returns
     /// the path of an object that is missing or damaged, if there is one. Writes nothing.
-    pub fn first_damaged_object<'a>(&'a self, id: &'a SnapshotId) -> BoxFuture<'a, Result<Option<String>>> {
-        let scope = Scope::Label { label: id.label().to_owned(), timestamp: None };
+    pub fn first_damaged_object(&self, label: &str) -> BoxFuture<'_, Result<Option<String>>> {
+        let scope = Scope::Label { label: label.to_owned(), timestamp: None };
         let (request, mut next) = (Request { scope, depth: Depth::Quick, selection: Selection::All }, Some(0));
         async move {
             while let Some(from) = next {

@@ -29,15 +29,7 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
-pub(super) const NOT_STORED: &str = "The result could not be stored in the repository";
-
-impl Report {
-    /// Whether the warnings say that the repository refused this result. Prefer
-    /// [`Conclusion::was_refused`](super::Conclusion::was_refused), which does not depend on them.
-    pub fn failed_to_store(&self) -> bool {
-        self.warnings.iter().any(|warning| warning.starts_with(NOT_STORED))
-    }
-}
+pub(crate) const NOT_STORED: &str = "The result could not be stored in the repository";
 
 /// A damaged or missing object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

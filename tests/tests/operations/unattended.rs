@@ -191,6 +191,33 @@ async fn a_lowered_keep_count_does_not_rely_on_a_broken_snapshot() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_reuses_a_damaged_pack_expires_nothing() -> Outcome {
+    let cluster = Cluster::builder().brokers(0).start().await?;
+    let (mut sql, schedules) = (backed_up(&cluster).await?, "SHOW BACKUP SCHEDULES");
+    sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE d TO far EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+    sql.run("RUN BACKUP SCHEDULE s").await?;
+    until(&cluster, schedules, "Activity", "IDLE").await?;
+    let mut pack = cluster.repos().join("far/__coffer_repository_far/packs");
+    while pack.is_dir() {
+        pack = std::fs::read_dir(&pack)?.next().unwrap()?.path();
+    }
+    let mut bytes = std::fs::read(&pack)?;
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&pack, bytes)?;
+    sql.run("RUN BACKUP SCHEDULE s").await?;
+    until(&cluster, schedules, "LastError", &pack.file_name().unwrap().to_string_lossy()).await?;
+    assert_eq!(sql.query("SHOW SNAPSHOT ON far").await?.len(), 2);
+
+    // Follow the error's advice.
+    sql.run("VERIFY REPOSITORY far").await?;
+    until(&cluster, "SHOW VERIFY", "State", "FINISHED").await?;
+    sql.run("RUN BACKUP SCHEDULE s").await?;
+    assert_eq!(until(&cluster, schedules, "Activity", "IDLE").await?.get("LastError"), "NULL");
+    assert_eq!(sql.query("SHOW SNAPSHOT ON far").await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn snapshots_are_found_by_database_and_pattern() -> Outcome {
     let cluster = Cluster::builder().brokers(0).start().await?;
     let mut sql = backed_up(&cluster).await?;

@@ -1,13 +1,15 @@
 //! Builds a backup's repository metadata: its catalog objects and its summary. Pure. The same job record always yields
 //! the same bytes, so writes are idempotent.
 
+pub use crate::compat::in_snapshot::*;
+
 use crate::job::carried::is_uploaded;
 use coffer_fe_meta::catalog::database::{LOST_PARTITIONS, portable};
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::catalog::view::View;
 use coffer_repo::{
-    Checksum, Content, ManifestRef, MetaRef, Origin, PartitionMeta, PartitionSummary, SNAPSHOT_VERSION, ScheduleTag,
+    Content, ManifestRef, MetaRef, Origin, PartitionMeta, PartitionSummary, SNAPSHOT_VERSION, ScheduleTag,
     SnapshotInfo, SnapshotMeta, TableMeta, TableSummary, Totals, ViewMeta, ViewSummary, version_for,
 };
 use coffer_stdx::Result;
@@ -81,13 +83,6 @@ pub(crate) fn partition_meta(partition: &Partition) -> PartitionMeta {
         rows: 0,
         bytes: 0,
     }
-}
-
-/// A reference (name and size) to the `__meta` object `name`; `None` if the checksum in `name` does not match `meta`.
-pub fn meta_ref(meta: &SnapshotMeta, name: &str) -> Option<MetaRef> {
-    let bytes = serde_json::to_vec(meta).ok()?;
-    let same = name.ends_with(&Checksum::of(&bytes).to_string());
-    same.then(|| MetaRef { name: name.to_owned(), bytes: bytes.len() as u64 })
 }
 
 /// The content of the job's `__info` object.

@@ -9,7 +9,7 @@ use crate::job::lease::{self, LEASE_TIMEOUT};
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, with_timeout};
 use crate::job_kind::JobKind;
-use crate::restore::submit::search;
+use crate::repository::flush::flush;
 use async_trait::async_trait;
 use coffer_fe_cluster::repositories::{JobTask, Purpose, within};
 use coffer_fe_meta::catalog::copy::{CopyJob, CopyProgress, CopyResult, GLOBAL_DB};
@@ -128,7 +128,7 @@ impl Copying {
         let (spec, (source, target)) = (&self.job.spec, self.open(context).await?);
         let copier = Copier::new(&source, &target, spec.labels.as_deref());
         let copier = if spec.schedule.is_some() { copier.for_schedule() } else { copier };
-        let flushed = if spec.labels.is_none() { Some(search::flush(context, spec.source, None).await) } else { None };
+        let flushed = if spec.labels.is_none() { Some(flush(context, spec.source, None).await) } else { None };
         let warning = flushed.and_then(|asked| context.meta.view(|state| unarchived(&asked, state, spec.source)));
         // With labels, the mover learns the total soon enough without reading the manifests twice.
         if spec.labels.is_none() || self.progress.borrow().total_bytes > 0 {

@@ -4,7 +4,6 @@
 pub(crate) mod archive;
 pub(crate) mod backends;
 pub(crate) mod kind;
-pub(crate) mod scheduled;
 
 use crate::backup::submit::properties::{lower_keys, none_left, timeout};
 use crate::context::Context;

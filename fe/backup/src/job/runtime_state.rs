@@ -109,11 +109,7 @@ impl Memory {
         self.failures(key) > 0
     }
 
-    pub fn running_on(&self, backend: BackendId) -> usize {
-        self.tasks.values().filter(|task| task.running && task.backend == Some(backend)).count()
-    }
-
-    /// [`Memory::running_on`] for every backend that has a running task, in one pass over the tasks.
+    /// The number of running tasks on each backend that has any.
     pub(crate) fn running_by_backend(&self) -> BTreeMap<BackendId, usize> {
         let mut running = BTreeMap::new();
         for backend in self.tasks.values().filter(|task| task.running).filter_map(|task| task.backend) {

@@ -3,8 +3,8 @@
 use super::plan::Remedy;
 use super::submit::{self, Request};
 use crate::context::Context;
+use crate::repository::flush::flush;
 use crate::repository::points;
-use crate::restore::submit::search;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::lost_tablets::REBUILD_LOST_TABLETS;
 use coffer_fe_meta::state::State;
@@ -66,7 +66,7 @@ fn may_have(state: &State, repository: &Repository, db: DbId) -> bool {
 
 /// Returns whether it has started a job.
 async fn rebuild(context: &Context, repository: &Repository, db: DbId, name: &str) -> Result<bool> {
-    search::flush(context, repository.id, Some(name)).await;
+    flush(context, repository.id, Some(name)).await;
     let listing = points::list(context, repository, Some(name)).await?;
     let timeout_s = context.config.job_timeout_s.get();
     let request =

@@ -15,9 +15,9 @@ pub use submit::Step;
 
 use crate::backup::submit::properties::{lower_keys, none_left, timeout};
 use crate::context::Context;
+use crate::repository::flush::flush;
 use crate::repository::points;
 use crate::restore::submit::properties::parse_bool;
-use crate::restore::submit::search::flush;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RestoreLostTablets;

@@ -104,7 +104,8 @@ async fn search(
     Ok(found)
 }
 
-/// For each lost tablet, the replaced one that `meta` has in its bucket. Pure.
+/// A rollback gives a tablet a new id. Maps each lost tablet that was rolled back after the recovery point `meta` to the id
+/// under which that point has it. Pure.
 fn former_ids(state: &State, meta: &SnapshotMeta, lost: &[Lost<'_>]) -> BTreeMap<TabletId, TabletId> {
     let partitions: BTreeMap<u64, _> =
         meta.tables.iter().flat_map(|table| &table.partitions).map(|one| (one.id, one)).collect();

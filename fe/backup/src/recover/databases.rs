@@ -3,9 +3,10 @@
 use super::choose::{Cluster, Evidence};
 use crate::context::Context;
 use crate::global::Change;
+use crate::repository::findings::Findings;
+use crate::restore::submit::point::{Found, Rules, Search};
 use crate::restore::submit::prepare::Loaded;
 use crate::restore::submit::request::RestoreRequest;
-use crate::restore::submit::search::{Found, Rules, Search};
 use crate::restore::submit::{prepare, propose, shortfall};
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::Definition;
@@ -112,6 +113,7 @@ impl Decision<'_> {
 }
 
 pub(super) struct Source<'a> {
+    pub(super) context: &'a Context,
     pub(super) search: Search<'a>,
     /// The properties of each restore job.
     pub(super) properties: &'a Properties,
@@ -119,14 +121,20 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     /// Adds a change per database.
-    pub(super) async fn plan(&self, cluster: &Cluster<'_>, changes: &mut Vec<Change>) -> Result<Plan<'a>> {
+    pub(super) async fn plan(
+        &self,
+        cluster: &Cluster<'_>,
+        changes: &mut Vec<Change>,
+        findings: &mut Findings,
+    ) -> Result<Plan<'a>> {
         let (mut databases, mut found, mut searches) = (cluster.databases(), Vec::new(), Vec::new());
         databases.retain(|database| !database.was_dropped);
         for database in &databases {
             searches.push(self.newest(cluster, database).boxed());
         }
         let searched: Vec<_> = stream::iter(searches).buffered(PLANNED_AT_ONCE).boxed().collect().await;
-        for (mut database, newest) in databases.into_iter().zip(searched) {
+        for (mut database, (newest, more)) in databases.into_iter().zip(searched) {
+            findings.add(more);
             if let Ok(Some(Found { archived: Some(located), .. })) = &newest
                 && located.at_ms > database.seen_ms
             {
@@ -143,19 +151,21 @@ impl<'a> Source<'a> {
         for (database, newest) in found {
             let is_replaced = previous.replace(database.name.clone()).as_ref() == Some(&database.name);
             let decide = async move {
+                let mut findings = Findings::default();
                 let decided = match is_replaced {
                     true => Ok(Decision::replaced(&database)),
-                    false => self.decide(cluster, &database, newest).await,
+                    false => self.decide(cluster, &database, newest, &mut findings).await,
                 };
-                (database.name, decided)
+                (database.name, decided, findings)
             };
             decisions.push(decide.boxed());
         }
         let (mut decisions, mut steps) = (stream::iter(decisions).buffered(PLANNED_AT_ONCE).boxed(), Vec::new());
-        while let Some((name, decided)) = decisions.next().await {
+        while let Some((name, decided, more)) = decisions.next().await {
+            findings.add(more);
             let decision = match decided {
                 Err(error) if error.kind().is_transient() && error.kind() != ErrorKind::Limit => return Err(error),
-                Err(error) => match self.search.context.meta.view(|state| reason_to_keep(state, &name)) {
+                Err(error) => match self.context.meta.view(|state| reason_to_keep(state, &name)) {
                     Some(reason) => Decision::nothing("KEEP", reason),
                     None => Decision::nothing(FAIL, error.to_string()),
                 },
@@ -168,9 +178,9 @@ impl<'a> Source<'a> {
         Ok(Plan { steps, oldest_ms })
     }
 
-    async fn newest(&self, cluster: &Cluster<'_>, database: &Evidence<'_>) -> Result<Option<Found>> {
+    async fn newest(&self, cluster: &Cluster<'_>, database: &Evidence<'_>) -> (Result<Option<Found>>, Findings) {
         let points = database.snapshot.and_then(|one| self.search.listing.points.database(cluster.id, one.database_id));
-        let Some(points) = points else { return Ok(None) };
+        let Some(points) = points else { return (Ok(None), Findings::default()) };
         let archive_end = points.archive_end(self.search.until_ms.unwrap_or(u64::MAX));
         let is_archived = archive_end.is_some_and(|(end_ms, _)| !cluster.predates_last_run(end_ms));
         // What a schedule excludes is not meant to come back, unless another one still archives it.
@@ -181,10 +191,9 @@ impl<'a> Source<'a> {
                     && point.lost.is_empty()
                     && schedule.is_some_and(|((_, content), tag)| content.excludes(&tag.name))
         };
-        self.search
-            .find(points, Rules { allows: &|_| true, is_whole: &is_whole, prefers_newest: false })
-            .await
-            .map(Some)
+        let rules = Rules { allows: &|_| true, is_whole: &is_whole, prefers_newest: false };
+        let (found, findings) = self.search.in_database(points, rules).await;
+        (found.map(Some), findings)
     }
 
     async fn decide(
@@ -192,8 +201,9 @@ impl<'a> Source<'a> {
         cluster: &Cluster<'_>,
         database: &Evidence<'_>,
         newest: Result<Option<Found>>,
+        findings: &mut Findings,
     ) -> Result<Decision<'a>> {
-        let (state, name) = (self.search.context.meta.view(State::clone), &database.name);
+        let (state, name) = (self.context.meta.view(State::clone), &database.name);
         if let Some(reason) = reason_to_keep(&state, name) {
             return Ok(Decision::nothing("KEEP", reason));
         }
@@ -214,16 +224,17 @@ impl<'a> Source<'a> {
             None => Error::not_found("it had tables, but this repository has no snapshot of them from that time"),
         })?;
         let request = RestoreRequest::internal(
-            self.search.context,
-            self.search.repository,
+            self.context,
+            &self.search.listing.repository,
             found.snapshot(),
             name,
             &Objects::All,
             self.properties,
         )?;
         let at_ms = found.at_ms();
-        let loaded = prepare::load(self.search.context, request.for_recovery(self.search.listing, found)).await?;
-        let prepared = loaded.clone().plan(self.search.context)?;
+        let (open, request) = (self.search.listing.open.clone(), request.for_recovery(self.search.listing, found));
+        let loaded = prepare::load_from(open, &self.context.config, request, findings).await?;
+        let prepared = loaded.clone().plan(self.context)?;
         prepared.check()?;
         let new = prepared.new;
         let size = coffer_fe_schema::text::size(new.bytes);

@@ -8,17 +8,19 @@ mod databases;
 
 use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;
+use crate::dating::{Dating, Doubt};
 use crate::global::{self, Change, Content};
+use crate::repository::findings::Findings;
+use crate::repository::flush::flush;
 use crate::repository::points::{self, Listing};
 use crate::repository::weakening;
 use crate::restore::submit::as_of;
+use crate::restore::submit::point::Search;
 use crate::restore::submit::properties::{self, parse_bool};
-use crate::restore::submit::search::{self, Search};
 use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, ROOT, Who};
-use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::cluster_recovery::Takeover;
 use coffer_fe_meta::command::{Command, Extension};
 use coffer_fe_meta::history::exact_time;
@@ -26,10 +28,11 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, RecoveryPoints};
+use coffer_repo::view::Scope;
 use coffer_repo::{Listed, SnapshotStatus, Stray};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
-use databases::{FAIL, Plan, Source, change};
+use databases::{FAIL, Plan, Source, Step, change};
 use futures::FutureExt;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,29 +73,13 @@ impl Options {
 pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &RestoreAll) -> Result<Vec<Change>> {
     let options = Options::read(statement, zone)?;
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    let asked = search::flush(context, record.id, None).await;
-    let listing = points::list(context, &record, None).boxed().await?;
-    let cluster = choose::cluster(read_clusters(&listing, &options).boxed().await?, &record.name)?;
-
-    // Placement needs a new leader to have heard from the backends.
-    context.live_backends().await;
-    let (accounts, mut changes) = plan_accounts(context, who, &cluster, &options)?;
-    // The lock may be newer than the global snapshot, or there may be none.
-    let weaker = weakening::against_storage(&record, &listing.open).boxed().await;
-    changes.extend(weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail)));
-    let search = Search {
-        context,
-        repository: &record,
-        listing: &listing,
-        asked: &asked,
-        until_ms: options.until_ms,
-        objects: &Objects::All,
-    };
-    let source = Source { search, properties: &options.for_jobs };
-    let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes).boxed().await?;
-    changes.extend(doubts(&cluster, &listing.snapshots, &listing.strays, oldest_ms, options.until_ms));
-    changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, now_ms()));
-    changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
+    let asked = &flush(context, record.id, None).await;
+    let (ref listing, mut findings) = points::read(context, &record, &Scope::ALL).boxed().await?;
+    let search = Search { listing, asked, until_ms: options.until_ms, objects: &Objects::All };
+    let source = Source { context, search, properties: &options.for_jobs };
+    let planned = plan(&source, who, &options, &mut findings).boxed().await;
+    listing.record(context, findings).await?;
+    let Recovery { accounts, steps, mut changes } = planned?;
     if statement.explain {
         return Ok(changes);
     }
@@ -102,6 +89,29 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     context.meta.propose(accounts).await?;
     databases::start(context, steps, &mut changes).boxed().await?;
     Ok(changes)
+}
+
+struct Recovery<'a> {
+    accounts: Command,
+    /// Each with its database's name.
+    steps: Vec<(String, Step<'a>)>,
+    changes: Vec<Change>,
+}
+
+async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &mut Findings) -> Result<Recovery<'a>> {
+    let (context, listing, record) = (source.context, source.search.listing, &source.search.listing.repository);
+    let cluster = choose::cluster(read_clusters(listing, options).boxed().await?, &record.name)?;
+    // Placement needs a new leader to have heard from the backends.
+    context.live_backends().await;
+    let (accounts, mut changes) = plan_accounts(context, who, &cluster, options)?;
+    // The lock may be newer than the global snapshot, or there may be none.
+    let weaker = weakening::against_storage(record, &listing.open).boxed().await;
+    changes.extend(weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail)));
+    let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes, findings).boxed().await?;
+    changes.extend(doubts(&cluster, &listing.snapshots, &listing.strays, oldest_ms, options.until_ms));
+    changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, Dating::at(&listing.state, now_ms())));
+    changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
+    Ok(Recovery { accounts, steps, changes })
 }
 
 async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Vec<Cluster<'a>>> {
@@ -244,9 +254,14 @@ fn doubts(
 }
 
 /// What a wrong clock hides: databases that have only misdated snapshots, and newer accounts.
-fn wrong_dates(cluster: &Cluster<'_>, points: &RecoveryPoints, until_ms: Option<u64>, now_ms: u64) -> Vec<Change> {
+fn wrong_dates(
+    cluster: &Cluster<'_>,
+    points: &RecoveryPoints,
+    until_ms: Option<u64>,
+    dating: Dating<'_>,
+) -> Vec<Change> {
     let (mut found, listed_ms) = (Vec::new(), cluster.global.as_ref().map_or(0, |(global, _)| global.backup_time_ms));
-    if until_ms.is_none() && listed_ms > now_ms + MAX_SKEW_MS {
+    if until_ms.is_none() && dating.of_time(listed_ms).has(Doubt::InFuture) {
         found.push(change(
             FAIL,
             "CLUSTER",

@@ -2,16 +2,17 @@
 //! backups that a wrong clock dated.
 
 use crate::context::Context;
+use crate::dating::Dating;
+use crate::repository::findings::{self, Recorded};
 use crate::repository::points::{self, READ_TIMEOUT};
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_meta::catalog::archive::Archive;
-use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::points::Scope;
+use coffer_repo::view;
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -23,12 +24,17 @@ use tokio::time::Instant;
 /// How often an archive that does not grow is checked.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(900);
 
-/// Marks each such archive in the repository as needing a snapshot, and returns a warning for it.
+/// Marks each archive in the repository that has a gap as needing a snapshot, and returns a warning for it.
 pub(crate) async fn audit(context: &Context, id: RepositoryId) -> Result<Vec<String>> {
     if !context.meta.view(|state| state.archives_in(id).any(|(.., archive)| archive.has_base)) {
         return Ok(Vec::new());
     }
-    Ok(points::list(context, &context.repository(id)?, None).await?.warnings)
+    Ok(record_all(context, id).await?.warnings)
+}
+
+async fn record_all(context: &Context, id: RepositoryId) -> Result<Recorded> {
+    let (listing, findings) = points::read(context, &context.repository(id)?, &view::Scope::ALL).await?;
+    listing.record(context, findings).await
 }
 
 /// Audits a repository after each verification that leaves it with damage, and after each correction of the clock.
@@ -39,22 +45,27 @@ pub(crate) struct AfterEvents(pub(crate) Context);
 pub(crate) struct Events {
     repository: RepositoryId,
     damage_found_ms: Option<u64>,
-    /// The two ends of the clock's correction, and the number of running backups that it leaves misdated.
-    correction: Option<(u64, u64, usize)>,
+    correction: Option<ClockCorrection>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ClockCorrection {
+    from_ms: u64,
+    to_ms: u64,
+    /// The running backups that began under the wrong clock. Each will write a misdated snapshot, so the audit is
+    /// repeated when this number falls.
+    misdated_backups: usize,
 }
 
 impl Duty for AfterEvents {
     type Key = Events;
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Events>) {
-        let clock = state.history.clock();
-        // A backup that began before the correction commits its wrong time afterwards.
-        let correction = clock.correction.map(|step| {
-            let is_misdated = |job: &&BackupJob| {
-                job.times.created > plan.now_ms() + MAX_SKEW_MS || clock.ids_while_behind.contains(&job.id.0)
-            };
-            let running = state.backups.values().filter(|job| !job.state.is_over());
-            (step.from_ms, step.to_ms, running.filter(is_misdated).count())
+        let correction = state.history.clock().correction.map(|step| {
+            let (dating, running) =
+                (Dating::at(state, plan.now_ms()), state.backups.values().filter(|job| !job.state.is_over()));
+            let misdated_backups = running.filter(|job| dating.of_running_backup(job).is_wrong).count();
+            ClockCorrection { from_ms: step.from_ms, to_ms: step.to_ms, misdated_backups }
         });
         for repository in state.repositories.values().filter(|one| !one.read_only).map(|one| one.id) {
             let damaged = state.repository_health.get(&repository).filter(|health| health.damaged_snapshots > 0);
@@ -71,17 +82,11 @@ impl Duty for AfterEvents {
     async fn run(self, events: Events, _: u64) -> Result<()> {
         let Self(context) = self;
         match events.correction {
-            Some(_) => mark_misdated(&context, &context.repository(events.repository)?).await,
+            // Fail if a marker cannot be written, so that the audit is repeated.
+            Some(_) => record_all(&context, events.repository).await?.unstored.map_or(Ok(()), Err),
             None => audit(&context, events.repository).await.map(drop),
         }
     }
-}
-
-/// Unlike a listing, fails if a marker cannot be written.
-async fn mark_misdated(context: &Context, repository: &Repository) -> Result<()> {
-    let listing = points::list(context, repository, None).await?;
-    let marking = points::mark_misdated(&listing.state, repository, &listing.open, &listing.points);
-    within_more("the repository", READ_TIMEOUT, marking.boxed()).await.map(drop)
 }
 
 /// Audits a repository if a segment that this cluster writes has lost a record or its snapshot.
@@ -92,7 +97,7 @@ pub(crate) struct Bases {
     pub(crate) checked: Arc<Mutex<BTreeMap<(JobId, u64), Instant>>>,
 }
 
-/// The backup's job and the last record of the open segment.
+/// How far an archive has come: the backup job that started its open segment, and the number of that segment's last record.
 fn position(archive: &Archive) -> Option<(JobId, u64)> {
     archive.segment.as_ref().filter(|_| archive.has_base).map(|open| (open.anchor.job, open.number))
 }
@@ -128,7 +133,7 @@ async fn check(context: &Context, state: &State, repository: &Repository, archiv
     let open = context.open(repository).await?;
     let found = open.recovery_points(&open.cached_summaries(labels).await?, Scope::Listed).await?;
     for (db, archive) in archives {
-        if found.database(&state.cluster_id, db.0).is_none_or(|database| points::gap(archive, database).is_some()) {
+        if found.database(&state.cluster_id, db.0).is_none_or(|database| findings::gap(archive, database).is_some()) {
             let name = archive.segment.as_ref().map(|open| open.anchor.database.as_str());
             points::list(context, repository, name).await?;
         }

@@ -5,6 +5,8 @@ pub mod change;
 pub mod details;
 pub mod directory;
 pub(crate) mod exposure;
+pub(crate) mod findings;
+pub(crate) mod flush;
 mod folder;
 pub mod hold;
 pub(crate) mod index;
@@ -21,7 +23,7 @@ use crate::context::Context;
 use coffer_fe_cluster::repositories::{Purpose, within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_repo::places::is_same_folder;
-use coffer_repo::view::Labels;
+use coffer_repo::view::{Labels, Scope};
 use coffer_repo::{Listed, Stray};
 use coffer_stdx::{Error, Result};
 use coffer_store::Store;
@@ -77,10 +79,10 @@ pub async fn list_all(
     Ok((open, found))
 }
 
-/// Like [`list_all`], with the cache of [`coffer_repo::Repository::cached_overview`].
+/// Like [`list_all`], with the cache of [`Labels::in_scope`].
 pub async fn list_cached(context: &Context, repository: &Repository) -> Result<(Vec<Listed>, Vec<Stray>)> {
     let (_, labels) = open_for_listing(context, repository).await?;
-    within_more("the repository", listing_time(&labels), labels.cached_overview()).await
+    within_more("the repository", listing_time(&labels), labels.in_scope(&Scope::ALL)).await
 }
 
 async fn open_for_listing(context: &Context, repository: &Repository) -> Result<(coffer_repo::Repository, Labels)> {

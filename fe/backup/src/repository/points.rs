@@ -1,26 +1,22 @@
-//! Lists a repository's recovery points. What a listing reveals about this cluster's archives is passed on to health.
+//! Lists a repository's recovery points.
 
-use super::listing_time;
+use super::findings::{Findings, Recorded};
+use super::{listing_time, open_for_listing};
 use crate::context::Context;
-use crate::repository::open_for_listing;
+use crate::dating::Dating;
 use coffer_fe_cluster::repositories::within_more;
-use coffer_fe_meta::catalog::archive::Archive;
-use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::RepositoryId;
-use coffer_repo::points::{DatabasePoints, RecoveryPoint, RecoveryPoints, Scope, WrongClock};
+use coffer_repo::points::{self, RecoveryPoint, RecoveryPoints};
+use coffer_repo::view::Scope;
 use coffer_repo::{Listed, SnapshotId, Stray};
+use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
-use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::time::Duration;
 
 /// Added to the repository timeout for reading the archive's records.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(600);
-/// How far a right time may be ahead of the clock.
-const MAX_AHEAD_MS: u64 = 60_000;
 
 #[non_exhaustive]
 pub struct Listing {
@@ -30,13 +26,18 @@ pub struct Listing {
     pub(crate) strays: Vec<Stray>,
     /// The metadata from just before the listing.
     pub(crate) state: State,
-    /// One for each archive of this cluster that was found to have a gap.
-    pub(crate) warnings: Vec<String>,
+    /// The metadata from just after the listing.
+    pub(crate) later_state: State,
+    pub(crate) repository: Repository,
 }
 
 impl Listing {
     pub(crate) fn snapshot(&self, id: &SnapshotId) -> Option<&Listed> {
         self.snapshots.iter().find(|one| one.entry.label == id.label() && one.entry.timestamp == id.timestamp())
+    }
+
+    pub(crate) async fn record(&self, context: &Context, findings: Findings) -> Result<Recorded> {
+        findings.record(context, &self.repository, &self.open).boxed().await
     }
 
     /// See [`coffer_repo::Repository::covered_tables`].
@@ -45,110 +46,24 @@ impl Listing {
     }
 }
 
-/// The points of every database that ever had the name `database`, or of all.
+/// The points of every database that ever had the name `database`, or of all. Records what the listing reveals.
 pub async fn list(context: &Context, repository: &Repository, database: Option<&str>) -> Result<Listing> {
-    list_for(context, repository, database.map_or(Wanted::All, Wanted::Database)).await
+    let (listing, findings) =
+        read(context, repository, &database.map_or(Scope::ALL, |name| Scope::databases([name]))).await?;
+    listing.record(context, findings).await?;
+    Ok(listing)
 }
 
-/// Whose points are wanted, and so which snapshots must be known to be readable.
-#[derive(Clone, Copy)]
-pub(crate) enum Wanted<'a> {
-    All,
-    Database(&'a str),
-    /// The point of a database for a restore to this time.
-    Restore(&'a str, u64),
-}
-
-pub(crate) async fn list_for(context: &Context, repository: &Repository, wanted: Wanted<'_>) -> Result<Listing> {
+/// The points in `scope`. Recording the findings is left to the caller.
+pub(crate) async fn read(context: &Context, repository: &Repository, scope: &Scope) -> Result<(Listing, Findings)> {
     let state = context.meta.view(State::clone);
     let (open, labels) = open_for_listing(context, repository).await?;
-    let more = listing_time(&labels);
-    let (scope, listing) = match wanted {
-        Wanted::All => (Scope::All, labels.cached_overview().boxed()),
-        Wanted::Database(name) => (Scope::Named(name), labels.for_database(name).boxed()),
-        Wanted::Restore(name, until_ms) => (Scope::Named(name), labels.for_restore(name, until_ms).boxed()),
-    };
-    let (snapshots, strays) = within_more("the repository", more, listing).await?;
-    let reading = async {
-        let points = open.recovery_points(&snapshots, scope).await?;
-        match mark_misdated(&state, repository, &open, &points).await {
-            Ok(true) => return open.recovery_points(&snapshots, scope).await,
-            Ok(false) => {}
-            Err(error) => tracing::warn!(%error, "cannot mark the backups that a wrong clock dated"),
-        }
-        Ok(points)
-    };
-    let points = within_more("the repository", READ_TIMEOUT, reading.boxed()).await?;
-    let mut warnings = Vec::new();
-    for found in points.databases() {
-        warnings.extend(report_gaps(context, &state, repository.id, found).await?);
-    }
-    Ok(Listing { points, open, snapshots, strays, state, warnings })
-}
-
-/// After a correction of the clock, marks the points that it dated. Returns whether any were new.
-pub(super) async fn mark_misdated(
-    state: &State,
-    repository: &Repository,
-    open: &coffer_repo::Repository,
-    points: &RecoveryPoints,
-) -> Result<bool> {
-    let (clock, now_ms) = (state.history.clock(), now_ms());
-    // A further step that the log has yet to see would make right times look like future ones.
-    let is_current =
-        |step: &Step| !repository.read_only && !clock.is_partial && clock.at(now_ms).correction == Some(*step);
-    let Some(correction) = clock.correction.filter(is_current) else { return Ok(false) };
-    let wrong = if correction.to_ms < correction.from_ms {
-        WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS)
-    } else {
-        let mut backups: Vec<_> =
-            state.backup_history.values().flat_map(|history| history.in_repository(repository)).collect();
-        backups.retain(|past| clock.ids_while_behind.contains(&past.job.0));
-        let snapshots =
-            backups.iter().map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect::<Result<_>>()?;
-        WrongClock::Behind(clock.ids_while_behind.clone(), snapshots)
-    };
-    open.mark_misdated(points, &state.cluster_id, &wrong, correction.to_ms).await
-}
-
-/// Marks the database's archives whose new records could not be restored as needing a snapshot, and returns a warning
-/// for each. `state` must predate `database`.
-pub(crate) async fn report_gaps(
-    context: &Context,
-    state: &State,
-    repository: RepositoryId,
-    database: &DatabasePoints,
-) -> Result<Vec<String>> {
-    let (mut warnings, archived) = (Vec::new(), database.archived_source());
-    let archives: Vec<_> =
-        state.archives_in(repository).filter(|(db, ..)| archived == Some((&state.cluster_id, db.0))).collect();
-    for (db, schedule, archive) in archives {
-        let Some((anchor, reason)) = archive.newest_anchor().zip(gap(archive, database)) else { continue };
-        let step = ArchiveStep::BaseLost { newest_job: anchor.job, reason: reason.clone() };
-        let change = UndoChange::Archive { db, schedule: schedule.id.clone(), step, now_ms: now_ms() };
-        // In its own task, the command does not take the request id of the statement that found the gap.
-        let meta = context.meta.clone();
-        let proposing = tokio::spawn(async move { meta.propose(Command::Undo(change)).await });
-        match proposing.await.map_err(|error| Error::bug(error.to_string()))? {
-            Err(error) if error.kind() != ErrorKind::Conflict => return Err(error),
-            _ => warnings.push(format!(
-                "The continuous backup of database '{}' has a gap: {reason}. Schedule '{}' takes a new snapshot unless it is paused",
-                anchor.database, schedule.spec.name
-            )),
-        }
-    }
-    Ok(warnings)
-}
-
-/// Why an archive that counts as restorable is not.
-pub(super) fn gap(archive: &Archive, database: &DatabasePoints) -> Option<String> {
-    let open = archive.segment.as_ref().filter(|_| archive.has_base)?;
-    // A segment that is yet to be opened needs only its own snapshot.
-    let starts_anew = |point: &RecoveryPoint| {
-        point.damage.is_none() && archive.anchors.iter().any(|anchor| anchor.label == point.snapshot.label())
-    };
-    if database.points().iter().any(starts_anew) {
-        return None;
-    }
-    database.problem_at_end_of(open.anchor.pack_prefix.parse().ok()?)
+    let (snapshots, strays) = within_more("the repository", listing_time(&labels), labels.in_scope(scope)).await?;
+    // The present is taken after the survey, so that a record which was written meanwhile does not lie in the future.
+    let correction = || Dating::at(&state, now_ms()).correction(repository);
+    let reading = open.corrected_points(&snapshots, points::Scope::Of(scope), &correction);
+    let points = within_more("the repository", READ_TIMEOUT, reading).await?;
+    let (findings, later_state) =
+        (Findings::of_listing(&state, repository.id, &points), context.meta.view(State::clone));
+    Ok((Listing { points, open, snapshots, strays, state, later_state, repository: repository.clone() }, findings))
 }

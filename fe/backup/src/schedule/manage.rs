@@ -1,7 +1,9 @@
 //! Creates and changes schedule records. `runner` starts the backups and retention.
 
+use super::destination::Destination;
+use super::retention::evidence::Evidence;
 use super::statement::{stored_selection, stored_timing};
-use super::{ownership, properties, retention_pass, timing};
+use super::{ownership, properties, timing};
 use crate::backup::submit::objects;
 use crate::context::Context;
 use crate::repository::{check_apart, check_copy_target, exposure};
@@ -112,8 +114,7 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
 pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<Vec<String>> {
     let state = context.meta.view(State::clone);
     let schedule = state.find_schedule(name).ok_or_else(|| unknown(name))?;
-    let open = within("the repository", context.open(retention_pass::repository_of(&state, schedule)?));
-    let (listed, _) = retention_pass::list(&open.await?, schedule).await?;
+    let listed = Evidence::list(context, Destination::first(&state, schedule)).await?.listed;
     // Read the state again, because runs may have finished during the listing.
     let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &listed, like);
     for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {

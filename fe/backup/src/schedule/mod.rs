@@ -1,17 +1,21 @@
-//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner`, `retention_pass`,
-//! `row_counts` and `tally` do I/O. See `docs/design/schedules.md`.
+//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner` and part of `retention` do
+//! I/O. See `docs/design/schedules.md`.
 
+mod compat;
+mod copies;
+pub(crate) mod destination;
 pub mod manage;
 pub mod ownership;
-pub mod planner;
+mod policy;
 pub mod properties;
 pub mod renames;
 pub mod retention;
-mod retention_choice;
-pub(crate) mod retention_pass;
 pub mod rotation;
 pub mod runner;
 pub mod statement;
+pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
 pub mod timing;
+
+pub use compat::planner;

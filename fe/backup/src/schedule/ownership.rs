@@ -1,5 +1,8 @@
 //! Which snapshots belong to a schedule, and which it could adopt. Pure.
 
+pub use super::compat::in_ownership::*;
+
+use super::destination::{Destination, Role};
 use coffer_fe_meta::account::pattern::like_exactly;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::LedgerChange;
@@ -9,7 +12,39 @@ use coffer_fe_meta::state::State;
 use coffer_repo::{Listed, SnapshotSummary};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether retention may expire the snapshot.
+/// Tells which of the listed snapshots count for a destination's rules.
+pub(super) struct Members<'a> {
+    destination: Destination<'a>,
+    taken_over: BTreeSet<String>,
+}
+
+impl<'a> Members<'a> {
+    pub(super) fn of(destination: Destination<'a>, listed: &[Listed]) -> Members<'a> {
+        let Destination { state, schedule, role, .. } = destination;
+        // A schedule that has moved may be in the lost cluster's second repository, whose snapshots had other rules.
+        let has_moved = role == Role::First && state.extensions().moved.contains_key(&schedule.id);
+        Members {
+            destination,
+            taken_over: if has_moved { BTreeSet::new() } else { taken_over(state, schedule, listed) },
+        }
+    }
+
+    pub(super) fn counts(&self, snapshot: &SnapshotSummary) -> bool {
+        let (Destination { state, schedule, role, ledger, .. }, label) = (self.destination, snapshot.id.label());
+        ledger.zip(snapshot.schedule.as_ref()).is_some_and(|(ledger, tag)| ledger.has(label, tag.sequence))
+            || self.taken_over.contains(label)
+            || role != Role::Copy && owns(state, schedule, snapshot)
+    }
+
+    /// Whether the snapshot counts, but another destination expires it. The backups of a schedule that has moved push its
+    /// former copies out, yet follow the `keep_` rules themselves.
+    pub(super) fn is_guest(&self, snapshot: &SnapshotSummary) -> bool {
+        let Destination { state, schedule, role, .. } = self.destination;
+        role == Role::FormerCopies && owns(state, schedule, snapshot)
+    }
+}
+
+/// Whether the schedule took or adopted the snapshot.
 pub(super) fn owns(state: &State, schedule: &Schedule, snapshot: &SnapshotSummary) -> bool {
     let Some(tag) = &snapshot.schedule else { return false };
     match state.ledger(schedule) {
@@ -58,9 +93,9 @@ pub fn adoptable(state: &State, schedule: &Schedule, listed: &[Listed], pattern:
     listed.iter().filter_map(|one| adoptable(one.summary.as_ref()?)).collect()
 }
 
-/// The change that `listed` implies for the ledger (the schedule's owned snapshots). `state` must predate the listing.
-pub fn after_listing(state: &State, schedule: &Schedule, listed: &[Listed]) -> Option<LedgerChange> {
-    let ledger = state.ledger(schedule)?;
+/// The change that `listed` implies for the destination's ledger. The destination's state must predate the listing.
+pub(crate) fn ledger_change(destination: Destination<'_>, listed: &[Listed]) -> Option<LedgerChange> {
+    let (Destination { state, schedule, .. }, ledger) = (destination, destination.ledger?);
     let running = state.backups.values().filter(|job| !job.state.is_over()).map(|job| job.label.as_str());
     let present: BTreeSet<&str> = listed.iter().map(|one| one.entry.label.as_str()).chain(running).collect();
     let gone =

@@ -1,6 +1,6 @@
 //! Validation and meaning of a schedule's PROPERTIES. Each key is valid on its own, so concurrent ALTERs merge safely.
 
-use super::retention::{Period, Policy};
+use super::policy::{Period, Policy};
 use crate::backup::submit::properties::timeout;
 use crate::repository::properties::space_limit;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};

@@ -1,31 +1,24 @@
 //! Continuous verification: after each run, a schedule reads the next share of its packs.
 
+pub use super::compat::in_rotation::*;
+
+use super::destination::Destination;
 use super::properties::Options;
+use crate::job::lease::is_active;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::catalog::verify::{Rotation, Share, VerifyMode, VerifySpec, VerifyTarget};
-use coffer_fe_meta::jobs::JobRef;
-use coffer_fe_meta::state::State;
 use coffer_proto::ids::RepositoryId;
 
-/// Whether the next continuous verification job should start. It waits until none of the schedule's backups is queued
-/// or running, unless the backups finished since the last such job number at least the schedule's `targets`.
-pub(super) fn is_due(state: &State, schedule: &Schedule) -> bool {
-    let is_active = |job| state.job(job).is_some_and(JobRef::is_active);
-    let is_idle =
-        || schedule.targets.values().all(|target| target.ticket.is_none() && !target.job.is_some_and(is_active));
-    let rotation = &schedule.rotation;
+/// Whether the next continuous verification job should start.
+pub(super) fn is_due(destination: Destination<'_>) -> bool {
+    let rotation = destination.rotation();
     rotation.backups > 0
-        && schedule.spec.verifies()
-        && !rotation.job.is_some_and(is_active)
-        && (rotation.backups >= schedule.targets.len() as u64 || is_idle())
+        && destination.schedule.spec.verifies()
+        && !rotation.job.is_some_and(|job| is_active(destination.state, job))
+        && destination.has_whole_run()
 }
 
-/// The spec of the next continuous verification job, or `None` if the schedule does not verify.
-pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Option<VerifySpec> {
-    next_turn_in(schedule, schedule.spec.repository, &schedule.rotation, now_ms, default_timeout_s)
-}
-
-/// Like [`next_turn`], for either of the schedule's repositories with its own `rotation`.
+/// The next continuous verification job in one of the schedule's repositories, or `None` if the schedule does not verify.
 pub(crate) fn next_turn_in(
     schedule: &Schedule,
     repository: RepositoryId,

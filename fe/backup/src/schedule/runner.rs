@@ -2,13 +2,14 @@
 
 pub use crate::compat::in_runner::*;
 
-use super::planner::{self, Step, Task};
-use super::{retention_pass, rotation, statement};
+use super::destination::{Destination, Role};
+use super::steps::{self, Step, Task};
+use super::{copies, retention, rotation, statement};
 use crate::backup::submit;
 use crate::context::Context;
 use crate::{global, lost};
 use coffer_fe_meta::catalog::schedule::GLOBAL;
-use coffer_fe_meta::command::{Command, LedgerChange, Outcome, ScheduleChange, VerifyChange};
+use coffer_fe_meta::command::{Command, Extension, LedgerChange, Outcome, ScheduleChange, VerifyChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
@@ -16,32 +17,34 @@ use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_stdx::retry::Policy;
 use coffer_stdx::time::now_ms;
 
+/// Serves either the first repositories of all schedules, or their copies.
 #[derive(Clone)]
-pub(crate) struct Schedules(pub(crate) Context);
+pub(crate) struct Schedules(pub(crate) Context, pub(crate) Role);
 
 impl Duty for Schedules {
     type Key = Task;
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Task>) {
-        planner::start_due(state, plan);
+        steps::start_due(state, self.1, plan);
     }
 
     async fn run(self, task: Task, planned_ms: u64) -> Result<()> {
-        let Self(context) = self;
+        let Self(context, role) = self;
         let is_complete = match &task.step {
             Step::Advance { revision, fire } => {
                 let change = ScheduleChange::Advance { revision: *revision, fire: *fire };
                 return propose(&context, &task, change, planned_ms).await;
             }
             Step::Start { database, ticket } => start(&context, &task, database, *ticket, planned_ms).await?,
-            Step::Verify => verify(&context, &task, planned_ms).await?,
-            Step::Retain { .. } => retention_pass::run(&context, task.schedule.clone()).await?,
+            Step::Copy => return copy(&context, &task).await,
+            Step::Verify => verify(&context, &task, role, planned_ms).await?,
+            Step::Retain { .. } => retention::pass::run(&context, &task.schedule, role).await?,
         };
         is_complete.then_some(()).ok_or_else(|| Error::conflict("the step is incomplete"))
     }
 
     fn backoff(task: &Task) -> Policy {
-        planner::backoff(task)
+        steps::backoff(task)
     }
 }
 
@@ -98,11 +101,19 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
     Ok(true)
 }
 
-async fn verify(context: &Context, task: &Task, now_ms: u64) -> Result<bool> {
-    let schedule = context.meta.view(|state| state.schedules.get(&task.schedule).cloned()).ok_or_else(dropped)?;
-    let Some(spec) = rotation::next_turn(&schedule, now_ms, context.config.job_timeout_s.get()) else {
-        return Ok(false);
+async fn copy(context: &Context, task: &Task) -> Result<()> {
+    match context.meta.view(|state| copies::next_job(state, &task.schedule, context.config.job_timeout_s.get()))? {
+        Some(spec) => context.propose(Extension::CreateCopy(spec)).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+async fn verify(context: &Context, task: &Task, role: Role, now_ms: u64) -> Result<bool> {
+    let next = |state: &State| {
+        let (one, timeout_s) = (Destination::find(state, &task.schedule, role)?, context.config.job_timeout_s.get());
+        rotation::next_turn_in(one.schedule, one.repository().ok()?.id, one.rotation(), now_ms, timeout_s)
     };
+    let Some(spec) = context.meta.view(next) else { return Ok(false) };
     context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms }).await.map(|_| true)
 }
 

@@ -1,10 +1,13 @@
 //! Timing, planning and retention against the real state machine, with a simulated clock.
 
 mod ledgers;
+mod reasons;
 mod retention_model;
 
+use super::destination::Destination;
 use super::planner::{MAX_JOBS_PER_SCHEDULE, Planner, Step, Task};
 use super::properties::{self, Options};
+use super::retention::plan::{Plan, Rules};
 use super::retention::{self, Period};
 use super::{ownership, statement, timing};
 use coffer_fe_meta::apply::apply;
@@ -18,6 +21,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_meta::{feature_version, fixtures};
 use coffer_fe_sql::ast::Properties;
 use coffer_proto::ids::{DbId, JobId};
+use coffer_repo::Tally;
 use coffer_repo::layout::{check_label, timestamp_text};
 use coffer_repo::{Content, Listed, ScheduleTag, SnapshotEntry, SnapshotId, SnapshotStatus, SnapshotSummary};
 use coffer_stdx::testing::seeds;
@@ -426,16 +430,16 @@ fn expired(listed: &[Listed], sequence: u64, policy: &[(Period, u64)], zone: &st
     Ok(ids.iter().map(|id| id.label().parse().unwrap()).collect())
 }
 
-#[test]
-fn each_stretch_of_expired_snapshots_relies_on_the_next_newer_intact_one() {
-    let mut state = cluster(1);
-    let mut listed: Vec<Listed> = (1..=7).map(|sequence| snapshot(sequence, sequence * DAY)).collect();
-    listed[5].health.data_damage = Some("a pack is missing".to_owned());
-    adopt(&mut state, (1..=7).map(|sequence: u64| (sequence.to_string(), sequence)).collect());
-    let series = retention::series(&state, record(&state), listed.clone());
-    let gone = [1, 2, 5].map(|sequence| listed[sequence - 1].summary.as_ref().unwrap().id.clone());
-    let labels: Vec<&str> = retention::successors(&series["d0"], &gone).iter().map(|id| id.label()).collect();
-    assert_eq!(labels, ["7", "3"]);
+/// The plan after the run whose label and sequence number are `sequence`.
+fn plan(
+    series: &[retention::Candidate],
+    sequence: u64,
+    policy: &[(Period, u64)],
+    tally: &Tally,
+    keep_after_loss_ms: u64,
+) -> Plan {
+    let newest = &Success { had_tables: true, label: sequence.to_string(), sequence, finished_ms: 0 };
+    Plan::new(series, Rules { newest, policy, zone: "UTC", tally, keep_after_loss_ms })
 }
 
 #[test]

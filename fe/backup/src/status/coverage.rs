@@ -2,12 +2,15 @@
 //!
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
+pub use crate::compat::in_coverage::*;
+
 use super::cause::Cause;
 use super::copies::CopyStatus;
 use super::{archive, copies, drills, global, lost, runs};
+use crate::dating::Dating;
 use crate::schedule::timing;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
-use coffer_fe_meta::catalog::clock::{MAX_SKEW_MS, Step};
+use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
@@ -200,22 +203,6 @@ pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<
     all.filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
 }
 
-/// The statuses and texts of a database's findings, without those that come from repository checks.
-pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now_ms: u64) -> Vec<(Status, String)> {
-    let health = assess(
-        state,
-        database,
-        Observed {
-            newest: newest.cloned(),
-            gone: Vec::new(),
-            lost_globals: &BTreeSet::new(),
-            faults: &BTreeMap::new(),
-            now_ms,
-        },
-    );
-    health.findings.into_iter().map(|finding| (finding.status, finding.text)).collect()
-}
-
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
     let Observed { newest, gone, lost_globals, faults, now_ms } = observed;
     let mut findings: Vec<Finding> = halted_jobs(state, database).filter_map(|job| halt(&job)).collect();
@@ -294,11 +281,8 @@ fn clock_steps(state: &State, now_ms: u64) -> impl Iterator<Item = Finding> + us
 
 /// RESTORE DATABASE does not take a snapshot from under a wrong clock unasked, so the database needs another.
 fn misdated_backup(state: &State, database: &Database) -> Option<Finding> {
-    let (newest, clock) = (state.backup_history.get(&database.id)?.newest()?, state.history.clock());
-    // A step back moves `finished_ms`, but cannot move the snapshot's timestamp.
-    let was_ahead = newest.job.0 < clock.ids_while_behind.start
-        && newest.timestamp > coffer_repo::layout::timestamp_text(newest.finished_ms + MAX_SKEW_MS);
-    (was_ahead || clock.ids_while_behind.contains(&newest.job.0)).then(|| {
+    let newest = state.backup_history.get(&database.id)?.newest()?;
+    Dating::by_log(state).of_finished_backup(newest).is_wrong.then(|| {
         Finding::new(
             Status::Warning,
             Cause::Clock,

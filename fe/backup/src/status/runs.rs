@@ -1,7 +1,7 @@
 //! What is wrong with a schedule's runs. SHOW BACKUP SCHEDULES, its metric and the database's health all use this. Pure.
 
 use super::cause::Cause;
-use crate::schedule::planner::gives_way;
+use crate::schedule::steps::gives_way;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::schedule::Schedule;

@@ -171,8 +171,12 @@ pub(super) fn record_retention(
     error: Option<Failure>,
     retry: bool,
 ) {
+    // A pass that finds its policy changed asks for a retry, which undoes its own earlier report.
+    let reopens = retry && state.rules >= CLAIMS && has_retention(state, schedule);
     let copies = state.resilience.schedule_copies.get_mut(schedule);
-    let Some(copies) = copies.filter(|copies| copies.target == target && copies.is_retention_due) else { return };
+    let Some(copies) = copies.filter(|copies| copies.target == target && (copies.is_retention_due || reopens)) else {
+        return;
+    };
     gone.iter().for_each(|label| copies.ledger.snapshots.set(label.clone(), None));
     copies.is_retention_due = retry;
     if let (None, Some(error)) = (std::mem::replace(&mut copies.retention_error, error.clone()), error) {

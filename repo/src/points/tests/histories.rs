@@ -45,7 +45,7 @@ async fn mark_misdated(world: &World, clock: WrongClock) {
         world.repository.overview(None).await.unwrap().0,
         crate::points::Correction::new(cluster, clock, world.true_ms),
     );
-    let corrected = world.repository.corrected_points(&listed, Scope::All, Some(&correction)).await.unwrap();
+    let corrected = world.repository.corrected_points(&listed, Scope::All, &|| Some(correction.clone())).await.unwrap();
     assert!(list(&world.repository, Scope::All).await.iter().eq(points.iter()), "computing points writes nothing");
     world.repository.store_markers(corrected.new_markers()).await.unwrap();
     assert!(list(&world.repository, Scope::All).await.iter().eq(corrected.iter()));

@@ -1,12 +1,13 @@
 //! Finds the snapshot of a label or the points of a name, and checks that nothing unreadable might be better. Pure.
 
-use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
+pub use super::compat::{check_dates, newest};
+
+use crate::dating::{Dating, Doubt};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::history::exact_time;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{RecoveryPoint, RecoveryPoints};
 use coffer_repo::{Listed, SnapshotEntry, SnapshotId, SnapshotStatus};
-use std::collections::BTreeSet;
 
 /// Maximum timestamps listed in an error.
 const MAX_LISTED: usize = 20;
@@ -39,25 +40,6 @@ pub fn only(entries: &[SnapshotEntry], label: &str, repository: &str) -> Result<
             )))
         }
     }
-}
-
-/// The newest complete snapshot of `database` that has data and was taken at or before `until_ms`. Fails if an
-/// unreadable snapshot might be the right one, since only its `__info` names its database.
-pub fn newest(all: &[Listed], database: &str, until_ms: Option<u64>, repository: &str) -> Result<Choice> {
-    let points = RecoveryPoints::of_snapshots(all);
-    let candidates = named(&points, database, until_ms);
-    let Some(best) = candidates.first() else { return Err(none_found(all, &points, database, until_ms, repository)) };
-    let mut warnings = Vec::from_iter(partial_warning(best, candidates.iter().copied().find(|one| !one.partial)));
-    let clusters: BTreeSet<&str> = named(&points, database, None).iter().map(|one| one.cluster_id.as_str()).collect();
-    if clusters.len() > 1 {
-        warnings.push(format!(
-            "repository {repository} has snapshots of a database '{database}' from {} clusters. The chosen one, {}, is from \
-             cluster {}; use RESTORE SNAPSHOT to choose another",
-            clusters.len(), best.snapshot, best.cluster_id
-        ));
-    }
-    warnings.extend(check_unreadable(all, Some(best), database, until_ms)?);
-    Ok(Choice { id: best.snapshot.clone(), warnings })
 }
 
 /// The points under the name `database` up to the time, best first.
@@ -130,14 +112,12 @@ pub(super) fn partial_warning(chosen: &RecoveryPoint, whole: Option<&RecoveryPoi
     chosen.partial.then(|| format!("snapshot {id} {why} and has only part of the database{hint}"))
 }
 
-/// Fails if a snapshot of `database` is dated in the future, because the dates then cannot identify the newest one.
-pub fn check_dates(all: &[Listed], database: &str, now_ms: u64) -> Result<()> {
-    check_not_future(named(&RecoveryPoints::of_snapshots(all), database, None), now_ms)
-}
-
-/// Like [`check_dates`]. A point that is known to be misdated leaves no doubt.
-pub(super) fn check_not_future<'a>(points: impl IntoIterator<Item = &'a RecoveryPoint>, now_ms: u64) -> Result<()> {
-    match points.into_iter().find(|one| !one.misdated && one.start_ms > now_ms + MAX_SKEW_MS) {
+/// Fails if a point is dated in the future and is not known to be misdated, because the dates then cannot identify the newest.
+pub(super) fn check_not_future<'a>(
+    points: impl IntoIterator<Item = &'a RecoveryPoint>,
+    dating: Dating<'_>,
+) -> Result<()> {
+    match points.into_iter().find(|one| dating.of_point(one).is_doubtful(Doubt::InFuture)) {
         None => Ok(()),
         Some(future) => Err(Error::conflict(format!(
             "Cannot tell the newest snapshot of database '{}': {} is dated in the future, so a clock is or was wrong. \
@@ -159,60 +139,9 @@ fn undecidable(unreadable: &Listed, best: Option<&RecoveryPoint>, database: &str
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{good, unread, with};
+    use super::super::fixtures::unread;
     use super::*;
     use SnapshotStatus::{Complete, Contested, Incomplete};
-    use coffer_repo::Content;
-
-    /// The chosen label, or the error.
-    fn chosen(all: &[Listed], until_ms: Option<u64>) -> String {
-        newest(all, "d", until_ms, "r").map_or_else(|error| error.to_string(), |choice| choice.id.label().to_owned())
-    }
-
-    #[test]
-    fn a_snapshot_from_the_future_makes_the_newest_one_uncertain() {
-        let all = [good("now", 1_000), good("future", 2 * MAX_SKEW_MS)];
-        assert!(check_dates(&all, "d", 1_000).unwrap_err().message().contains("'future'"));
-        assert!(check_dates(&all, "d", MAX_SKEW_MS).is_ok() && check_dates(&all, "other", 1_000).is_ok());
-    }
-
-    #[test]
-    fn the_newest_snapshot_with_data_up_to_the_time_is_chosen() {
-        let all = [
-            good("a", 5_700),
-            good("b", 5_200),
-            good("c", 1_000),
-            with("schema", 6_000, |one| one.content = Content::MetadataOnly),
-            with("other", 7_000, |one| one.database = "D".to_owned()),
-        ];
-        for (until, label) in [(None, "a"), (Some(5_700), "a"), (Some(5_699), "b"), (Some(5_199), "c")] {
-            assert_eq!(chosen(&all, until), label, "{until:?}");
-        }
-        assert!(newest(&all, "d", None, "r").unwrap().warnings.is_empty());
-        assert!(chosen(&all, Some(999)).contains("the oldest is 'c'"));
-        assert!(chosen(&all[3..], None).contains("metadata_only"));
-        assert!(chosen(&all[4..], None).contains("no snapshot of database 'd'"));
-    }
-
-    #[test]
-    fn an_unreadable_snapshot_matters_only_if_it_might_be_the_right_one() {
-        for status in [Complete, Contested] {
-            let all = [unread("bad", 3_000, status), good("old", 1_000), good("tie", 3_500), good("new", 5_000)];
-            assert_eq!(chosen(&all, None), "new");
-            assert_eq!(chosen(&all, Some(2_999)), "old");
-            assert!(chosen(&all, Some(3_000)).contains("readable match is 'old'"));
-            assert!(chosen(&all, Some(4_999)).contains("readable match is 'tie'"));
-            assert!(chosen(&all[..1], None).contains("'bad' of 1970-01-01-00-00-03 might be"));
-        }
-    }
-
-    #[test]
-    fn other_clusters_and_incomplete_snapshots_give_warnings() {
-        let foreign = with("b", 2_000, |one| one.cluster_id = "two".to_owned());
-        let choice = newest(&[good("a", 1_000), foreign, unread("c", 3_000, Incomplete)], "d", None, "r").unwrap();
-        assert!(choice.warnings[0].contains("is from cluster two"), "{choice:?}");
-        assert!(choice.warnings[1].contains("such as 'c'"), "{choice:?}");
-    }
 
     #[test]
     fn a_label_needs_a_timestamp_only_with_several_snapshots() {

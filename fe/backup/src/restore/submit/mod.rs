@@ -1,21 +1,21 @@
 //! Turns a snapshot and a RESTORE statement into the tables to create or replace, with their placement and sizes.
 
-mod by_name;
 pub mod changes;
 pub mod choose;
 pub(crate) mod compare;
+mod compat;
 pub mod donors;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod leftovers;
 pub mod own_history;
 pub mod plan;
+pub(crate) mod point;
 pub mod prepare;
 pub mod properties;
 pub mod propose;
 pub mod readers;
 pub mod request;
-pub(crate) mod search;
 pub mod select;
 pub(crate) mod shortfall;
 pub mod sizes;

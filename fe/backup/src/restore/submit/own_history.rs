@@ -1,14 +1,16 @@
 //! Decides which database RESTORE DATABASE means when several, of this cluster or of others, have had the name. Pure.
 
+pub use super::compat::choose;
+
 use super::choose::{self, Choice};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::database::STANDBY_TIMESTAMP;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
+use coffer_repo::Stray;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{RecoveryPoint, RecoveryPoints};
-use coffer_repo::{Listed, Stray};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum snapshots listed in an error.
@@ -28,21 +30,6 @@ impl Wanted<'_> {
     pub(super) fn is_in(&self, point: &RecoveryPoint) -> bool {
         self.until_ms.is_some_and(|until| point.contains(until))
     }
-}
-
-/// Chooses this cluster's newest snapshot or, if it has none, that of the only other cluster. Fails if the choice is
-/// ambiguous.
-pub fn choose(state: &State, mut all: Vec<Listed>, wanted: Wanted<'_>, now_ms: u64) -> Result<Choice> {
-    let (points, mut warnings) = (RecoveryPoints::of_snapshots(&all), Vec::new());
-    if let Some(best) = identify(state, &points, wanted, &BTreeMap::new(), &mut warnings)? {
-        all.retain(|one| one.summary.as_ref().is_none_or(|summary| summary.cluster_id == best.cluster_id));
-    }
-    if wanted.until_ms.is_none() {
-        choose::check_dates(&all, wanted.database, now_ms)?;
-    }
-    let mut choice = choose::newest(&all, wanted.database, wanted.until_ms, &wanted.repository.name)?;
-    choice.warnings.extend(warnings);
-    Ok(choice)
 }
 
 /// The best point under the name, which tells the database that is meant. `replaced` has the clusters that others were
@@ -222,7 +209,9 @@ mod tests {
             let mut state = State { cluster_id: "one".to_owned(), ..State::default() };
             state.databases.insert(database.id, database);
             let wanted = Wanted { repository: &repository, database: "d", until_ms: None };
-            choose(&state, vec![good("a", 1_000)], wanted, 2_000).unwrap().warnings
+            let (points, mut warnings) = (RecoveryPoints::of_snapshots(&[good("a", 1_000)]), Vec::new());
+            identify(&state, &points, wanted, &BTreeMap::new(), &mut warnings).unwrap();
+            warnings
         };
         assert_eq!(warnings(&[(READ_ONLY, "true")]), [""; 0]);
         let moved = warnings(&[(READ_ONLY, "true"), ("cofferctl.moved_to", "two")]);

@@ -1,16 +1,17 @@
-//! Reads a snapshot's description and plans its restore, without changing anything.
+//! Reads a snapshot's description and plans its restore. It changes nothing, except to record damage that it finds.
 
 use super::donors::{Donors, cluster_hash};
 use super::properties::Options;
-use super::request::{RestoreRequest, Target, no_info};
+use super::request::{Archived, RestoreRequest, Target, no_info};
 use super::select::{Selected, SelectedView};
 use super::{leftovers, plan, readers, select, sizes, warnings};
 use crate::context::Context;
-use crate::repository::{audit, details};
+use crate::repository::details;
+use crate::repository::findings::Findings;
 use crate::submit::simulate;
+use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{numbered, within};
 use coffer_fe_cluster::timeouts::Timeouts;
-use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
 use coffer_fe_meta::catalog::database::{Database, portable};
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView, TransferPlan};
@@ -29,6 +30,7 @@ use coffer_repo::{
     Content, Listed, LostPartitions, ManifestRef, SnapshotId, SnapshotInfo, SnapshotMeta, SnapshotSummary, ViewSummary,
 };
 use coffer_stdx::time::now_ms;
+use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -84,11 +86,31 @@ pub(crate) struct Loaded<'a> {
 }
 
 pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>) -> Result<Loaded<'a>> {
-    let (open, listed, archived) = (request.open.take(), request.listed.take(), request.archived.take());
+    let (repository, mut findings) = (request.repository.clone(), Findings::default());
+    let open = match request.open.take() {
+        Some(open) => open,
+        None => within("the repository", context.open(&repository))
+            .await
+            .map_err(|error| no_info(request.snapshot.label(), &error))?,
+    };
+    let loaded = load_from(open.clone(), &context.config, request, &mut findings).boxed().await;
+    findings.record(context, &repository, &open).boxed().await?;
+    loaded
+}
+
+/// Like [`load`], but only reads.
+pub(crate) async fn load_from<'a>(
+    open: coffer_repo::Repository,
+    config: &Config,
+    mut request: RestoreRequest<'a>,
+    findings: &mut Findings,
+) -> Result<Loaded<'a>> {
+    let listed = request.listed.take();
+    let (located, archive) =
+        request.archived.take().map(|Archived { located, points, state }| (located, (points, state))).unzip();
     let RestoreRequest { ref repository, ref snapshot, ref mut warnings, objects, source, is_whole_past, .. } = request;
-    let (label, is_archived) = (snapshot.label(), archived.is_some());
-    let SnapshotMetadata { open, info, meta, listed } =
-        read(context, repository, open, snapshot, listed).await?.advanced(archived);
+    let label = snapshot.label();
+    let SnapshotMetadata { info, meta, listed } = read(&open, snapshot, listed, findings).await?.advanced(located);
     check_source(&info, label, source)?;
     select::check_whole(&lost_partitions(listed.as_ref()), objects, label)?;
     let saved = saved_properties(listed, warnings);
@@ -97,12 +119,22 @@ pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>)
     let (mut selected, selected_views) = select::select(meta, objects, label)?;
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
     let partitions = selected.iter().flat_map(|one| &one.table.partitions);
-    context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
+    config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
-    let listing = match sizes::list(&open, &info, &selected, timeout).await {
-        Err(error) if is_archived => check_base(context, repository, &open, snapshot, &error).await.and(Err(error)),
-        listing => record_if_damaged(repository, &open, snapshot, listing).await,
-    };
+    let listing = sizes::list(&open, &info, &selected, timeout).await;
+    if let Some(damage) = listing.as_ref().err().filter(|error| sizes::is_damage(error)) {
+        match archive {
+            None => findings.add_damaged_snapshot(snapshot, damage),
+            // The cause is either a record of the archive, or a manifest of the snapshot that the archive continues.
+            Some((mut points, state)) => {
+                if let Some(damage) = damaged_manifest(&open, snapshot).await? {
+                    points.add_unreadable_snapshot(snapshot.clone(), damage.message());
+                    findings.add_replay(&state, repository.id, points);
+                    return Err(damage);
+                }
+            }
+        }
+    }
     let listing = listing.map_err(numbered)?;
     Ok(Loaded { request, open, info, saved, past, selected, selected_views, listing })
 }
@@ -350,44 +382,18 @@ fn view_warnings(
     warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 
-/// Passes on the result of reading a snapshot's metadata. Damage is recorded, so that the snapshot is not listed as OK.
-async fn record_if_damaged<T>(
-    repository: &Repository,
-    open: &coffer_repo::Repository,
-    snapshot: &SnapshotId,
-    read: Result<T>,
-) -> Result<T> {
-    if let Some(damage) = read.as_ref().err().filter(|error| sizes::is_damage(error) && !repository.read_only)
-        && let Err(error) = within("the repository", open.record_metadata_damage(snapshot, damage.message())).await
-    {
-        tracing::warn!(%snapshot, %error, "cannot record that the snapshot is damaged");
-    }
-    read
-}
-
-/// After an `error` in reading an archived state, fails if its snapshot's manifests are the cause, and tells health.
-async fn check_base(
-    context: &Context,
-    repository: &Repository,
-    open: &coffer_repo::Repository,
-    snapshot: &SnapshotId,
-    error: &Error,
-) -> Result<()> {
-    if !sizes::is_damage(error) {
-        return Ok(());
-    }
+/// The error from reading the first of a snapshot's manifest parts that is damaged.
+async fn damaged_manifest(open: &coffer_repo::Repository, snapshot: &SnapshotId) -> Result<Option<Error>> {
     for part in within("the repository", open.read_info(snapshot)).await?.manifests {
-        let read = within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await;
-        if let Err(error) = record_if_damaged(repository, open, snapshot, read).await {
-            Box::pin(audit::audit(context, repository.id)).await?;
-            return Err(error);
+        match within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await {
+            Err(error) if sizes::is_damage(&error) => return Ok(Some(error)),
+            read => drop(read?),
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 struct SnapshotMetadata {
-    open: coffer_repo::Repository,
     info: SnapshotInfo,
     meta: SnapshotMeta,
     listed: Option<Listed>,
@@ -417,24 +423,23 @@ impl SnapshotMetadata {
 }
 
 async fn read(
-    context: &Context,
-    repository: &Repository,
-    open: Option<coffer_repo::Repository>,
+    open: &coffer_repo::Repository,
     snapshot: &SnapshotId,
     mut listed: Option<Listed>,
+    findings: &mut Findings,
 ) -> Result<SnapshotMetadata> {
     let reading = async {
-        let open = match open {
-            Some(open) => open,
-            None => context.open(repository).await?,
-        };
         let info = open.read_info(snapshot).await?;
-        let meta = record_if_damaged(repository, &open, snapshot, open.read_meta(&info).await).await?;
+        let meta = open.read_meta(&info).await;
+        if let Some(damage) = meta.as_ref().err().filter(|error| sizes::is_damage(error)) {
+            findings.add_damaged_snapshot(snapshot, damage);
+        }
+        let meta = meta?;
         if listed.is_none() {
             let of_label = open.summaries(vec![info.label.clone()]).await?;
             listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
         }
-        Ok::<_, Error>(SnapshotMetadata { open, info, meta, listed })
+        Ok::<_, Error>(SnapshotMetadata { info, meta, listed })
     };
     within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
 }

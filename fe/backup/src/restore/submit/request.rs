@@ -1,11 +1,12 @@
 //! Resolves both forms of RESTORE to a repository, a snapshot and a target database.
 
+use super::point::{Found, Search};
 use super::properties::{self, Options};
-use super::search::Found;
-use super::{as_of, by_name, choose, own_history};
+use super::{as_of, choose};
 use crate::backup::submit::properties::lower_keys;
 use crate::context::Context;
-use crate::repository::points::Listing;
+use crate::repository::flush::flush;
+use crate::repository::points::{self, Listing};
 use crate::submit::KEEP_ON_LOCAL;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
@@ -17,7 +18,10 @@ use coffer_proto::ids::DbId;
 use coffer_repo::Listed;
 use coffer_repo::SnapshotId;
 use coffer_repo::archive::Located;
+use coffer_repo::points::{DatabasePoints, RecoveryPoint};
+use coffer_repo::view::Scope;
 use futures::FutureExt;
+use std::sync::Arc;
 
 /// A RESTORE whose names are resolved.
 #[derive(Clone)]
@@ -26,10 +30,10 @@ pub struct RestoreRequest<'a> {
     /// The open repository, if choosing the snapshot already opened it.
     pub(super) open: Option<coffer_repo::Repository>,
     pub(super) snapshot: SnapshotId,
-    /// Its entry, if a listing of the whole repository has just checked that.
+    /// The snapshot's entry in a listing that the statement has already made. Without it, the label is listed again.
     pub(super) listed: Option<Listed>,
     /// The later state to which the archive brings the snapshot.
-    pub(super) archived: Option<Located>,
+    pub(super) archived: Option<Archived>,
     /// The database that the snapshot must have been taken from, if the statement names one.
     pub(super) source: Option<&'a str>,
     pub(super) target: Target,
@@ -41,6 +45,22 @@ pub struct RestoreRequest<'a> {
     pub(super) is_recovery: bool,
     /// Whether the statement asks for a time, and the chosen point has the whole database.
     pub(super) is_whole_past: bool,
+}
+
+/// A state in the archive, with what is needed to report a gap if its snapshot proves unreadable.
+#[derive(Clone)]
+pub(super) struct Archived {
+    pub(super) located: Located,
+    pub(super) points: DatabasePoints,
+    /// The metadata from before the `points` were listed.
+    pub(super) state: Arc<State>,
+}
+
+impl Archived {
+    fn of(listing: &Listing, point: &RecoveryPoint, located: Option<Located>) -> Option<Archived> {
+        let (located, points) = (located?, listing.points.database(&point.cluster_id, point.database_id)?.clone());
+        Some(Archived { located, points, state: Arc::new(listing.state.clone()) })
+    }
 }
 
 impl<'a> RestoreRequest<'a> {
@@ -72,8 +92,14 @@ impl<'a> RestoreRequest<'a> {
     }
 
     pub(crate) fn for_recovery(self, listing: &Listing, found: Found) -> RestoreRequest<'a> {
-        let (open, listed) = (Some(listing.open.clone()), listing.snapshot(&self.snapshot).cloned());
-        RestoreRequest { open, listed, archived: found.archived, warnings: found.warnings, is_recovery: true, ..self }
+        let listed = listing.snapshot(&self.snapshot).cloned();
+        RestoreRequest {
+            listed,
+            archived: Archived::of(listing, &found.point, found.archived),
+            warnings: found.warnings,
+            is_recovery: true,
+            ..self
+        }
     }
 }
 
@@ -140,16 +166,23 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
-    let wanted = own_history::Wanted { repository: &repository, database: &statement.source, until_ms };
-    let (open, found) = by_name::find(context, wanted, &statement.objects, from_snapshot.as_deref()).boxed().await?;
+    let (name, at_ms) = (statement.source.as_str(), until_ms.unwrap_or(u64::MAX));
+    let asked = &flush(context, repository.id, Some(name)).await;
+    let (ref listing, mut findings) =
+        points::read(context, &repository, &Scope::databases([name]).during(at_ms..=at_ms)).boxed().await?;
+    let search = Search { listing, asked, until_ms, objects: &statement.objects };
+    let (found, more) = search.by_name(name, from_snapshot.as_deref()).boxed().await;
+    findings.add(more);
+    listing.record(context, findings).await?;
+    let found = found?;
     let target = context.meta.view(|state| target(state, &statement.target, found.snapshot().label()))?;
     Ok(RestoreRequest {
         repository,
-        open: Some(open),
+        open: Some(listing.open.clone()),
         snapshot: found.snapshot(),
         source: None,
         is_whole_past: (until_ms.is_some() || found.archived.is_some()) && !found.point.partial,
-        archived: found.archived,
+        archived: Archived::of(listing, &found.point, found.archived),
         target,
         listed: None,
         objects: &statement.objects,

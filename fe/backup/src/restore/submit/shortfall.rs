@@ -1,7 +1,7 @@
 //! Decides whether a point that ends before the requested time is refused, or restored with a warning. Pure.
 
+use crate::dating::{Dating, Doubt};
 use coffer_fe_meta::catalog::archive::Archive;
-use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::history::{Entry, Previous};
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
 use coffer_fe_meta::error::{Error, Result};
@@ -80,9 +80,7 @@ impl Shortfall<'_> {
             }
             Some(gap) => Ok(Some(format!("restores up to {at}: the archive {gap}"))),
             None if located.ending == Ending::Exact => {
-                // Until it is marked, a range from under a fast clock claims the times after the correction.
-                let corrected_ms = self.asked.history.clock().correction.map(|step| step.to_ms);
-                let is_doubtful = !self.point.misdated && corrected_ms.is_some_and(|ms| self.point.contains(ms));
+                let is_doubtful = self.dating().of_point(self.point).is_doubtful(Doubt::SpansCorrection);
                 if is_doubtful { self.check_unchanged().map(|()| None) } else { Ok(None) }
             }
             None => {
@@ -275,7 +273,7 @@ impl Shortfall<'_> {
         let (span, label) =
             (format!("from {} to {}", exact_time(rival.start_ms), exact_time(rival.end_ms)), rival.snapshot.label());
         let is_meant = match self.until_ms {
-            Some(until_ms) => until_ms > self.now_ms + MAX_SKEW_MS && rival.contains(until_ms),
+            Some(until_ms) => self.dating().of_time(until_ms).has(Doubt::InFuture) && rival.contains(until_ms),
             None => is_newer(rival),
         };
         let remedy = format!(
@@ -297,6 +295,10 @@ impl Shortfall<'_> {
         self.entries().next_back().filter(|newest| newest.at_ms > self.now_ms + MAX_AHEAD_MS)?;
         let tables = self.asked.databases.get(&db)?.tables.values().filter(|table| self.requests(&table.name));
         tables.map(|table| self.asked.log_time(db, table.id, until_ms, self.now_ms)).max().filter(|ms| *ms > until_ms)
+    }
+
+    fn dating(&self) -> Dating<'_> {
+        Dating::at(self.asked, self.now_ms)
     }
 
     fn at_ms(&self) -> u64 {

@@ -1,9 +1,13 @@
-//! What a schedule owns after an interrupted global snapshot or copy.
+//! What a schedule owns after an interrupted global snapshot or copy, and when its passes are due.
 
 use super::*;
+use crate::schedule::destination::{Report, Role};
+use crate::schedule::steps;
 use coffer_fe_meta::catalog::copy::{CopyResult, CopySpec};
 use coffer_fe_meta::catalog::schedule::GLOBAL;
 use coffer_fe_meta::command::{CopyEnd, Extension};
+use coffer_fe_raft::duty::Agenda;
+use coffer_repo::points::RecoveryPoints;
 
 fn change(state: &mut State, change: ScheduleChange) -> Outcome {
     apply(state, &command(change, HOUR)).into_result().unwrap()
@@ -98,8 +102,37 @@ fn a_copy_that_is_given_up_expires_but_displaces_no_other() {
         listed.summary.as_mut().unwrap().id = SnapshotId::new(&backup.label, &timestamp_text(HOUR)).unwrap();
         listed
     };
-    let ledger = &state.extensions().schedule_copies[&"id".to_owned()].ledger;
-    let series = retention::copied_series(&state, record(&state), &Vec::from_iter(backups.iter().map(stored)), ledger);
+    let (copies, listed) =
+        (Destination::find(&state, &"id".to_owned(), Role::Copy).unwrap(), Vec::from_iter(backups.iter().map(stored)));
+    let series = retention::series::of(copies, &listed, &RecoveryPoints::of_snapshots(&listed));
     let gone = retention::expired(&series["d0"], &backups[3], &[(Period::Run, 2)], "UTC").unwrap();
     assert!(gone.iter().map(SnapshotId::label).eq(["expired"]), "{gone:?}");
+}
+
+/// A schedule whose retention is due in both repositories.
+fn with_passes_due() -> State {
+    let (mut state, _) = copy(17, &["copied"]);
+    for key in ["keep_last", "copy_keep_last"] {
+        change(&mut state, ScheduleChange::Alter { timing: None, properties: property(key, "1") });
+    }
+    state
+}
+
+fn starts_pass(state: &State, role: Role) -> bool {
+    let started = Agenda::default().plan(HOUR, 0, |plan| steps::start_due(state, role, plan)).start;
+    started.iter().any(|task| matches!(task.step, steps::Step::Retain { .. }))
+}
+
+#[test]
+fn a_pass_that_learns_of_a_new_policy_after_its_report_is_repeated_in_either_repository() {
+    for role in [Role::First, Role::Copy] {
+        let (before, mut state) = (with_passes_due(), with_passes_due());
+        let destination = Destination::find(&before, &"id".to_owned(), role).unwrap();
+        for retry in [false, true] {
+            for command in destination.commands(&Report { retry, ..Report::default() }, HOUR) {
+                apply(&mut state, &command).into_result().unwrap();
+            }
+            assert_eq!(starts_pass(&state, role), retry, "{role:?}");
+        }
+    }
 }

@@ -83,12 +83,10 @@ impl Site {
 
     fn retain(&mut self) -> BTreeSet<usize> {
         let sequence = self.runs.len() as u64 - 1;
-        let mut series = retention::series(&self.state, record(&self.state), self.listed.clone()).remove("d0").unwrap();
-        retention::hold_before_losses(&mut series, &self.tally, self.keep_ms);
-        let success = Success { had_tables: true, label: sequence.to_string(), sequence, finished_ms: 0 };
+        let series = retention::series(&self.state, record(&self.state), self.listed.clone()).remove("d0").unwrap();
         let policy = [(Period::Run, KEEP_LAST as u64), (Period::Day, KEEP_DAILY as u64)];
-        let gone = retention::expired(&series, &success, &policy, "UTC").unwrap();
-        self.listed.retain(|one| gone.iter().all(|id| id.label() != one.entry.label));
+        let plan = plan(&series, sequence, &policy, &self.tally, self.keep_ms);
+        self.listed.retain(|one| plan.expiring().all(|gone| gone.id.label() != one.entry.label));
         self.listed.iter().map(|one| one.entry.label.parse().unwrap()).collect()
     }
 }
@@ -128,11 +126,9 @@ fn an_older_snapshot_stands_in_for_a_damaged_missing_or_possibly_empty_one() {
     let (mut tally, mut before) = (Tally::default(), Run::default());
     before.sequence = 3;
     loss::add(&mut tally.losses, &before, &[Compared { table: "t".to_owned(), rows: 1, now: None }]);
-    retention::hold_before_losses(&mut series, &tally, DAY);
     (series[1].has_rows, series[2].has_rows, series[3].has_rows) = (None, Some(true), Some(true));
-    let success = Success { had_tables: true, label: "7".to_owned(), sequence: 7, finished_ms: 0 };
-    let gone = retention::expired(&series, &success, &[(Period::Run, 1)], "UTC").unwrap();
-    assert!(gone.iter().map(SnapshotId::label).eq(["0", "4"]), "{gone:?}");
+    let plan = plan(&series, 7, &[(Period::Run, 1)], &tally, DAY);
+    assert!(plan.expiring().map(|one| one.id.label()).eq(["0", "4"]), "{plan:?}");
 }
 
 #[test]

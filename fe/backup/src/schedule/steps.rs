@@ -1,14 +1,15 @@
-//! Decides what the leader does next for its schedules. Pure.
+//! The planner of schedules: decides which steps the leader starts next, for first repositories and copies alike. Pure.
 
-use super::rotation;
+use super::destination::{Destination, Due, Role};
 use super::timing::next_slot;
+use super::{copies, rotation};
 use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::schedule::{Schedule, Target};
 use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::duty::{Agenda, Plan};
+use coffer_fe_raft::duty::Plan;
 use coffer_stdx::retry::Policy;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,18 +17,20 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
 /// Maximum jobs of one schedule, including stalled and paused ones. Each keeps hard links on the backends.
 const MAX_JOBS_WITH_HALTED: usize = 16;
+/// Maximum passes at a time over first repositories, and as many over copies.
 const MAX_RETENTION_PASSES: usize = 4;
 /// While a run has many databases to go, their retention waits this long to share a pass, which lists the repository.
 const RETENTION_DELAY_MS: u64 = 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Task {
-    pub schedule: String,
-    pub step: Step,
+pub(crate) struct Task {
+    /// The schedule's id.
+    pub(crate) schedule: String,
+    pub(crate) step: Step,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub(crate) enum Step {
     /// Move the schedule's `cursor_ms` (the time up to which its run times were handled) to the time of planning.
     Advance {
         /// The schedule revision that the planner read.
@@ -35,52 +38,38 @@ pub enum Step {
         /// Whether a scheduled run time has arrived, so that a run is queued.
         fire: bool,
     },
-    /// Submit a queued run.
-    Start {
-        database: String,
-        /// Identifies the queued run; see `Target::ticket`.
-        ticket: u64,
-    },
-    /// Run a retention pass.
-    Retain {
-        /// The sequence number of the newest backup awaiting retention. A newer one makes a new task without backoff.
-        sequence: u64,
-    },
-    /// Start the schedule's next continuous verification job.
+    /// Submit the run that is queued with this ticket.
+    Start { database: String, ticket: u64 },
+    /// Start a COPY job for the backups that the second repository lacks.
+    Copy,
+    /// Run a retention pass. A new `revision` makes a new task, which has no backoff.
+    Retain { revision: u64 },
+    /// Start the next continuous verification job.
     Verify,
 }
 
-/// Plans schedule tasks for a caller that runs them itself.
-#[derive(Debug, Default)]
-pub struct Planner {
-    agenda: Agenda<Task>,
-}
-
-impl Planner {
-    /// The tasks to start; report each with [`Planner::ended`]. `now_ms` is wall-clock time; `elapsed_ms` is monotonic.
-    pub fn plan(&mut self, state: &State, now_ms: u64, elapsed_ms: u64) -> Vec<Task> {
-        self.agenda.plan(now_ms, elapsed_ms, |plan| start_due(state, plan)).start
-    }
-
-    /// Record that a task has ended. Unless it is `complete`, it is planned again after a growing delay.
-    pub fn ended(&mut self, task: Task, complete: bool, elapsed_ms: u64) {
-        self.agenda.ended(&task, (!complete).then(|| backoff(&task)), elapsed_ms);
-    }
-}
-
-pub(super) fn backoff(task: &Task) -> Policy {
+pub(crate) fn backoff(task: &Task) -> Policy {
     let max_ms = if matches!(task.step, Step::Retain { .. }) { 300_000 } else { 30_000 };
     Policy { attempts: u32::MAX, first_ms: 1_000, max_ms }
 }
 
-pub(super) fn start_due(state: &State, plan: &mut Plan<'_, Task>) {
-    start_retention(state, plan);
+/// Starts what is due in each schedule's repository with this `role`. The `plan` has the tasks of that role only.
+pub(crate) fn start_due(state: &State, role: Role, plan: &mut Plan<'_, Task>) {
+    let all = state.schedules.keys().filter_map(|id| Destination::find(state, id, role));
+    let mut available = Vec::from_iter(all.filter(|one| one.is_available()));
+    for one in available.iter().filter(|one| rotation::is_due(**one)) {
+        plan.start(Task { schedule: one.schedule.id.clone(), step: Step::Verify });
+    }
+    // Recovered metadata may be old, so nothing is deleted or copied before the operator resumes the schedule.
+    available.retain(|one| state.ledger(one.schedule).is_none_or(|ledger| !ledger.is_paused_by_recovery()));
+    start_retention(&available, plan);
+    if role == Role::Copy { start_copies(state, &available, plan) } else { start_runs(state, plan) }
+}
+
+fn start_runs(state: &State, plan: &mut Plan<'_, Task>) {
     let mut queued = Vec::new();
     for schedule in state.schedules.values() {
         let task = |step| Task { schedule: schedule.id.clone(), step };
-        if rotation::is_due(state, schedule) {
-            plan.start(task(Step::Verify));
-        }
         // Start queued runs only after `Advance`, so that a newly due run merges with one that is already queued.
         if let Some(step) = advance(schedule, plan) {
             plan.start(task(step));
@@ -98,22 +87,39 @@ pub(super) fn start_due(state: &State, plan: &mut Plan<'_, Task>) {
     admit(state, plan, ready).into_iter().for_each(|task| plan.start(task));
 }
 
-/// Starts at most one pass per schedule, the one that has waited longest first.
-fn start_retention(state: &State, plan: &mut Plan<'_, Task>) {
-    let running = plan.running().filter(|task| matches!(task.step, Step::Retain { .. }));
-    let running: BTreeSet<String> = running.map(|task| task.schedule.clone()).collect();
-    let mut due = Vec::new();
-    for schedule in state.schedules.values().filter(|schedule| !running.contains(&schedule.id)) {
-        let pending = || schedule.pending_retention().map(|(_, success)| success);
-        let Some(sequence) = pending().map(|success| success.sequence).max() else { continue };
-        let task = Task { schedule: schedule.id.clone(), step: Step::Retain { sequence } };
-        let since_ms = pending().map(|success| success.finished_ms).min().unwrap_or(0);
-        if plan.is_ready(&task) && !awaits_run(schedule, since_ms, plan) {
-            due.push((plan.started_ms(&task), since_ms, task));
+/// The schedules that are running a retention pass or starting a copy. The two exclude each other.
+fn occupied(plan: &Plan<'_, Task>) -> BTreeSet<String> {
+    let tasks = plan.running().filter(|task| matches!(task.step, Step::Retain { .. } | Step::Copy));
+    tasks.map(|task| task.schedule.clone()).collect()
+}
+
+/// Starts at most one pass per destination, the one that has waited longest first.
+fn start_retention(destinations: &[Destination<'_>], plan: &mut Plan<'_, Task>) {
+    let (occupied, mut due) = (occupied(plan), Vec::new());
+    for one in destinations.iter().filter(|one| !occupied.contains(&one.schedule.id)) {
+        let Some(Due { revision, since_ms }) = one.retention_due() else { continue };
+        let task = Task { schedule: one.schedule.id.clone(), step: Step::Retain { revision } };
+        if plan.is_ready(&task) && !awaits_run(one.schedule, since_ms, plan) {
+            due.push((plan.started_ms(&task), since_ms, revision, task));
         }
     }
     due.sort();
-    due.into_iter().take(MAX_RETENTION_PASSES.saturating_sub(running.len())).for_each(|(.., task)| plan.start(task));
+    due.into_iter().take(MAX_RETENTION_PASSES.saturating_sub(occupied.len())).for_each(|(.., task)| plan.start(task));
+}
+
+fn start_copies(state: &State, destinations: &[Destination<'_>], plan: &mut Plan<'_, Task>) {
+    let (occupied, mut due) = (occupied(plan), Vec::new());
+    for one in destinations.iter().filter(|one| !occupied.contains(&one.schedule.id)) {
+        let task = Task { schedule: one.schedule.id.clone(), step: Step::Copy };
+        if let Some(copies) = one.copies.filter(|copies| copies::needs_job(copies, plan) && plan.is_ready(&task)) {
+            due.push((copies.job, task));
+        }
+    }
+    // Job ids increase, so the schedule whose last job is oldest goes first.
+    due.sort();
+    let room =
+        state.room_for_copies(true).saturating_sub(plan.running().filter(|task| task.step == Step::Copy).count());
+    due.into_iter().take(room).for_each(|(_, task)| plan.start(task));
 }
 
 /// Whether retention that is pending since `since_ms` should wait for more of the run. A time in the future is wrong.

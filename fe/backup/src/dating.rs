@@ -1,0 +1,170 @@
+//! Answers "is this date right?" for recovery points, retention, health and restores. Pure.
+//!
+//! A date is *wrong* if the log or the repository proves it, *doubtful* if a [`Doubt`] applies, and otherwise trusted.
+//! What the log knows reaches the repository through [`Dating::correction`], and comes back as
+//! [`RecoveryPoint::misdated`], so that other clusters and `cofferctl` get the same answer.
+//! `docs/design/clock.md` defines jumps and corrections.
+
+use coffer_fe_meta::catalog::backup_history::PastBackup;
+use coffer_fe_meta::catalog::clock::{Clock, MAX_SKEW_MS, Step};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::job::BackupJob;
+use coffer_fe_meta::state::State;
+use coffer_repo::SnapshotId;
+use coffer_repo::layout::timestamp_text;
+use coffer_repo::points::{Correction, RecoveryPoint, WrongClock};
+
+/// How far a right time may be ahead of a clock that was just corrected.
+const MAX_AHEAD_MS: u64 = 60_000;
+
+/// A sign that a date may be wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// The date is later than the present.
+    InFuture,
+    /// The date follows a long jump of the clock, which may also have been a shutdown.
+    AfterJump,
+    /// The date lies in the time that such a jump has skipped.
+    WithinJump,
+    /// The range includes the time at which the clock was corrected. A clock that was ahead may have written its end.
+    SpansCorrection,
+    /// A later run of the same schedule has an earlier date.
+    AfterLaterRun,
+    /// The dates of all runs of the schedule fit their order best if this date is wrong.
+    OutOfOrder,
+    /// The run before was dated ahead. This date may be right, but the correction of the clock may have started the run.
+    AfterRunAhead,
+}
+
+/// The answer for one date. The default is a trusted date.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Date {
+    pub(crate) is_wrong: bool,
+    doubts: Vec<Doubt>,
+}
+
+/// The ways to explain the dates of a schedule's runs. Each tells which runs a right clock would not have produced. Dates
+/// alone cannot prove which explanation is true.
+pub(crate) const EXPLANATIONS: [fn(&Date) -> bool; 5] = [
+    |date| date.is_wrong,
+    |date| date.has(Doubt::OutOfOrder),
+    |date| date.seems_ahead(),
+    |date| date.seems_ahead() || date.has(Doubt::InFuture) || date.has(Doubt::WithinJump),
+    |date| date.seems_ahead() || date.has(Doubt::AfterRunAhead),
+];
+
+impl Date {
+    pub(crate) fn has(&self, doubt: Doubt) -> bool {
+        self.doubts.contains(&doubt)
+    }
+
+    /// Whether `doubt` applies, and no proof has settled it.
+    pub(crate) fn is_doubtful(&self, doubt: Doubt) -> bool {
+        !self.is_wrong && self.has(doubt)
+    }
+
+    fn seems_ahead(&self) -> bool {
+        self.has(Doubt::AfterJump) || self.has(Doubt::AfterLaterRun)
+    }
+
+    fn with(mut self, doubt: Doubt, applies: bool) -> Date {
+        self.doubts.extend(applies.then_some(doubt));
+        self
+    }
+}
+
+/// A scheduled snapshot to be dated.
+pub(crate) struct Run<'a> {
+    pub(crate) point: &'a RecoveryPoint,
+    /// Whether the order of the runs alone, without the repository's markers, makes it misdated.
+    pub(crate) is_out_of_order: bool,
+}
+
+/// Judges dates by what the log knows about the leaders' clocks.
+#[derive(Clone, Copy)]
+pub(crate) struct Dating<'a> {
+    state: &'a State,
+    clock: &'a Clock,
+    now_ms: u64,
+}
+
+fn is_well_after(time_ms: u64, other_ms: u64) -> bool {
+    time_ms.saturating_sub(other_ms) > MAX_SKEW_MS
+}
+
+impl<'a> Dating<'a> {
+    pub(crate) fn at(state: &'a State, now_ms: u64) -> Dating<'a> {
+        Dating { state, clock: state.history.clock(), now_ms }
+    }
+
+    /// Takes the present from the log, so that a jump which the log has not seen yet changes nothing.
+    pub(crate) fn by_log(state: &'a State) -> Dating<'a> {
+        let clock = state.history.clock();
+        Dating::at(state, if *clock == Clock::default() { u64::MAX } else { clock.next_tick_ms() })
+    }
+
+    /// A time about which nothing else is known.
+    pub(crate) fn of_time(self, time_ms: u64) -> Date {
+        let jump = self.clock.jumps.iter().find(|jump| jump.is_long());
+        Date::default()
+            .with(Doubt::InFuture, is_well_after(time_ms, self.now_ms))
+            .with(Doubt::AfterJump, jump.is_some_and(|jump| time_ms >= jump.to_ms))
+            .with(
+                Doubt::WithinJump,
+                jump.is_some_and(|jump| is_well_after(time_ms, jump.from_ms) && time_ms < jump.to_ms),
+            )
+    }
+
+    pub(crate) fn of_point(self, point: &RecoveryPoint) -> Date {
+        Date { is_wrong: point.misdated, ..self.of_time(point.start_ms) }
+            .with(Doubt::SpansCorrection, self.clock.correction.is_some_and(|step| point.contains(step.to_ms)))
+    }
+
+    /// The snapshots of one database and schedule, from the latest run to the earliest.
+    pub(crate) fn of_runs<'p>(self, runs: impl IntoIterator<Item = Run<'p>>) -> Vec<Date> {
+        let (mut dates, mut earliest_ms) = (Vec::<Date>::new(), u64::MAX);
+        for Run { point, is_out_of_order } in runs {
+            let date = self.of_point(point).with(Doubt::OutOfOrder, is_out_of_order);
+            let date = date.with(Doubt::AfterLaterRun, is_well_after(point.start_ms, earliest_ms));
+            if let Some(next_run) = dates.last_mut().filter(|_| date.seems_ahead()) {
+                next_run.doubts.push(Doubt::AfterRunAhead);
+            }
+            earliest_ms = earliest_ms.min(point.start_ms);
+            dates.push(date);
+        }
+        dates
+    }
+
+    /// The snapshot that a running backup will write.
+    pub(crate) fn of_running_backup(self, job: &BackupJob) -> Date {
+        let date = self.of_time(job.times.created);
+        Date { is_wrong: date.has(Doubt::InFuture) || self.clock.ids_while_behind.contains(&job.id.0), ..date }
+    }
+
+    /// The snapshot of one of this cluster's backups, without asking its repository.
+    pub(crate) fn of_finished_backup(self, backup: &PastBackup) -> Date {
+        let behind = &self.clock.ids_while_behind;
+        // When the clock steps back, the log moves `finished_ms`, but it cannot move the snapshot's timestamp.
+        let was_ahead =
+            backup.job.0 < behind.start && backup.timestamp > timestamp_text(backup.finished_ms + MAX_SKEW_MS);
+        Date { is_wrong: was_ahead || behind.contains(&backup.job.0), ..self.of_time(backup.finished_ms) }
+    }
+
+    /// What this cluster can prove about the dates in a writable repository, if its clock was corrected recently.
+    pub(crate) fn correction(self, repository: &Repository) -> Option<Correction> {
+        let Dating { state, clock, now_ms } = self;
+        // A further step that the log has yet to see would make right times look like future ones.
+        let is_current =
+            |step: &Step| !repository.read_only && !clock.is_partial && clock.at(now_ms).correction == Some(*step);
+        let step = clock.correction.filter(is_current)?;
+        let wrong = if step.to_ms < step.from_ms {
+            WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS)
+        } else {
+            let backups = state.backup_history.values().flat_map(|history| history.in_repository(repository));
+            let behind = backups.filter(|past| clock.ids_while_behind.contains(&past.job.0));
+            let snapshots = behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect();
+            WrongClock::Behind(clock.ids_while_behind.clone(), snapshots)
+        };
+        Some(Correction::new(&state.cluster_id, wrong, step.to_ms))
+    }
+}

@@ -1,0 +1,144 @@
+//! What reading recovery points reveals about a repository, and the one function that records it.
+
+use crate::context::Context;
+use coffer_fe_cluster::repositories::within_more;
+use coffer_fe_meta::catalog::archive::Archive;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use coffer_repo::SnapshotId;
+use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Added to the repository timeout for writing the findings of one kind.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What the repository or this cluster's health does not know yet.
+#[derive(Default)]
+#[must_use = "findings must be recorded"]
+pub(crate) struct Findings {
+    /// For the snapshots and segments that a wrong clock dated.
+    markers: Vec<Markers>,
+    /// The databases whose archives were replayed. Each knows the records and snapshots that proved unreadable.
+    replayed: Vec<DatabasePoints>,
+    /// Snapshots whose metadata cannot be read, with the error.
+    damaged_snapshots: BTreeMap<SnapshotId, String>,
+    /// By database and schedule id.
+    gaps: BTreeMap<(DbId, String), Gap>,
+}
+
+/// An archive of this cluster whose new records could not be restored.
+struct Gap {
+    newest_job: JobId,
+    reason: String,
+    warning: String,
+}
+
+#[derive(Default)]
+pub(crate) struct Recorded {
+    /// One for each gap.
+    pub(crate) warnings: Vec<String>,
+    /// Why the repository did not take a finding. That fails no statement, because a restore must work from full storage.
+    pub(crate) unstored: Option<Error>,
+}
+
+impl Findings {
+    /// `state` must predate the listing.
+    pub(super) fn of_listing(state: &State, repository: RepositoryId, points: &RecoveryPoints) -> Findings {
+        let mut findings = Findings { markers: vec![points.new_markers().clone()], ..Findings::default() };
+        points.databases().for_each(|database| findings.add_gaps(state, repository, database));
+        findings
+    }
+
+    /// Adds what a restore has learnt about a database since it was listed. `state` must predate that listing.
+    pub(crate) fn add_replay(&mut self, state: &State, repository: RepositoryId, database: DatabasePoints) {
+        self.add_gaps(state, repository, &database);
+        self.replayed.push(database);
+    }
+
+    pub(crate) fn add_damaged_snapshot(&mut self, id: &SnapshotId, error: &Error) {
+        self.damaged_snapshots.insert(id.clone(), error.message().to_owned());
+    }
+
+    pub(crate) fn add(&mut self, other: Findings) {
+        self.markers.extend(other.markers);
+        self.replayed.extend(other.replayed);
+        self.damaged_snapshots.extend(other.damaged_snapshots);
+        self.gaps.extend(other.gaps);
+    }
+
+    fn add_gaps(&mut self, state: &State, repository: RepositoryId, database: &DatabasePoints) {
+        let source = database.archived_source();
+        for (db, schedule, archive) in
+            state.archives_in(repository).filter(|(db, ..)| source == Some((&state.cluster_id, db.0)))
+        {
+            let Some((anchor, reason)) = archive.newest_anchor().zip(gap(archive, database)) else { continue };
+            let warning = format!(
+                "The continuous backup of database '{}' has a gap: {reason}. Schedule '{}' takes a new snapshot unless it is paused",
+                anchor.database, schedule.spec.name
+            );
+            self.gaps.insert((db, schedule.id.clone()), Gap { newest_job: anchor.job, reason, warning });
+        }
+    }
+
+    /// Stores markers and damage in the repository, so that no listing shows those points as OK. Logs each gap, so that
+    /// health reports it and the schedule takes a snapshot. Makes no request if nothing was found.
+    pub(crate) async fn record(
+        self,
+        context: &Context,
+        repository: &Repository,
+        open: &coffer_repo::Repository,
+    ) -> Result<Recorded> {
+        let (mut recorded, mut writes) = (Recorded::default(), Vec::new());
+        if !repository.read_only {
+            writes.extend(self.markers.iter().map(|markers| open.store_markers(markers).boxed()));
+            writes.extend(self.replayed.iter().map(|database| open.record_discovered_damage(database).boxed()));
+            writes.extend(
+                self.damaged_snapshots.iter().map(|(id, problem)| open.record_metadata_damage(id, problem).boxed()),
+            );
+        }
+        for write in writes {
+            if let Err(error) = within_more("the repository", WRITE_TIMEOUT, write).await {
+                tracing::warn!(repository = %repository.name, %error, "cannot record that backups are damaged or misdated");
+                if recorded.unstored.insert(error).kind().is_transient() {
+                    break;
+                }
+            }
+        }
+        for ((db, schedule), Gap { newest_job, reason, warning }) in self.gaps {
+            let change = UndoChange::Archive {
+                db,
+                schedule,
+                step: ArchiveStep::BaseLost { newest_job, reason },
+                now_ms: now_ms(),
+            };
+            // In its own task, the command does not take the request id of the statement that found the gap. A retry of
+            // that statement after a failover would otherwise count as done.
+            let meta = context.meta.clone();
+            let proposing = tokio::spawn(async move { meta.propose(Command::Undo(change)).await });
+            match proposing.await.map_err(|error| Error::bug(error.to_string()))? {
+                Err(error) if error.kind() != ErrorKind::Conflict => return Err(error),
+                _ => recorded.warnings.push(warning),
+            }
+        }
+        Ok(recorded)
+    }
+}
+
+/// Why the archive's latest changes cannot be restored, although the metadata says that they can.
+pub(super) fn gap(archive: &Archive, database: &DatabasePoints) -> Option<String> {
+    let open = archive.segment.as_ref().filter(|_| archive.has_base)?;
+    // A segment that is yet to be opened needs only its own snapshot.
+    let starts_anew = |point: &RecoveryPoint| {
+        point.damage.is_none() && archive.anchors.iter().any(|anchor| anchor.label == point.snapshot.label())
+    };
+    if database.points().iter().any(starts_anew) {
+        return None;
+    }
+    database.problem_at_end_of(open.anchor.pack_prefix.parse().ok()?)
+}

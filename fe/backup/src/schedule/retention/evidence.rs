@@ -1,0 +1,175 @@
+//! Makes the plans of a pass, and reads from the storage what they rely on. Writes nothing.
+//!
+//! A database whose listing alone expires nothing costs no further request.
+
+use super::plan::{self, Plan, Protected, Rules};
+use super::series::{self, Candidate, Integrity};
+use crate::backup::{row_counts, tally};
+use crate::context::Context;
+use crate::repository::removal;
+use crate::schedule::destination::Destination;
+use crate::schedule::{statement, timing};
+use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_meta::catalog::schedule::Success;
+use coffer_repo::view::Infos;
+use coffer_repo::{Listed, Repository, SnapshotId, Tally};
+use coffer_stdx::Result;
+use coffer_stdx::error::Context as _;
+use futures::{FutureExt, StreamExt, stream};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Added to the repository timeout for each label that is read.
+const TIMEOUT_PER_LABEL: Duration = Duration::from_millis(100);
+/// Added to the repository timeout for reading the manifests of one snapshot.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
+/// Databases whose snapshots are read at once.
+const PARALLEL: usize = 16;
+const REPOSITORY: &str = "the repository";
+
+/// The snapshots in a destination's repository whose labels start with the schedule's name.
+pub(crate) struct Evidence<'a> {
+    destination: Destination<'a>,
+    pub(super) open: Repository,
+    pub(crate) listed: Vec<Listed>,
+    infos: Infos,
+}
+
+fn time_for(labels: usize) -> Duration {
+    TIMEOUT_PER_LABEL * u32::try_from(labels).unwrap_or(u32::MAX)
+}
+
+impl<'a> Evidence<'a> {
+    pub(crate) async fn list(context: &Context, destination: Destination<'a>) -> Result<Evidence<'a>> {
+        let open = within(REPOSITORY, context.open(destination.repository()?)).await?;
+        let labels = within(REPOSITORY, open.begin_listing()).await?;
+        let prefix = statement::label_part(&destination.schedule.spec.name);
+        let (listed, infos) = within_more(REPOSITORY, time_for(labels.count()), labels.starting_with(&prefix)).await?;
+        // An unmounted file system lists as empty.
+        within(REPOSITORY, open.check_there()).await?;
+        Ok(Evidence { destination, open, listed, infos })
+    }
+
+    /// One plan for each database. One database's problem does not affect the others.
+    pub(super) async fn plans(&self, context: &Context) -> Result<Vec<Plan>> {
+        let points = within(REPOSITORY, self.open.snapshot_points(&self.listed)).await?;
+        let series_of = |one| (one, series::of(one, &self.listed, &points));
+        let mut all = Vec::from_iter(self.destination.in_same_repository().into_iter().map(series_of));
+        let mut planning = Vec::new();
+        for (database, newest) in self.destination.newest() {
+            let series =
+                all.iter_mut().map(|(one, by_database)| (*one, by_database.remove(database).unwrap_or_default()));
+            planning.push(self.plan_database(database, newest, series.collect()).boxed());
+        }
+        let mut plans: Vec<Plan> = stream::iter(planning).buffered(PARALLEL).boxed().collect().await;
+        let expiring = Vec::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| one.id.clone()));
+        match self.protected(context, expiring).await {
+            Ok(protected) => plans.iter_mut().for_each(|plan| plan.protect(&protected)),
+            Err(error) => plans.iter_mut().for_each(|plan| plan.suspend(error.clone())),
+        }
+        Ok(plans)
+    }
+
+    /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires.
+    async fn plan_database(
+        &self,
+        database: &str,
+        newest: &Success,
+        all: Vec<(Destination<'_>, Vec<Candidate>)>,
+    ) -> Plan {
+        let (mut decisions, mut problem) = (Vec::new(), plan::drill_found_wrong_rows(self.destination, database));
+        for (destination, series) in all {
+            let plan = self.plan_series(destination, newest, series).await;
+            decisions.splice(..0, plan.decisions.into_iter().filter(|(one, _)| !one.is_guest));
+            problem = problem.or(plan.problem);
+        }
+        let mut plan = Plan { decisions, problem: None };
+        if problem.is_none() && plan.expiring().next().is_some() {
+            // Its commit checked the snapshot, but that may be long ago.
+            let checked = within_more(REPOSITORY, CHECK_TIMEOUT, self.open.first_damaged_object(&newest.label)).await;
+            problem = checked.map_or_else(Some, |path| Some(plan::newest_is_damaged(newest, &path?)));
+        }
+        problem.into_iter().for_each(|problem| plan.suspend(problem));
+        plan
+    }
+
+    async fn plan_series(&self, destination: Destination<'_>, newest: &Success, series: Vec<Candidate>) -> Plan {
+        let (schedule, policy) = (destination.schedule, destination.policy());
+        let rules = Rules {
+            newest,
+            policy: policy.as_deref().unwrap_or_default(),
+            zone: timing::zone_of(schedule),
+            tally: &Tally::default(),
+            keep_after_loss_ms: schedule.spec.keep_after_loss_ms(),
+        };
+        let mut draft = Plan::new(&series, rules);
+        let newest = series.iter().find(|one| plan::is_of_run(one, newest)).map(|one| one.id.clone());
+        let confirmed = match (&policy, newest) {
+            (Err(error), _) => Err(error.clone()),
+            (Ok(_), Some(newest)) if draft.expiring().next().is_some() => self.confirm(newest, series, rules).await,
+            (Ok(_), _) => return draft,
+        };
+        confirmed.unwrap_or_else(|error| {
+            draft.suspend(error);
+            draft
+        })
+    }
+
+    /// Plans again with what a listing lacks: the recent losses, the row counts, and whether the snapshots that take the
+    /// place of the expiring ones are still readable.
+    async fn confirm(&self, newest: SnapshotId, mut series: Vec<Candidate>, rules: Rules<'_>) -> Result<Plan> {
+        let (_, tally) = &within(REPOSITORY, self.infos.read(&newest)).await?;
+        let mut read = BTreeSet::from([newest]);
+        'plan: loop {
+            if tally.rows.iter().all(|rows| *rows <= Some(0)) {
+                let later_runs = series.partition_point(|one| one.sequence > rules.newest.sequence);
+                self.find_rows(&mut series[later_runs..]).await?;
+            }
+            let plan = Plan::new(&series, Rules { tally, ..rules });
+            for id in plan.successors() {
+                if read.insert(id.clone()) && tally::readable(within(REPOSITORY, self.infos.read(id)).await)?.is_none()
+                {
+                    series.iter_mut().filter(|one| one.id == *id).for_each(|one| one.integrity = Integrity::Unreadable);
+                    continue 'plan;
+                }
+            }
+            return Ok(plan);
+        }
+    }
+
+    /// Finds out which snapshots have rows, up to the newest that has.
+    async fn find_rows(&self, series: &mut [Candidate]) -> Result<()> {
+        for one in Vec::from_iter(series.iter_mut().filter(|one| one.is_intact() && one.has_rows != Some(false))) {
+            let reading = row_counts::has_rows(&self.open, &one.id).boxed();
+            one.has_rows = tally::readable(within_more(REPOSITORY, CHECK_TIMEOUT, reading).await)?.flatten();
+            if one.has_rows == Some(true) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn protected(&self, context: &Context, ids: Vec<SnapshotId>) -> Result<Protected> {
+        let (mut protected, record) = (Protected::default(), self.destination.repository()?);
+        if ids.is_empty() {
+            return Ok(protected);
+        }
+        if let Some(originals) = self.destination.originals() {
+            let holds = holds_in(context, originals).await;
+            protected.held_originals =
+                holds.context(|| "all copies were kept, because the holds of their originals cannot be read")?;
+        }
+        let locks = within_more(REPOSITORY, time_for(ids.len()), self.open.snapshot_locks(&ids).boxed()).await?;
+        protected.locked = ids.iter().zip(locks).filter_map(|(id, lock)| lock.map(|_| id.clone())).collect();
+        let is_attached =
+            |id: &SnapshotId| context.meta.view(|state| removal::attached_as(state, record, id).is_some());
+        protected.attached = ids.into_iter().filter(is_attached).collect();
+        Ok(protected)
+    }
+}
+
+async fn holds_in(context: &Context, destination: Destination<'_>) -> Result<BTreeSet<SnapshotId>> {
+    let open = within(REPOSITORY, context.open(destination.repository()?)).await?;
+    let held = within(REPOSITORY, open.holds()).await?;
+    within(REPOSITORY, open.check_there()).await.map(|()| held)
+}

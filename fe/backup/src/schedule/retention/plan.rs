@@ -1,0 +1,292 @@
+//! Decides which snapshots of one database stay, and why. Pure.
+//!
+//! [`Reason`] lists every ground for keeping a snapshot, and each has a function below. A snapshot to which none applies
+//! expires. Snapshots do not age by the current time, so a jump of the clock cannot expire them.
+//!
+//! A plan covers the complete, readable snapshots that the schedule took or adopted. Retention never touches others.
+
+use super::series::{Candidate, Integrity};
+use crate::dating::{Date, EXPLANATIONS};
+use crate::schedule::destination::{Destination, Role};
+use crate::schedule::policy::Period;
+use crate::schedule::timing::{seconds, to_local};
+use coffer_fe_meta::catalog::schedule::Success;
+use coffer_fe_meta::error::Error;
+use coffer_repo::{SnapshotId, Tally};
+use std::collections::BTreeSet;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Decision {
+    Keep(Reason),
+    Expire,
+}
+
+/// Why a snapshot stays. If several reasons apply, the plan names the first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// Its `__info_` object cannot be read, so nothing is known about it.
+    Unreadable,
+    /// Its run is later than the backup that started this pass. The next pass decides.
+    LaterRun,
+    /// The schedule has no `keep_` rules for this repository.
+    NoRules,
+    /// A rule such as `keep_daily` selects it.
+    Rule(Period),
+    /// It is the database's newest backup.
+    Newest,
+    /// ALTER SNAPSHOT has put it on hold.
+    Held,
+    /// A table lost most of its rows after it, within `keep_after_loss`.
+    BeforeLoss,
+    /// Later runs could not count their rows, so a loss after it would not have been noticed yet.
+    LastCounted,
+    /// All later snapshots are empty or damaged.
+    LastWithRows,
+    /// It has a partition that all later snapshots lack because tablets were lost.
+    LastWithPartition,
+    /// All later snapshots lack partitions because tablets were lost.
+    LastWhole,
+    /// Nothing of this database expires until the problem is solved; see [`Plan::suspend`].
+    Suspended(Error),
+    /// It is a copy of a snapshot that is on hold. The next COPY job brings that hold.
+    OriginalHeld,
+    /// It is attached as a database. A pass after the attachment has ended expires it.
+    Attached,
+    /// It is under S3 Object Lock. A pass after the lock has ended expires it.
+    Locked,
+}
+
+/// What a plan depends on, apart from the snapshots.
+#[derive(Clone, Copy)]
+pub(crate) struct Rules<'a> {
+    /// The newest backup that is known to have arrived in the repository.
+    pub(crate) newest: &'a Success,
+    pub(crate) policy: &'a [(Period, u64)],
+    pub(crate) zone: &'a str,
+    /// The row counts and losses that the newest snapshot records.
+    pub(crate) tally: &'a Tally,
+    pub(crate) keep_after_loss_ms: u64,
+}
+
+/// The snapshots that something other than the schedule protects.
+#[derive(Default)]
+pub(crate) struct Protected {
+    pub(crate) held_originals: BTreeSet<SnapshotId>,
+    pub(crate) attached: BTreeSet<SnapshotId>,
+    pub(crate) locked: BTreeSet<SnapshotId>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    /// Newest first.
+    pub(crate) decisions: Vec<(Candidate, Decision)>,
+    /// Why retention is suspended for this database.
+    pub(crate) problem: Option<Error>,
+}
+
+/// A ground for keeping snapshots. It gets the readable snapshots from the newest backup to the oldest, and returns those
+/// that it keeps.
+type Ground = for<'a> fn(&[&'a Candidate], Rules<'_>) -> Vec<&'a Candidate>;
+
+const GROUNDS: [(Reason, Ground); 7] = [
+    (Reason::Newest, newest),
+    (Reason::Held, held),
+    (Reason::BeforeLoss, before_loss),
+    (Reason::LastCounted, last_counted),
+    (Reason::LastWithRows, last_with_rows),
+    (Reason::LastWithPartition, last_with_partition),
+    (Reason::LastWhole, last_whole),
+];
+
+impl Plan {
+    /// `all` is newest first. The pass then applies [`Plan::suspend`] and [`Plan::protect`].
+    pub(crate) fn new(all: &[Candidate], rules: Rules<'_>) -> Plan {
+        let mut plan =
+            Plan { decisions: all.iter().map(|one| (one.clone(), Decision::Expire)).collect(), problem: None };
+        let (unreadable, readable): (Vec<_>, Vec<_>) = all.iter().partition(|one| is_unreadable(one));
+        plan.keep(&Reason::Unreadable, &unreadable);
+        let Some(at) = readable.iter().position(|one| is_of_run(one, rules.newest) && one.is_intact()) else {
+            plan.suspend(newest_is_missing(rules.newest));
+            return plan;
+        };
+        let (later_runs, series) = readable.split_at(at);
+        plan.keep(&Reason::LaterRun, later_runs);
+        plan.keep_if(&Reason::NoRules, |_| rules.policy.is_empty());
+        for (period, count) in rules.policy {
+            plan.keep(&Reason::Rule(*period), &selected_by_rule(series, *period, *count, rules.zone));
+        }
+        for (reason, ground) in GROUNDS {
+            plan.keep(&reason, &ground(series, rules));
+        }
+        plan
+    }
+
+    /// Keeps everything. The problem is [`newest_is_missing`], [`newest_is_damaged`] or [`drill_found_wrong_rows`], or the
+    /// pass could not read something that the plan relies on.
+    pub(crate) fn suspend(&mut self, problem: Error) {
+        self.keep_if(&Reason::Suspended(problem.clone()), |_| true);
+        self.problem.get_or_insert(problem);
+    }
+
+    pub(crate) fn protect(&mut self, protected: &Protected) {
+        self.keep_if(&Reason::OriginalHeld, |one| protected.held_originals.contains(&one.id));
+        self.keep_if(&Reason::Attached, |one| protected.attached.contains(&one.id));
+        self.keep_if(&Reason::Locked, |one| protected.locked.contains(&one.id));
+    }
+
+    /// Oldest first.
+    pub(crate) fn expiring(&self) -> impl Iterator<Item = &Candidate> {
+        self.decisions.iter().rev().filter(|(_, decision)| *decision == Decision::Expire).map(|(one, _)| one)
+    }
+
+    /// The snapshots that take the place of the expiring ones: for each, the next newer intact one that stays.
+    pub(crate) fn successors(&self) -> Vec<&SnapshotId> {
+        let intact = Vec::from_iter(self.decisions.iter().filter(|(one, _)| one.is_intact()));
+        let pairs = intact.windows(2).filter(|pair| pair[0].1 != Decision::Expire && pair[1].1 == Decision::Expire);
+        pairs.map(|pair| &pair[0].0.id).collect()
+    }
+
+    fn keep(&mut self, reason: &Reason, kept: &[&Candidate]) {
+        let ids = BTreeSet::from_iter(kept.iter().map(|one| &one.id));
+        self.keep_if(reason, |one| ids.contains(&one.id));
+    }
+
+    fn keep_if(&mut self, reason: &Reason, applies: impl Fn(&Candidate) -> bool) {
+        for (one, decision) in &mut self.decisions {
+            if *decision == Decision::Expire && applies(one) {
+                *decision = Decision::Keep(reason.clone());
+            }
+        }
+    }
+}
+
+fn is_unreadable(one: &Candidate) -> bool {
+    one.integrity == Integrity::Unreadable
+}
+
+pub(super) fn is_of_run(one: &Candidate, run: &Success) -> bool {
+    one.sequence == run.sequence && one.id.label() == run.label
+}
+
+/// The newest snapshot of each of the last `count` periods that have one. If a clock was wrong, a snapshot stays if any
+/// explanation of the dates selects it.
+fn selected_by_rule<'a>(series: &[&'a Candidate], period: Period, count: u64, zone: &str) -> Vec<&'a Candidate> {
+    let select = |is_misdated: fn(&Date) -> bool| {
+        let (mut periods, mut misdated_periods, mut kept) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        for one in series {
+            if periods.len() as u64 >= count {
+                break;
+            }
+            // Consecutive misdated snapshots compete only with each other. With `keep_last` 2, three runs under a wrong
+            // clock leave two of their own, and the two snapshots before them.
+            let taken = if is_misdated(&one.date) {
+                &mut misdated_periods
+            } else {
+                misdated_periods.clear();
+                &mut periods
+            };
+            // A damaged or unconfirmed snapshot is kept as long as an intact one would be, but uses up no period.
+            let has_room = (taken.len() as u64) < count;
+            let is_first = |number| if one.is_intact() { taken.insert(number) } else { !taken.contains(&number) };
+            kept.extend((has_room && period_of(one, period, zone).is_none_or(is_first)).then_some(*one));
+        }
+        kept
+    };
+    EXPLANATIONS.into_iter().flat_map(select).collect()
+}
+
+/// A number that is equal for snapshots of the same period; `None` for a time outside the calendar.
+fn period_of(one: &Candidate, period: Period, zone: &str) -> Option<i64> {
+    let utc_s = seconds(one.time_ms);
+    let offset_s = to_local(utc_s, zone)? - utc_s;
+    if period == Period::Run { Some(one.sequence.cast_signed()) } else { period.shared().number(utc_s, offset_s) }
+}
+
+fn newest<'a>(series: &[&'a Candidate], rules: Rules<'_>) -> Vec<&'a Candidate> {
+    series.iter().copied().filter(|one| one.sequence == rules.newest.sequence).collect()
+}
+
+fn held<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> {
+    series.iter().copied().filter(|one| one.is_held).collect()
+}
+
+fn before_loss<'a>(series: &[&'a Candidate], rules: Rules<'_>) -> Vec<&'a Candidate> {
+    let recent = rules.tally.losses.iter().filter(|loss| loss.age_ms < rules.keep_after_loss_ms);
+    recent.flat_map(|loss| of_run_or_earlier(series, loss.before.sequence)).collect()
+}
+
+fn last_counted<'a>(series: &[&'a Candidate], rules: Rules<'_>) -> Vec<&'a Candidate> {
+    let baseline = rules.tally.baseline.iter().filter(|_| rules.keep_after_loss_ms > 0);
+    baseline.flat_map(|run| of_run_or_earlier(series, run.sequence)).collect()
+}
+
+/// The newest intact snapshot that is known to have rows, and the newer ones that may have some.
+fn last_with_rows<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> {
+    let possible = undamaged(series).filter(|one| one.has_rows != Some(false));
+    up_to_first(possible, |one| one.is_intact() && one.has_rows.is_some())
+}
+
+/// For each partition that the newest snapshot lacks, the last snapshot that has it.
+fn last_with_partition<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> {
+    let mut lacking = series[0].lost.clone();
+    let has_any = |one: &&Candidate| match one.is_intact() {
+        true => lacking.keep_common(&one.lost),
+        false => lacking.clone().keep_common(&one.lost),
+    };
+    undamaged(series).filter(has_any).collect()
+}
+
+/// Partitions are matched by name, so after a rename [`last_with_partition`] may miss the right snapshot.
+fn last_whole<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> {
+    up_to_first(undamaged(series).filter(|one| one.lost.is_empty()), Candidate::is_intact)
+}
+
+/// The snapshot of a run. If that is gone or not intact, also the older ones up to the next intact one.
+fn of_run_or_earlier<'a>(series: &[&'a Candidate], sequence: u64) -> Vec<&'a Candidate> {
+    up_to_first(series.iter().copied().filter(|one| one.sequence <= sequence), Candidate::is_intact)
+}
+
+fn undamaged<'a>(series: &[&'a Candidate]) -> impl Iterator<Item = &'a Candidate> {
+    series.iter().copied().filter(|one| one.integrity != Integrity::Damaged)
+}
+
+/// Includes the first snapshot that `is_enough` accepts.
+fn up_to_first<'a>(
+    series: impl Iterator<Item = &'a Candidate>,
+    is_enough: fn(&Candidate) -> bool,
+) -> Vec<&'a Candidate> {
+    let mut is_done = false;
+    series.take_while(|one| !std::mem::replace(&mut is_done, is_enough(one))).collect()
+}
+
+/// The listing lacks the newest backup, or shows it as damaged.
+fn newest_is_missing(newest: &Success) -> Error {
+    Error::not_found(format!(
+        "the newest snapshot '{}' is missing or damaged, so older ones were kept; use RUN BACKUP SCHEDULE",
+        newest.label
+    ))
+}
+
+/// The check that precedes every expiry has failed at the object with this `path`.
+pub(super) fn newest_is_damaged(newest: &Success, path: &str) -> Error {
+    Error::corrupt(format!(
+        "older snapshots were kept, because the newest one, '{}', is damaged at '{path}'; use VERIFY REPOSITORY and then RUN \
+         BACKUP SCHEDULE, or free space with DROP SNAPSHOT",
+        newest.label
+    ))
+}
+
+/// After a drill in either of the schedule's repositories has found wrong rows, an older snapshot may be the last with
+/// the right ones.
+pub(super) fn drill_found_wrong_rows(
+    Destination { state, schedule, .. }: Destination<'_>,
+    database: &str,
+) -> Option<Error> {
+    let drills = state.extensions().drilled.get(&state.find_database(database)?.id)?;
+    let drill_in = |role| drills.get(&Destination::find(state, &schedule.id, role)?.repository().ok()?.id);
+    [Role::First, Role::Copy].into_iter().filter_map(drill_in).any(|drill| drill.had_wrong_rows).then(|| {
+        Error::corrupt(format!(
+            "older snapshots of database '{database}' were kept, because a drill found wrong rows; take a full backup and drill that"
+        ))
+    })
+}
