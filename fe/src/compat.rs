@@ -4,6 +4,7 @@ use crate::audit::Audit;
 use crate::exec::Context;
 use crate::exec::answer::Answer;
 use crate::exec::session::Session;
+use crate::load::probe::Port;
 use crate::load::{Begin, Loads};
 use crate::login::Login;
 use coffer_fe_cluster::backends::Backends;
@@ -15,6 +16,7 @@ use coffer_fe_meta::error::Result;
 use coffer_fe_raft::Meta;
 use coffer_fe_sql::ast::{ObjectName, RowFilter};
 use coffer_proto::ids::{PartitionId, TransactionId};
+use coffer_proto::v1::BackendAddress;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_table::Predicate;
 use std::sync::Arc;
@@ -171,6 +173,12 @@ pub(crate) mod in_metrics {
 }
 
 impl Loads {
+    /// Picks a backend round-robin whose address, selected by `endpoint`, accepts connections now. Fails with Unavailable
+    /// if none responds.
+    pub async fn next_backend(&self, endpoint: fn(&BackendAddress) -> &str) -> Result<BackendAddress> {
+        let sample = BackendAddress { http: "http".to_owned(), ..BackendAddress::default() };
+        self.reachable_backend(if endpoint(&sample) == sample.http { Port::Http } else { Port::Grpc }).await
+    }
     #[deprecated(note = "use `delete_rows`")]
     pub async fn delete(
         &self,

@@ -398,3 +398,6 @@ fn lock_tables(context: &Context, session: &Session, locks: &[TableLock]) -> Res
         "LOCK TABLES locks nothing: every statement commits by itself, and a query sees tables as they were when it began",
     ))
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,6 +7,7 @@
 
 use super::Loads;
 use super::ledger::{LoadDetails, statement};
+use crate::load::probe::Port;
 use crate::login::{basic_credentials, host_of};
 use axum::Router;
 use axum::extract::{ConnectInfo, Path, State};
@@ -57,7 +58,7 @@ async fn redirect_end(
 
 async fn to_backend(loads: &Loads, user: &str, password: &Secret, uri: &Uri, headers: &HeaderMap) -> Response {
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let backend = loads.next_backend(|backend| &backend.http).await;
+    let backend = loads.reachable_backend(Port::Http).await;
     let answer = backend.and_then(|backend| location(user, password, &backend.http, path));
     match answer {
         Ok(location) => (StatusCode::TEMPORARY_REDIRECT, [(LOCATION, location)]).into_response(),

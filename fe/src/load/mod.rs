@@ -16,7 +16,7 @@
 //! ([`two_phase`]) or it times out.
 //!
 //! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger`, `orphans` | `publication` | this file |
-//! `delete`, `rewrite`, `automatic`, `two_phase`, `broker`, `publisher`, `service`, `connectors`, `http`.
+//! `probe` | `delete`, `rewrite`, `automatic`, `two_phase`, `broker`, `publisher`, `service`, `connectors`, `http`.
 
 pub mod automatic;
 pub(crate) mod broker;
@@ -28,6 +28,7 @@ mod leader_forwarding;
 mod ledger;
 mod leftovers;
 mod orphans;
+pub(crate) mod probe;
 mod publication;
 mod publisher;
 mod quorum;
@@ -56,7 +57,6 @@ use coffer_proto::ids::{BackendId, DbId, TableId, TransactionId};
 use coffer_proto::v1;
 use coffer_stdx::active::{Active, ActiveGuard};
 use coffer_stdx::error::Reason;
-use coffer_stdx::net::Socket;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -64,16 +64,12 @@ use ledger::Ledger;
 use orphans::Claims;
 use quorum::Verdict;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
 
 const MAX_TIMEOUT_S: u64 = 259_200;
 const MAX_REQUEST_ID_BYTES: usize = 64;
-/// How long a backend may take to accept a connection before the next one is tried.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Begin {
@@ -385,47 +381,6 @@ impl Loads {
             }
         });
     }
-
-    /// Picks a backend round-robin whose address, selected by `endpoint`, accepts connections now. The probe skips a
-    /// backend that has died but not yet missed its heartbeat. Fails with Unavailable if none responds.
-    pub async fn next_backend(&self, endpoint: fn(&v1::BackendAddress) -> &str) -> Result<v1::BackendAddress> {
-        let mut addresses = self.shared.backends.addresses();
-        addresses.retain(|address| self.shared.backends.alive(BackendId(address.backend_id)));
-        if addresses.is_empty() {
-            return Err(Error::unavailable("no backend is alive; see SHOW BACKENDS"));
-        }
-        let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed) % addresses.len();
-        addresses.rotate_left(turn);
-        first_reachable(addresses, endpoint).await
-    }
-}
-
-/// The first backend whose address, selected by `endpoint`, accepts connections.
-async fn first_reachable(
-    addresses: Vec<v1::BackendAddress>,
-    endpoint: fn(&v1::BackendAddress) -> &str,
-) -> Result<v1::BackendAddress> {
-    let mut refused = Vec::new();
-    for address in addresses {
-        // On the HTTP port, wait for a response, because the kernel accepts connections even for a hung process.
-        let web = endpoint(&address).as_ptr() == address.http.as_ptr();
-        match timeout(PROBE_TIMEOUT, probe(endpoint(&address), web)).await {
-            Ok(Ok(())) => return Ok(address),
-            Ok(Err(error)) => refused.push(format!("{}: {error}", endpoint(&address))),
-            Err(_) => refused.push(format!("{}: no answer in {} ms", endpoint(&address), PROBE_TIMEOUT.as_millis())),
-        }
-    }
-    Err(Error::unavailable(format!("no backend takes connections ({}); see SHOW BACKENDS", refused.join("; "))))
-}
-
-/// Connects and, if `web`, waits for the first response byte. A TLS port's error reply counts too.
-async fn probe(address: &str, web: bool) -> std::io::Result<()> {
-    let mut endpoint = Socket::connect(address).await?;
-    if web {
-        endpoint.write_all(b"GET /api/health HTTP/1.0\r\n\r\n").await?;
-        endpoint.read_u8().await?;
-    }
-    Ok(())
 }
 
 fn unknown(id: TransactionId) -> Error {

@@ -1,5 +1,6 @@
 //! Tests of load transactions against in-memory state, without backends.
 
+use super::probe::{Port, first_reachable};
 use super::sample::table;
 use super::*;
 use crate::metrics::Metrics;
@@ -195,9 +196,9 @@ async fn rows_go_to_a_backend_that_answers() {
         let (mut client, _) = open.accept().await.unwrap();
         client.write_all(b"HTTP/1.0 200 OK").await.unwrap();
     });
-    let found = first_reachable(vec![dead.clone(), silent, alive], |backend| &backend.http).await.unwrap();
+    let found = first_reachable(vec![dead.clone(), silent, alive], Port::Http).await.unwrap();
     assert_eq!(found.backend_id, 2);
-    let error = first_reachable(vec![dead.clone()], |backend| &backend.http).await.unwrap_err();
+    let error = first_reachable(vec![dead.clone()], Port::Http).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.message().contains(&dead.http), "{error}");
 }

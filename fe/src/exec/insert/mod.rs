@@ -26,6 +26,7 @@ use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::query::{caller, parsing};
 use crate::exec::session::Session;
+use crate::load::probe::Port;
 use crate::load::{Begin, Loads};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::ipc::writer::StreamWriter;
@@ -374,7 +375,7 @@ async fn load(context: &Context, plan: v1::LoadPlan, rows: Rows, schema: &Schema
         return Err(Error::conflict("the table was changed during the statement; run it again"));
     }
     let (transaction_id, limit) = (plan.transaction_id, Duration::from_secs(u64::from(plan.timeout_s)));
-    let backend = context.loads.next_backend(|backend| &backend.grpc).await?;
+    let backend = context.loads.reachable_backend(Port::Grpc).await?;
     let peer = format!("backend {}", backend.grpc);
     let mut client = TabletsClient::new(connect(&backend.grpc)?)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)

@@ -14,6 +14,7 @@ pub(crate) use job::{QUALITY_ERROR, Spec};
 pub(crate) use pattern::Pattern;
 
 use super::{Begin, Loads};
+use crate::load::probe::Port;
 use coffer_fe_meta::catalog::broker_load::BrokerLoadJob;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::feature_version;
@@ -61,7 +62,7 @@ impl Loads {
             .map(|(group, patterns)| v1::FileGroup { files: patterns.iter().map(as_file).collect(), ..group.clone() });
         let request = v1::CheckFilesRequest { schema, groups: groups.collect() };
         // Probe the HTTP port, because that probe also detects and skips a hung backend.
-        let address = self.next_backend(|backend| &backend.http).await?.grpc;
+        let address = self.reachable_backend(Port::Http).await?.grpc;
         match tokio::time::timeout(CHECK_TIMEOUT, job::client(&address)?.check(request)).await {
             Ok(checked) => checked.map(drop).map_err(|status| job::backend_error(&status, &address)),
             Err(_) => Err(Error::timeout(format!("backend {address} did not check the load in time; submit it again"))),
