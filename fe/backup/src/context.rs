@@ -79,7 +79,7 @@ impl Context {
         self.open_for(repository, Purpose::Statement).await
     }
 
-    /// Like [`Context::open`], for a schedule's step that only adds to the repository. The steps of a run share one request.
+    /// Like [`Context::open`], for a schedule's step that only adds to the repository. Reuses a recently opened handle.
     pub(crate) async fn open_to_add(&self, repository: &Repository) -> Result<coffer_repo::Repository> {
         match self.state_of(repository.id).handle(repository, Instant::now()) {
             Some(opened) => self.repositories().reconnect(repository, &opened).await,

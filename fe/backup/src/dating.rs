@@ -1,6 +1,7 @@
 //! Answers "is this date right?" for recovery points, retention, health and restores. Pure.
 //!
 //! A date is *wrong* if the log or the repository proves it, *doubtful* if a [`Doubt`] applies, and otherwise trusted.
+//! The repository's proof is a marker, or the order of its segments and runs (`repo/src/points/clock.rs`).
 //! What the log knows reaches the repository through [`Dating::correction`], and comes back as
 //! [`RecoveryPoint::misdated`], so that other clusters and `cofferctl` get the same answer.
 //! `docs/design/clock.md` defines jumps and corrections.
@@ -10,6 +11,7 @@ use coffer_fe_meta::catalog::clock::{Clock, MAX_SKEW_MS, Step};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;
+use coffer_proto::ids::JobId;
 use coffer_repo::SnapshotId;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{Correction, RecoveryPoint, WrongClock};
@@ -137,17 +139,20 @@ impl<'a> Dating<'a> {
 
     /// The snapshot that a running backup will write.
     pub(crate) fn of_running_backup(self, job: &BackupJob) -> Date {
-        let date = self.of_time(job.times.created);
-        Date { is_wrong: date.has(Doubt::InFuture) || self.clock.ids_while_behind.contains(&job.id.0), ..date }
+        self.of_own_backup(job.id, &job.timestamp, self.now_ms)
     }
 
     /// The snapshot of one of this cluster's backups, without asking its repository.
     pub(crate) fn of_finished_backup(self, backup: &PastBackup) -> Date {
+        self.of_own_backup(backup.job, &backup.timestamp, backup.finished_ms)
+    }
+
+    /// The backup had begun by `latest_ms`. When the clock steps back, the log moves its own times, but it cannot move a
+    /// snapshot's `timestamp`.
+    fn of_own_backup(self, job: JobId, timestamp: &str, latest_ms: u64) -> Date {
         let behind = &self.clock.ids_while_behind;
-        // When the clock steps back, the log moves `finished_ms`, but it cannot move the snapshot's timestamp.
-        let was_ahead =
-            backup.job.0 < behind.start && backup.timestamp > timestamp_text(backup.finished_ms + MAX_SKEW_MS);
-        Date { is_wrong: was_ahead || behind.contains(&backup.job.0), ..self.of_time(backup.finished_ms) }
+        let was_ahead = job.0 < behind.start && *timestamp > *timestamp_text(latest_ms.saturating_add(MAX_SKEW_MS));
+        Date { is_wrong: was_ahead || behind.contains(&job.0), ..self.of_time(latest_ms) }
     }
 
     /// What this cluster can prove about the dates in a writable repository, if its clock was corrected recently.

@@ -31,7 +31,7 @@ pub(crate) struct Transfer {
     pub(crate) silent_ms: u64,
 }
 
-/// A value holds what the tasks of one job share under one leader. Methods that take the `State` do no I/O.
+/// One instance per job and leader holds the state that the job's tasks share. Methods that take the `State` do no I/O.
 #[async_trait]
 pub(crate) trait JobKind: Send + Sync + 'static {
     /// The jobs of this kind that are active or not yet cleaned up.
@@ -54,7 +54,7 @@ pub(crate) trait JobKind: Send + Sync + 'static {
     /// Fills in the planner's memory before the first plan.
     async fn prepare(&self, _: &JobContext, _: &mut Memory) {}
 
-    /// Confirms what the job takes over from earlier snapshots, if [`JobKind::prepare`] has made a guess.
+    /// The unchanged partitions that a backup reuses from its bases. Called only if [`JobKind::prepare`] set a tentative list.
     async fn carried(&self, _: &JobContext) -> Carried {
         Carried::default()
     }

@@ -50,7 +50,7 @@ pub struct JobTask<'a> {
     pub name: &'a str,
     /// Selects one of several equally good brokers.
     pub turn: u32,
-    /// Caches the repository as the job first opened it, for later tasks to reuse.
+    /// A handle that the task may reuse. If there is none, it is set to the one that the task opens.
     pub first_handle: &'a OnceLock<coffer_repo::Repository>,
 }
 

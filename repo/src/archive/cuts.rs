@@ -31,7 +31,12 @@ impl Repository {
 
     /// Writes the segment's marker. Its position never moves back, so that lost records remain damage.
     pub(crate) async fn mark_cut(&self, id: PackPrefix) -> Result<()> {
-        let position = self.record_numbers(id).await?.pop_last().max(self.cut_position(id).await?);
+        self.mark_cut_after(id, self.record_numbers(id).await?.pop_last()).await
+    }
+
+    /// Like [`Repository::mark_cut`], for a caller that knows which record has `arrived`.
+    pub(crate) async fn mark_cut_after(&self, id: PackPrefix, arrived: Option<u64>) -> Result<()> {
+        let position = arrived.max(self.cut_position(id).await?);
         let text = position.map_or_else(|| "cut\n".to_owned(), |number| format!("{WITH_POSITION}{number}\n"));
         self.put_small(&self.layout.cut_marker(id), text.into()).await
     }

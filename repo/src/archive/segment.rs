@@ -45,7 +45,7 @@ pub(crate) struct Segments {
     pub(crate) has_renames: bool,
     /// Whether the folder of markers for misdated backups exists.
     pub(crate) has_misdated: bool,
-    /// Whether the folder of cut markers exists.
+    /// Whether the folder of markers for partly copied segments exists.
     pub(crate) has_cuts: bool,
 }
 
@@ -140,14 +140,6 @@ impl Repository {
             has_renames: has(self.layout.renames()),
             has_misdated: has(self.layout.misdated()),
             has_cuts: has(self.layout.cuts()),
-        })
-    }
-
-    /// The readable ones among these segments, and the open segments. Later segments are not read, so none counts as closed.
-    pub(crate) async fn segments_by_id(&self, ids: Vec<PackPrefix>) -> Result<Segments> {
-        Ok(Segments {
-            readable: self.read_heads(ids, Source::Storage).await?.into_values().collect(),
-            ..Segments::default()
         })
     }
 

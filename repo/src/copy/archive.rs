@@ -179,6 +179,12 @@ impl Archives<'_> {
     pub(super) async fn follow(self, copied: Option<Link>, wanted: Link, mover: &dyn Mover) -> Result<bool> {
         let copied = match copied {
             Some(link) if self.has_record(link).await? => Some(link),
+            // The copy goes on with a later segment, and the loss of this record must not become a gap before that.
+            Some(lost)
+                if lost.segment != wanted.segment && !self.target.record_numbers(lost.segment).await?.is_empty() =>
+            {
+                self.target.mark_cut_after(lost.segment, Some(lost.number)).await.map(|()| None)?
+            }
             _ => None,
         };
         let is_near = |link: &Link| link.segment == wanted.segment && wanted.number <= link.number + UNLISTED_RECORDS;

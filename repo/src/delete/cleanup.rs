@@ -61,27 +61,11 @@ impl Repository {
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
         let mut collector = Collector::new(self, remover);
         let mut garbage = self.garbage_of(snapshot, &owned).await?;
-        let marker = self.unlink_cancelled(snapshot, &owned, &garbage, &mut collector).await?;
+        let marker = self.unlink_cancelled(snapshot, *packs, &owned, &garbage, &mut collector).await?;
         garbage.objects.entry(snapshot.clone()).or_default().extend(marker);
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
         collector.sweep(&mut garbage).await
-    }
-
-    /// Whether the job has left a complete snapshot that has all its objects, and that nobody has begun to drop.
-    pub async fn has_intact_snapshot(
-        &self,
-        snapshot: &SnapshotId,
-        packs: &PackPrefix,
-        meta: &SnapshotMeta,
-    ) -> Result<bool> {
-        let folder = self.survey(snapshot).await?;
-        let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
-        let count = |kind| folder.iter().filter(|found| found.object.kind == kind).count();
-        if owned.infos().is_empty() || count(ObjectKind::Info) > 1 || count(ObjectKind::Drop) > 0 {
-            return Ok(false);
-        }
-        Ok(!self.is_broken(snapshot, &owned, &self.garbage_of(snapshot, &owned).await?).await?)
     }
 
     /// Deletes the info, after writing a `__drop_` marker unless there is one. Returns the new marker. The job may have
@@ -89,6 +73,7 @@ impl Repository {
     async fn unlink_cancelled(
         &self,
         snapshot: &SnapshotId,
+        job: PackPrefix,
         owned: &Owned<'_>,
         contents: &Garbage,
         collector: &mut Collector<'_>,
@@ -96,7 +81,7 @@ impl Repository {
         if owned.infos().is_empty() {
             return Ok(None);
         }
-        let (mut written, (marker, bytes)) = (None, marker_for(snapshot, owned)?);
+        let (mut written, (marker, bytes)) = (None, marker_for(snapshot, owned, job)?);
         let path = self.layout.path_of(snapshot, &marker);
         if owned.objects.iter().all(|found| found.object.kind != ObjectKind::Drop) {
             // A cancelled backup must disappear even from storage that refuses writes.
@@ -126,13 +111,13 @@ impl Repository {
         if self.is_broken(snapshot, owned, contents).await? { Ok(()) } else { Err(held) }
     }
 
-    async fn is_broken(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<bool> {
+    pub(super) async fn is_broken(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<bool> {
         Ok(self.is_being_deleted(snapshot, owned, contents).await?
             || unless_transient(self.lacks_something(snapshot).await)?.unwrap_or(false))
     }
 }
 
-fn owner(snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<Owner> {
+pub(super) fn owner(snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<Owner> {
     let mut job = evidence_of_meta(meta);
     job.jobs = [*packs].into();
     job.names.insert(meta_object(snapshot, meta)?.name());

@@ -5,6 +5,7 @@
 
 use crate::delete::collector::Collector;
 use crate::delete::removal::{InUse, Target, marker_for, owned_by};
+use crate::format::layout::PackPrefix;
 use crate::format::layout::SnapshotId;
 use crate::protect::lease::Remover;
 use crate::read::bulk_listing::Selection;
@@ -100,7 +101,7 @@ impl Repository {
                 let id = &snapshots[at];
                 let surveyed = self.survey_owners(id, &folder?.objects).await?;
                 let owned = owned_by(id, &surveyed, now_ms)?;
-                let (object, marker) = marker_for(id, &owned)?;
+                let (object, marker) = marker_for(id, &owned, PackPrefix::random())?;
                 Ok(Expiring {
                     at,
                     target: self.target(id, &owned),

@@ -5,6 +5,7 @@ pub(crate) mod cleanup;
 mod collector;
 mod expiry;
 mod garbage;
+mod late_cleanup;
 mod locked;
 pub(crate) mod progress;
 pub(crate) mod prune;

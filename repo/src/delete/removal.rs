@@ -78,7 +78,7 @@ impl Repository {
             return Err(found.error.clone())
                 .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
         }
-        let (marker, bytes) = marker_for(snapshot, &owned)?;
+        let (marker, bytes) = marker_for(snapshot, &owned, PackPrefix::random())?;
         let path = self.layout.path_of(snapshot, &marker);
         match self.put_small(&path, bytes.clone()).await {
             Ok(()) => self.unlink(snapshot, &owned, path, &mut collector, in_use).await?,
@@ -312,7 +312,11 @@ fn uses(lease: &Lease, snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>) -> bo
 }
 
 /// A new `__drop_` marker and its content.
-pub(super) fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(SnapshotObject, Vec<u8>)> {
+pub(super) fn marker_for(
+    snapshot: &SnapshotId,
+    owned: &Owned<'_>,
+    nonce: PackPrefix,
+) -> Result<(SnapshotObject, Vec<u8>)> {
     let needs_naming = |found: &&&Surveyed| {
         !found.is_root() && !found.evidence.packs.iter().any(|pack| owned.jobs.contains(&pack.prefix()))
     };
@@ -323,7 +327,7 @@ pub(super) fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<(Sn
         timestamp: snapshot.timestamp().to_owned(),
         pack_prefixes: owned.jobs.iter().map(PackPrefix::to_string).collect(),
         objects: owned.objects.iter().filter(needs_naming).map(|found| found.object.name()).collect(),
-        nonce: Some(PackPrefix::random()),
+        nonce: Some(nonce),
         shared_prefixes: shared.take(MAX_MARKER_PREFIXES).copied().collect(),
     };
     let bytes = to_json_within(&marker, MAX_MARKER_BYTES, "the drop marker")?;

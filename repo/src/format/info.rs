@@ -332,7 +332,8 @@ pub(crate) struct DropMarker {
     /// File names of the snapshot's objects that reference no pack under `pack_prefixes`, which cannot identify them.
     #[serde(default)]
     pub(crate) objects: BTreeSet<String>,
-    /// A random value that gives the markers of concurrent drops different file names. Coffer 0.1.0 omits it.
+    /// A random value that gives the markers of concurrent drops different file names. Coffer 0.1.0 omits it. A cancelled
+    /// backup uses its own pack prefix, so that it recognises its marker.
     #[serde(default)]
     pub(crate) nonce: Option<PackPrefix>,
     /// Other jobs whose packs the snapshot used. Its parts no longer tell once their layers are deleted.

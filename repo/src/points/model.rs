@@ -51,7 +51,7 @@ pub enum Condition {
     Restorable,
     /// A restore of some tables may fail.
     Damaged,
-    /// It restores, but only when it is named.
+    /// A wrong clock dated the point. A restore prefers any other, unless the statement names its snapshot.
     Misdated,
 }
 

@@ -27,7 +27,8 @@ pub enum Scope<'a> {
     Named(&'a str),
     /// Only the segments that start at the listed snapshots.
     Listed,
-    /// Like [`Scope::Named`], for all databases of a listing's scope.
+    /// Like [`Scope::Named`], for all databases of a listing's scope. Their segments of all times are read, because
+    /// later ones can show that earlier ones are misdated.
     Of(&'a view::Scope),
 }
 
@@ -67,10 +68,13 @@ impl Repository {
         })
     }
 
-    /// The points of the `listed` snapshots without the archive. Unlike [`RecoveryPoints::of_snapshots`], they include
-    /// what the repository's markers say about wrong clocks.
-    pub async fn snapshot_points(&self, listed: &[Listed]) -> Result<RecoveryPoints> {
-        Ok(RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), &self.marks().await?))
+    /// Like [`Repository::corrected_points`], for the `listed` snapshots without the archive.
+    pub async fn snapshot_points(&self, listed: &[Listed], correction: Option<Correction>) -> Result<RecoveryPoints> {
+        let (mut marks, points) =
+            (self.marks().await?, |marks: &Marks| RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), marks));
+        let new_markers = correction.map(|known| known.markers(&points(&marks))).unwrap_or_default();
+        marks.extend(new_markers.0.clone());
+        Ok(RecoveryPoints { new_markers, ..points(&marks) })
     }
 
     /// The segments in `scope`, grouped by database.

@@ -3,10 +3,10 @@
 use super::check::{Examiner, PackContents};
 use super::impact::Impact;
 use super::inventory::{Inventory, Window};
-use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
+use super::report::{MAX_FINDINGS, NOT_STORED, Report};
 use super::request::Selection;
 use crate::format::layout::{PackId, SnapshotId};
-use crate::read::health::{Health, PackDamage, UNLOCKED};
+use crate::read::health::{Health, LEFT_UNLOCKED, PackDamage, UNLOCKED};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
@@ -108,11 +108,7 @@ impl Repository {
             health.discard_corrupt();
             warnings.push("Earlier verification results were damaged, and this one replaces them".to_owned());
         }
-        findings.extend(health.corrupt.iter().map(|name| Finding {
-            object: self.layout.health_record(name),
-            problem: "earlier verification results are lost; a full VERIFY REPOSITORY replaces them".to_owned(),
-            ..Finding::default()
-        }));
+        findings.extend(self.corrupt_health_records(&health));
         let mut report = Report {
             snapshots: (inventory.snapshots.len() - dropped.len()) as u64,
             packs: inventory.referenced_packs,
@@ -203,7 +199,8 @@ fn update(
     }
     for (id, committed_ms) in &inventory.snapshots {
         let known = health.snapshots.entry(id.clone()).or_default();
-        let unlocked = known.metadata_damage.take().filter(|text| wants_locks && text == UNLOCKED);
+        let unlocked =
+            known.metadata_damage.take().filter(|text| wants_locks && (text == UNLOCKED || text == LEFT_UNLOCKED));
         known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
         let Some(stamp) = stamp else { continue };
         known.checked_ms = stamp.checked_ms;

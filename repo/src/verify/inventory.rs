@@ -9,6 +9,7 @@ use crate::format::checksum::Checksum;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::pack::{BlobEntry, FOOTER_BYTES};
 use crate::format::stray::Stray;
+use crate::read::health::Health;
 use crate::repository::Repository;
 use crate::repository::objects::Packs;
 use coffer_stdx::{Error, Result};
@@ -45,17 +46,13 @@ pub struct Inventory {
     pub(super) suspects: BTreeSet<PackId>,
     /// Segments of the archive to recheck: a record is unreadable, or an earlier verification found damage.
     pub(super) doubtful_segments: BTreeSet<PackPrefix>,
-    /// The path of an unreadable result of an earlier verification, which may have named damaged packs.
-    pub(super) corrupt_health_record: Option<String>,
 }
 
-/// How an inventory finds the segments after its snapshots.
+/// What an inventory needs to know about the rest of the repository, if the caller has read it already.
 #[derive(Clone, Copy)]
-pub(super) enum Reach {
-    /// It reads the first record of every segment, which also shows where each must end.
-    WholeArchive,
-    /// It looks up each snapshot's own segment by id.
-    OwnSegments,
+pub(super) struct Surroundings<'a> {
+    pub(super) segments: &'a Segments,
+    pub(super) health: &'a Health,
 }
 
 /// A pack to check.
@@ -133,10 +130,49 @@ impl References<'_> {
 impl Repository {
     /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
     pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
-        Box::pin(self.take_inventory(request, from, Reach::WholeArchive)).await
+        let mut inventory = Box::pin(self.take_inventory(request, from, None)).await?;
+        for found in self.damaged_keys().await? {
+            // A damaged key object may keep the passphrase from opening any snapshot, so mark all as affected.
+            for id in inventory.snapshots.keys() {
+                inventory.metadata_damage.entry(id.clone()).or_insert_with(|| found.summary());
+            }
+            inventory.findings.push(found);
+        }
+        inventory.findings.extend(self.missing_repo_info().await?);
+        self.check_there().await.map(|()| inventory)
     }
 
-    pub(super) async fn take_inventory(&self, request: &Request, from: u64, reach: Reach) -> Result<Inventory> {
+    pub(super) async fn damaged_keys(&self) -> Result<Vec<Finding>> {
+        let finding =
+            |(object, error): (_, Error)| Finding { object, problem: error.message().to_owned(), ..Finding::default() };
+        Ok(self.check_keys().await?.into_iter().map(finding).collect())
+    }
+
+    pub(super) async fn missing_repo_info(&self) -> Result<Option<Finding>> {
+        let object = self.layout.repo_info();
+        Ok((!self.exists(&object).await?).then(|| Finding {
+            object,
+            problem: MISSING.to_owned(),
+            ..Finding::default()
+        }))
+    }
+
+    pub(super) fn corrupt_health_records(&self, health: &Health) -> Vec<Finding> {
+        let finding = |name| Finding {
+            object: self.layout.health_record(name),
+            problem: "earlier verification results are lost; a full VERIFY REPOSITORY replaces them".to_owned(),
+            ..Finding::default()
+        };
+        health.corrupt.iter().map(finding).collect()
+    }
+
+    /// Like [`Repository::inventory`], without the repository's own objects.
+    pub(super) async fn take_inventory(
+        &self,
+        request: &Request,
+        from: u64,
+        known: Option<Surroundings<'_>>,
+    ) -> Result<Inventory> {
         let (first, last) = request.selection.bounds();
         let (mut heads, strays) = self.heads(&request.scope).await?;
         self.check_metas(&mut heads).await?;
@@ -144,23 +180,19 @@ impl Repository {
         let mut references = References { selection: request.selection, window: &mut window, packs: BTreeMap::new() };
         self.references(&mut heads, &mut references).await?;
         let mut stored = self.packs_of(&references.packs.keys().map(PackId::prefix).collect()).await?;
-        let segments = match reach {
-            Reach::WholeArchive => self.segments().await?,
-            Reach::OwnSegments => self.segments_by_id(heads.iter().filter_map(|head| head.own_job).collect()).await?,
-        };
+        let segments = if let Some(known) = known { known.segments } else { &self.segments().await? };
         let doubtful_segments =
-            Box::pin(self.archive_references(&segments, &heads, &request.scope, &mut references, &mut stored)).await?;
+            Box::pin(self.archive_references(segments, &heads, &request.scope, &mut references, &mut stored)).await?;
         let referenced = references.packs;
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
 
         let mut inventory = self.describe(&heads, strays, &request.scope).await?;
-        let health = self.health().await?;
-        inventory.corrupt_health_record = health.corrupt.first().map(|name| self.layout.health_record(name));
-        let known = health.packs;
+        let health = if let Some(known) = known { known.health } else { &self.health().await? };
         inventory.doubtful_segments = doubtful_segments;
         inventory.referenced_packs = referenced.len() as u64;
         let is_short = |pack, found: &Referenced| size(pack) <= found.end.saturating_add(FOOTER_BYTES);
-        let suspects = referenced.iter().filter(|(pack, found)| is_short(*pack, found) || known.contains_key(*pack));
+        let suspects =
+            referenced.iter().filter(|(pack, found)| is_short(*pack, found) || health.packs.contains_key(*pack));
         inventory.suspects = suspects.map(|(pack, _)| *pack).collect();
 
         let positions = referenced.iter().map(|(pack, found)| (found.position, size(pack)));
@@ -254,17 +286,6 @@ impl Repository {
                 let snapshots = [held.label().to_owned()].into();
                 inventory.findings.push(Finding { snapshots, ..finding(self.layout.hold(&held), problem) });
             }
-        }
-        for (path, error) in self.check_keys().await? {
-            // A damaged key object may keep the passphrase from opening any snapshot, so mark all as affected.
-            let found = finding(path, error.message().to_owned());
-            for id in inventory.snapshots.keys() {
-                inventory.metadata_damage.entry(id.clone()).or_insert_with(|| found.summary());
-            }
-            inventory.findings.push(found);
-        }
-        if !self.exists(&self.layout.repo_info()).await? {
-            inventory.findings.push(finding(self.layout.repo_info(), MISSING.to_owned()));
         }
         // Check that the repository is still mounted: an unmounted file system lists as empty.
         self.check_there().await?;

@@ -32,8 +32,6 @@ pub(super) struct SnapshotHead {
     pub(super) parts: Vec<String>,
     /// Pack prefixes of the jobs whose packs the snapshot uses, if `__info_` records them.
     jobs: Option<BTreeSet<PackPrefix>>,
-    /// The job that wrote the snapshot, whose id is also that of its segment.
-    pub(super) own_job: Option<PackPrefix>,
     /// The snapshot's `__meta_` object and the dummy manifest part of `protect::guard`.
     others: Vec<SnapshotObject>,
     /// The path and problem of each damaged object found so far.
@@ -69,7 +67,6 @@ impl SnapshotHead {
     fn describe(&mut self, info: SnapshotInfo) -> Result<()> {
         self.others.push(checksum_in(&info.meta.name, "the meta of a snapshot")?);
         self.parts = info.manifests.into_iter().map(|part| part.name).collect();
-        self.own_job = info.pack_prefix.parse().ok();
         if let Some(shared) = info.shared_prefixes {
             self.jobs = Some(shared.iter().chain([&info.pack_prefix]).map(|job| job.parse()).collect::<Result<_>>()?);
         }
@@ -109,7 +106,6 @@ impl Repository {
                 committed_ms: stat.modified_ms,
                 parts: Vec::new(),
                 jobs: None,
-                own_job: None,
                 others: guards.map(|(guard, _)| guard.clone()).collect(),
                 damage: Vec::new(),
             };

@@ -27,6 +27,7 @@ pub use crate::read::health::PackDamage;
 pub use check::{Examiner, PackContents};
 pub use conclusion::{Conclusion, Stamp, Verified};
 pub use inventory::{Inventory, SelectedPack};
+pub use quick::QuickChecks;
 pub use report::{Finding, Report};
 pub(crate) use report::{MISSING, NOT_STORED};
 pub use request::{Depth, Request, Scope, Selection};

@@ -1,34 +1,68 @@
-//! Checks one snapshot before retention deletes older ones. It reads no other snapshot and no other segment.
+//! Checks single snapshots before retention deletes older ones. What concerns the whole repository is read only once.
 
-use super::inventory::Reach;
+use super::inventory::Surroundings;
+use super::report::Finding;
 use super::request::{Depth, Request, Scope, Selection};
+use crate::archive::segment::{Segment, Segments};
+use crate::read::health::Health;
 use crate::repository::Repository;
+use crate::repository::shelf::Source;
 use coffer_stdx::Result;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+
+/// Quick verifications of several snapshots of one repository. They write nothing.
+#[non_exhaustive]
+pub struct QuickChecks {
+    repository: Repository,
+    health: Health,
+    /// By the label of the snapshot that they start from.
+    segments: BTreeMap<String, Vec<Segment>>,
+    /// Damage that leaves every snapshot in doubt, such as that of a key object.
+    common_damage: Option<Finding>,
+}
 
 impl Repository {
-    /// Reads a snapshot's metadata, the footers of its packs and its own segment of the archive from the storage. Returns
-    /// the path of an object that is missing or damaged, if there is one. Writes nothing.
-    pub fn first_damaged_object(&self, label: &str) -> BoxFuture<'_, Result<Option<String>>> {
-        let scope = Scope::Label { label: label.to_owned(), timestamp: None };
-        let (request, mut next) = (Request { scope, depth: Depth::Quick, selection: Selection::All }, Some(0));
-        async move {
-            while let Some(from) = next {
-                let inventory = self.take_inventory(&request, from, Reach::OwnSegments).await?;
-                let packs = inventory.packs.into_iter().map(|pack| pack.contents).collect();
-                let failed = self.check_packs(packs, Depth::Quick, &|_| ()).await?;
-                let mut damaged = (inventory.findings.into_iter().map(|finding| finding.object))
-                    .chain(inventory.suspects.iter().chain(&failed).map(|pack| self.layout.pack(pack)))
-                    .chain(inventory.doubtful_segments.iter().map(|id| self.layout.segment(*id)))
-                    .chain(inventory.corrupt_health_record);
-                if let Some(path) = damaged.next() {
-                    return Ok(Some(path));
-                }
-                next = inventory.next;
+    /// Checks the repository's own objects, and finds out where each segment of the archive must end.
+    pub fn quick_checks(&self) -> BoxFuture<'_, Result<QuickChecks>> {
+        Box::pin(async move {
+            let (health, mut segments) = (self.health().await?, BTreeMap::<_, Vec<_>>::new());
+            for segment in self.list_segments(Source::Known).await?.readable {
+                segments.entry(segment.head.snapshot.label().to_owned()).or_default().push(segment);
             }
-            Ok(None)
-        }
-        .boxed()
+            let own = self.damaged_keys().await?.into_iter().chain(self.missing_repo_info().await?);
+            let common_damage = own.chain(self.corrupt_health_records(&health)).next();
+            Ok(QuickChecks { repository: self.clone(), health, segments, common_damage })
+        })
+    }
+}
+
+impl QuickChecks {
+    /// Reads a snapshot's metadata, the footers of its packs and its own segment from the storage. Returns one object
+    /// that is missing or damaged, if there is any. Calls `progress` for each pack.
+    pub fn first_damage<'a>(
+        &'a self,
+        label: &'a str,
+        progress: &'a (dyn Fn(u64) + Sync),
+    ) -> BoxFuture<'a, Result<Option<Finding>>> {
+        Box::pin(async move {
+            let (repository, scope) = (&self.repository, Scope::Label { label: label.to_owned(), timestamp: None });
+            let request = Request { scope, depth: Depth::Quick, selection: Selection::All };
+            let own =
+                Segments { readable: self.segments.get(label).cloned().unwrap_or_default(), ..Segments::default() };
+            let (mut next, mut damage) = (Some(0), self.common_damage.clone());
+            while let Some(from) = next.filter(|_| damage.is_none()) {
+                let known = Surroundings { segments: &own, health: &self.health };
+                let inventory = repository.take_inventory(&request, from, Some(known)).await?;
+                let packs = inventory.packs.into_iter().map(|pack| pack.contents).collect();
+                let failed = repository.check_packs(packs, Depth::Quick, progress).await?;
+                let packs = inventory.suspects.iter().chain(&failed).map(|pack| repository.layout.pack(pack));
+                let paths = packs.chain(inventory.doubtful_segments.iter().map(|id| repository.layout.segment(*id)));
+                let finding =
+                    |object| Finding { object, problem: "it is missing or damaged".to_owned(), ..Finding::default() };
+                (next, damage) = (inventory.next, inventory.findings.into_iter().chain(paths.map(finding)).next());
+            }
+            Ok(damage)
+        })
     }
 }

@@ -34,7 +34,7 @@ pub struct Listed {
 pub(super) struct Query<'a> {
     pub(super) folders: Folders<'a>,
     pub(super) scope: Scope,
-    /// What may answer in place of reading an `__info_` object that is in scope.
+    /// How old a cached copy of an `__info_` object in scope may be.
     pub(super) trust: Source,
     pub(super) detail: Detail,
 }

@@ -192,6 +192,29 @@ async fn a_copy_that_cannot_repair_a_lost_record_does_not_turn_it_into_a_gap() {
 }
 
 #[tokio::test]
+async fn a_follower_does_not_take_the_loss_of_a_record_that_it_has_copied_for_a_cut() {
+    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ((source, copied), (target, _)) = (write(here.path()).await, write(there.path()).await);
+    let next = head("0123456789abcdef", sample::id(), START + 100);
+    let wanted = source.append_record(Record::after(Some(copied), next)).await.unwrap().1;
+    let lost = records(there.path()).pop().unwrap();
+    std::fs::remove_file(&lost).unwrap();
+    assert!(follow(&source, &target, Some(copied), wanted).await.unwrap());
+    assert_damaged(&target, &lost).await;
+}
+
+#[tokio::test]
+async fn the_check_before_an_expiry_notices_that_a_segment_has_lost_its_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, last, _) = closed_segment(dir.path()).await;
+    let check =
+        async || repository.quick_checks().await.unwrap().first_damage(sample::id().label(), &|_| ()).await.unwrap();
+    assert_eq!(check().await, None);
+    std::fs::remove_file(&last).unwrap();
+    assert!(last.to_string_lossy().contains(&check().await.unwrap().object));
+}
+
+#[tokio::test]
 async fn prune_deletes_an_old_cut_marker_whose_segment_never_arrived() {
     let dir = tempfile::tempdir().unwrap();
     let (repository, last) = write(dir.path()).await;

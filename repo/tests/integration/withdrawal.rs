@@ -90,3 +90,34 @@ async fn a_hold_keeps_a_cancelled_backup_only_if_it_is_intact() {
         assert!(!is_intact || objects_of(&*store).await == before);
     }
 }
+
+/// The late cleanup of `s2`.
+pub(crate) async fn keep(repository: &Repository) -> Result<bool> {
+    let info = repository.read_info(&id("s2")).await?;
+    repository.keep_if_complete(&id("s2"), &info.pack_prefix.parse()?, &repository.read_meta(&info).await?).await
+}
+
+pub(crate) async fn is_listed_as_ok(repository: &Repository) -> bool {
+    repository.summaries(vec!["s2".to_owned()]).await.unwrap()[0].health.damage().is_none()
+}
+
+#[tokio::test]
+async fn a_late_cleanup_undoes_an_interrupted_withdrawal() {
+    let outage = |call: &Call<'_>| is(call, "delete", "/__info_").then(|| Error::unavailable("down"));
+    withdraw_twice(outage, async |repository, _| {
+        assert!(keep(repository).await.unwrap() && is_listed_as_ok(repository).await);
+        // A drop marker would refuse the hold.
+        repository.set_hold(&id("s2"), true).await.unwrap();
+        repository.set_hold(&id("s2"), false).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_late_cleanup_does_not_leave_a_snapshot_with_a_truncated_pack_as_ok() {
+    let fixture = Fixture::new(false).await;
+    let store: Arc<dyn Store> = store_of(&fixture.objects).await;
+    store.put(&fixture.pack(2).1, coffer_store::from_bytes("short"), Default::default()).await.unwrap();
+    let repository = fixture.open(store).await.unwrap();
+    assert!(keep(&repository).await.unwrap() && !is_listed_as_ok(&repository).await);
+}

@@ -56,7 +56,8 @@ impl LeasedBases {
         }
     }
 
-    /// Leases the likely bases while it chooses and reads the real ones. A step that guessed wrong is repeated.
+    /// Leases the likely bases while it chooses and reads the real ones. If they differ, the lease is rewritten. If a base
+    /// is being dropped, the index is rebuilt without it.
     async fn choose(&self, job: &JobContext) -> Result<Bases> {
         let (context, record) = (&job.context, record_of(job)?);
         let (repository, known) = (job.open_for_lease(record.repository).await?, context.state_of(record.repository));

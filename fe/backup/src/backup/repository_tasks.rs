@@ -9,7 +9,7 @@ use crate::job::lease;
 use crate::job_context::{JobContext, with_longer_timeout};
 use coffer_fe_cluster::protection::LOCK_RETENTION;
 use coffer_fe_meta::catalog::job::{BackupJob, Sweep};
-use coffer_repo::{PackPrefix, Repository, SnapshotId};
+use coffer_repo::{PackPrefix, SnapshotId};
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
@@ -74,8 +74,9 @@ pub(super) async fn remove_leftovers(job: &JobContext) -> Result<()> {
     let remove = || async {
         if record.times.transfer_finished == 0 {
             repository.abandon(&id, &packs, &meta).await
-        } else if is_cleanup_late(&record, now_ms()) && repository.has_intact_snapshot(&id, &packs, &meta).await? {
-            keep(&repository, &id).await
+        } else if is_cleanup_late(&record, now_ms()) && repository.keep_if_complete(&id, &packs, &meta).boxed().await? {
+            tracing::warn!(snapshot = %id, "keeping the complete snapshot of a cancelled backup");
+            Ok(())
         } else {
             repository.withdraw(&id, &packs, &meta, &remover).await
         }
@@ -90,14 +91,4 @@ pub(super) async fn remove_leftovers(job: &JobContext) -> Result<()> {
 /// outage, a hold or an Object Lock can delay the cleanup by days.
 fn is_cleanup_late(job: &BackupJob, now_ms: u64) -> bool {
     job.sweep != Sweep::No || now_ms.abs_diff(job.times.transfer_finished) > WITHDRAWAL_WINDOW_MS
-}
-
-/// Gives the snapshot of a cancelled backup the Object Lock that its repository promises, or else lists it as not OK.
-async fn keep(repository: &Repository, id: &SnapshotId) -> Result<()> {
-    tracing::warn!(snapshot = %id, "keeping the complete snapshot of a cancelled backup");
-    let locked = repository.lock_if_unlocked(&repository.read_info(id).await?).await;
-    if locked.as_ref().is_err_and(|error| !error.kind().is_transient()) {
-        repository.record_metadata_damage(id, "its backup failed, and the storage refuses to lock it; drop it").await?;
-    }
-    locked
 }

@@ -41,7 +41,8 @@ impl Earlier {
         self.partitions().zip(&self.tally.rows).filter_map(|(partition, rows)| Some((partition.id, (*rows)?))).collect()
     }
 
-    /// Those of `rows` whose partitions are the same here and in `job`. A metadata recovery reissues versions.
+    /// The row counts of the partitions that have the same version in this snapshot and in `job`. Empty for a snapshot from
+    /// before a metadata recovery, which reuses versions.
     fn unchanged(&self, state: &State, job: &BackupJob, rows: &Rows) -> Rows {
         if self.info.cluster_id != state.cluster_id || self.info.backup_time_ms < state.recovery.started_ms() {
             return Rows::new();

@@ -118,7 +118,7 @@ impl Copying {
         let open = async |id: RepositoryId| {
             let (record, name) = (context.repository(id)?, format!("copy/{}", self.job.id));
             let task = JobTask { job: self.job.id, name: &name, turn: 0, first_handle: &OnceLock::new() };
-            let opened = within("it", context.repositories().open(&record, Purpose::Read(task))).await;
+            let opened = within("the repository", context.open_for(&record, Purpose::Read(task))).await;
             opened.context(|| format!("open repository {}", record.name))
         };
         Ok((open(self.job.spec.source).await?, open(self.job.spec.target).await?))

@@ -1,6 +1,7 @@
 //! Finds the newest recovery point that has each lost tablet.
 
 use crate::context::Context;
+use crate::repository::findings::Findings;
 use crate::repository::points::{Listing, READ_TIMEOUT};
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_cluster::segments;
@@ -43,7 +44,7 @@ impl Source {
     }
 }
 
-/// The points to restore from, newest first. Damaged points are passed over.
+/// The points to restore from, newest first. Damaged points are passed over, and newly found damage is recorded.
 pub(super) async fn sources(
     context: &Context,
     listing: &Listing,
@@ -51,18 +52,17 @@ pub(super) async fn sources(
     lost: &[Lost<'_>],
 ) -> Result<Vec<Source>> {
     let Some(points) = listing.points.database(&listing.state.cluster_id, database.id.0) else { return Ok(Vec::new()) };
-    within_more(
-        "the repository",
-        READ_TIMEOUT,
-        search(context, listing, points.clone(), database.id, lost.to_vec()).boxed(),
-    )
-    .await
+    let (mut points, mut findings) = (points.clone(), Findings::default());
+    let searching = search(context, listing, &mut points, database.id, lost.to_vec());
+    let found = within_more("the repository", READ_TIMEOUT, searching.boxed()).await;
+    findings.add_replay(&listing.state, listing.repository.id, points);
+    listing.record(context, findings).await.and(found)
 }
 
 async fn search(
     context: &Context,
     listing: &Listing,
-    mut points: DatabasePoints,
+    points: &mut DatabasePoints,
     db: DbId,
     mut left: Vec<Lost<'_>>,
 ) -> Result<Vec<Source>> {
@@ -72,7 +72,7 @@ async fn search(
             left.iter().any(|(table, partition, _)| !point.lost.has(&table.name, &partition.name))
         };
         let accepts = |point: &RecoveryPoint| point.damage.is_none() && may_have(point) && !tried.contains(point);
-        let Some((point, located)) = open.best_state(&mut points, u64::MAX, &accepts).await? else { break };
+        let Some((point, located)) = open.best_state(points, u64::MAX, &accepts).await? else { break };
         let info = open.read_info(located.as_ref().map_or(&point.snapshot, |located| &located.base)).await?;
         let (meta, archived) = match located {
             Some(Located { meta, point: Some(archived), .. }) => (meta, Some(archived)),

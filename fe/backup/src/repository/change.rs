@@ -412,6 +412,7 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
         warnings.push("the newest entries of its log could not be stored, and are lost".to_owned());
     }
     context.meta.propose(Command::DropRepository { repository, leave: true }).await?;
+    context.meta.view(|state| context.shared.repositories.forget_dropped(state));
     Ok(warnings)
 }
 

@@ -15,10 +15,10 @@ use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Added to the repository timeout for writing the findings of one kind.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Added to the repository timeout for writing the markers of one listing, which may be thousands.
+const MARKERS_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What the repository or this cluster's health does not know yet.
+/// Damage, gaps and misdated backups that were found but are not recorded yet.
 #[derive(Default)]
 #[must_use = "findings must be recorded"]
 pub(crate) struct Findings {
@@ -43,7 +43,7 @@ struct Gap {
 pub(crate) struct Recorded {
     /// One for each gap.
     pub(crate) warnings: Vec<String>,
-    /// Why the repository did not take a finding. That fails no statement, because a restore must work from full storage.
+    /// The last error from writing a finding. Statements ignore it, because a restore must work from full storage.
     pub(crate) unstored: Option<Error>,
 }
 
@@ -96,14 +96,17 @@ impl Findings {
     ) -> Result<Recorded> {
         let (mut recorded, mut writes) = (Recorded::default(), Vec::new());
         if !repository.read_only {
-            writes.extend(self.markers.iter().map(|markers| open.store_markers(markers).boxed()));
-            writes.extend(self.replayed.iter().map(|database| open.record_discovered_damage(database).boxed()));
             writes.extend(
-                self.damaged_snapshots.iter().map(|(id, problem)| open.record_metadata_damage(id, problem).boxed()),
+                self.replayed.iter().map(|database| (Duration::ZERO, open.record_discovered_damage(database).boxed())),
             );
+            let snapshots = self.damaged_snapshots.iter();
+            writes.extend(
+                snapshots.map(|(id, problem)| (Duration::ZERO, open.record_metadata_damage(id, problem).boxed())),
+            );
+            writes.extend(self.markers.iter().map(|markers| (MARKERS_TIMEOUT, open.store_markers(markers).boxed())));
         }
-        for write in writes {
-            if let Err(error) = within_more("the repository", WRITE_TIMEOUT, write).await {
+        for (more_time, write) in writes {
+            if let Err(error) = within_more("the repository", more_time, write).await {
                 tracing::warn!(repository = %repository.name, %error, "cannot record that backups are damaged or misdated");
                 if recorded.unstored.insert(error).kind().is_transient() {
                     break;

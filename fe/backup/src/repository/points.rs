@@ -59,7 +59,7 @@ pub(crate) async fn read(context: &Context, repository: &Repository, scope: &Sco
     let state = context.meta.view(State::clone);
     let (open, labels) = open_for_listing(context, repository).await?;
     let (snapshots, strays) = within_more("the repository", listing_time(&labels), labels.in_scope(scope)).await?;
-    // The present is taken after the survey, so that a record which was written meanwhile does not lie in the future.
+    // Read the clock after the archive, so that a record written meanwhile is not dated in the future.
     let correction = || Dating::at(&state, now_ms()).correction(repository);
     let reading = open.corrected_points(&snapshots, points::Scope::Of(scope), &correction);
     let points = within_more("the repository", READ_TIMEOUT, reading).await?;

@@ -14,8 +14,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Work may reuse a handle that was opened up to this long before it began. It notices this much later that a repository
-/// has disappeared.
+/// A job or schedule step may reuse a handle that was opened up to this long before the job or step began.
 const HANDLE_LIFETIME: Duration = Duration::from_secs(2);
 /// Restore jobs that read manifests and archive records from one repository at once. Each may have 32 requests in flight,
 /// and RESTORE ALL DATABASES starts a job per database.

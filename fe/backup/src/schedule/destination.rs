@@ -43,14 +43,14 @@ pub(super) struct Due {
 }
 
 /// The result of a retention pass.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Report {
     /// The first problem.
     pub(super) error: Option<String>,
     /// Whether to repeat the pass, because an error was transient, the storage was full or a snapshot was in use.
     pub(super) retry: bool,
-    /// What the listing has shown about the ledger.
-    pub(super) listed: Option<LedgerChange>,
+    /// The labels to remove from a copy's ledger.
+    pub(super) gone: Vec<String>,
 }
 
 impl<'a> Destination<'a> {
@@ -138,18 +138,28 @@ impl<'a> Destination<'a> {
         copies.newest.iter().filter_map(|(db, (newest, _))| Some((name(*db)?, newest))).collect()
     }
 
-    /// The log entries that record a pass.
-    pub(super) fn commands(self, report: &Report, now_ms: u64) -> Vec<Command> {
-        let (id, error, retry) = (&self.schedule.id, report.error.clone(), report.retry);
+    /// The log entry that applies a listing to the ledger. A copy has none, and takes the change with its `report`.
+    pub(super) fn record_listing(self, change: LedgerChange, report: &mut Report, now_ms: u64) -> Option<Command> {
+        match change {
+            LedgerChange::Listed { gone, .. } if self.copies.is_some() => {
+                report.gone = gone;
+                None
+            }
+            change => {
+                Some(Command::Schedule { id: self.schedule.id.clone(), change: ScheduleChange::Ledger(change), now_ms })
+            }
+        }
+    }
+
+    /// The log entry that ends a pass.
+    pub(super) fn record_pass(self, report: &Report, now_ms: u64) -> Command {
+        let (id, Report { error, retry, gone }) = (self.schedule.id.clone(), report.clone());
         let Some(ScheduleCopies { target, .. }) = self.copies else {
             let mut sequences = Vec::from_iter(self.newest().iter().map(|(_, success)| success.sequence));
             sequences.sort_unstable();
-            let changes = report.listed.clone().map(ScheduleChange::Ledger).into_iter();
-            let changes = changes.chain([ScheduleChange::Retained { sequences, error, retry }]);
-            return changes.map(|change| Command::Schedule { id: id.clone(), change, now_ms }).collect();
+            return Command::Schedule { id, change: ScheduleChange::Retained { sequences, error, retry }, now_ms };
         };
-        let gone = if let Some(LedgerChange::Listed { gone, .. }) = &report.listed { gone.clone() } else { Vec::new() };
         let error = error.map(|error| format!("in repository {target}: {error}"));
-        vec![Extension::CopiesRetained { schedule: id.clone(), target: target.clone(), gone, error, retry }.at(now_ms)]
+        Extension::CopiesRetained { schedule: id, target: target.clone(), gone, error, retry }.at(now_ms)
     }
 }

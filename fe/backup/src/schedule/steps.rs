@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
 /// Maximum jobs of one schedule, including stalled and paused ones. Each keeps hard links on the backends.
 const MAX_JOBS_WITH_HALTED: usize = 16;
-/// Maximum passes at a time over first repositories, and as many over copies.
+/// Maximum passes at a time over first repositories.
 const MAX_RETENTION_PASSES: usize = 4;
 /// While a run has many databases to go, their retention waits this long to share a pass, which lists the repository.
 const RETENTION_DELAY_MS: u64 = 60_000;
@@ -62,7 +62,8 @@ pub(crate) fn start_due(state: &State, role: Role, plan: &mut Plan<'_, Task>) {
     }
     // Recovered metadata may be old, so nothing is deleted or copied before the operator resumes the schedule.
     available.retain(|one| state.ledger(one.schedule).is_none_or(|ledger| !ledger.is_paused_by_recovery()));
-    start_retention(&available, plan);
+    // A pass over a copy must start between two COPY jobs, so it cannot wait for a slot. Those jobs are limited instead.
+    start_retention(&available, if role == Role::Copy { usize::MAX } else { MAX_RETENTION_PASSES }, plan);
     if role == Role::Copy { start_copies(state, &available, plan) } else { start_runs(state, plan) }
 }
 
@@ -94,17 +95,17 @@ fn occupied(plan: &Plan<'_, Task>) -> BTreeSet<String> {
 }
 
 /// Starts at most one pass per destination, the one that has waited longest first.
-fn start_retention(destinations: &[Destination<'_>], plan: &mut Plan<'_, Task>) {
+fn start_retention(destinations: &[Destination<'_>], slots: usize, plan: &mut Plan<'_, Task>) {
     let (occupied, mut due) = (occupied(plan), Vec::new());
     for one in destinations.iter().filter(|one| !occupied.contains(&one.schedule.id)) {
         let Some(Due { revision, since_ms }) = one.retention_due() else { continue };
         let task = Task { schedule: one.schedule.id.clone(), step: Step::Retain { revision } };
         if plan.is_ready(&task) && !awaits_run(one.schedule, since_ms, plan) {
-            due.push((plan.started_ms(&task), since_ms, revision, task));
+            due.push((plan.started_ms(&task), since_ms, task));
         }
     }
     due.sort();
-    due.into_iter().take(MAX_RETENTION_PASSES.saturating_sub(occupied.len())).for_each(|(.., task)| plan.start(task));
+    due.into_iter().take(slots.saturating_sub(occupied.len())).for_each(|(.., task)| plan.start(task));
 }
 
 fn start_copies(state: &State, destinations: &[Destination<'_>], plan: &mut Plan<'_, Task>) {

@@ -3,3 +3,4 @@
 mod bucket;
 mod copies;
 mod keys;
+mod withdrawal;

@@ -4,12 +4,15 @@
 //!    It prefers this cluster's points to those of others, and refuses if that is ambiguous (`own_history`). The property
 //!    `from_snapshot` names the point instead. RESTORE ALL DATABASES knows its databases by id.
 //! 2. **Which point?** Of those with the whole database that start at or before the time, a correctly dated one comes
-//!    before a misdated one, and then the one that reaches closest to the time wins. Among equals, an intact point
-//!    wins, then a range of the archive, then the later start ([`RecoveryPoint::ranked`]). If its snapshot or one of
-//!    its records proves unreadable, the points are computed and ranked again.
-//! 3. **Is a partial snapshot better?** A newer snapshot of part of the database wins if it has all that is requested.
+//!    before a misdated one. Then the one that reaches closest to the time wins, even if it has known damage. Among equals,
+//!    an intact point wins, then a range of the archive, then one that no damage ends, then the later start
+//!    ([`RecoveryPoint::ranked`]). If a range's snapshot or records prove unreadable, the points are ranked again.
+//!    Without AS OF the latest point wins, and a date in the future is refused, because it hides which point that is.
+//! 3. **Is a partial snapshot better?** A newer snapshot of part of the database wins if it has all that the restore would
+//!    take from the point of step 2. For RESTORE DATABASE without an archive, it needs only the tables that ON names.
 //! 4. **Is the point good enough?** If it ends before the time, the restore warns, or is refused when changes are known to
-//!    be missing (`shortfall`). It is also refused if an unreadable snapshot might be closer to the time.
+//!    be missing (`shortfall`). It is also refused if an unreadable snapshot might be closer to the time, or if a clone of
+//!    this cluster has added records to the archive.
 //!
 //! For example, with snapshots at 10:00 and 11:00 and an unbroken archive, AS OF 10:30 takes the snapshot of 10:00 and the
 //! records up to 10:30. If the archive has a gap from 10:20 to 11:00, the restore is refused and names 10:20.
@@ -39,9 +42,15 @@ pub(crate) struct Found {
     /// The later state to which the archive brings the snapshot.
     pub(crate) archived: Option<Located>,
     pub(crate) warnings: Vec<String>,
+    /// All points of the database, including the damage that the choice has found.
+    pub(super) points: DatabasePoints,
 }
 
 impl Found {
+    fn new(point: RecoveryPoint, archived: Option<Located>) -> Found {
+        Found { point, archived, warnings: Vec::new(), points: DatabasePoints::default() }
+    }
+
     pub(crate) fn snapshot(&self) -> SnapshotId {
         self.archived.as_ref().map_or(&self.point.snapshot, |located| &located.base).clone()
     }
@@ -153,7 +162,7 @@ impl Search<'_> {
         }
         let accepts = |point: &RecoveryPoint| (rules.allows)(point) && (rules.is_whole)(point);
         let whole = open.best_state(database, until_ms, &accepts).await;
-        let whole = whole?.map(|(point, archived)| Found { point, archived, warnings: Vec::new() });
+        let whole = whole?.map(|(point, archived)| Found::new(point, archived));
         let ranked = RecoveryPoint::ranked(database.points(), until_ms).into_iter();
         let newer: Vec<_> = ranked.take_while(|point| !accepts(point)).filter(|point| (rules.allows)(point)).collect();
         let mut found = self.or_newer_part(whole, &newer, rules).await?;
@@ -169,7 +178,7 @@ impl Search<'_> {
         };
         shortfall.check_not_foreign(&self.listing.later_state)?;
         found.warnings.extend(shortfall.judge()?);
-        Ok(found)
+        Ok(Found { points: database.clone(), ..found })
     }
 
     /// Step 3: takes the best of the `newer` partial snapshots that has what the statement needs, or else `whole`.
@@ -181,7 +190,7 @@ impl Search<'_> {
             None => None,
         };
         let (needed, whole_point) = (needed(meta, self.objects), whole.as_ref().map(|whole| whole.point.clone()));
-        let part = |point: &RecoveryPoint| Found { point: point.clone(), archived: None, warnings: Vec::new() };
+        let part = |point: &RecoveryPoint| Found::new(point.clone(), None);
         let mut chosen = whole.or_else(|| newer.first().map(|point| part(point)));
         for point in newer.iter().filter(|point| select::check_whole(&point.lost, self.objects, "").is_ok()) {
             if covers(&open.read_info(&point.snapshot).await?, &needed) {
@@ -190,7 +199,9 @@ impl Search<'_> {
             }
         }
         let mut found = chosen.ok_or_else(|| {
-            Error::conflict("Cannot restore to that time: a record of the archive before it is unreadable; see SHOW RECOVERY POINTS")
+            Error::conflict(
+                "Cannot restore to that time: an earlier record of the archive is unreadable; see SHOW RECOVERY POINTS",
+            )
         })?;
         found.warnings.extend(choose::partial_warning(&found.point, whole_point.as_ref()));
         if let Some(skipped) = newer.first().filter(|newest| ***newest != found.point) {

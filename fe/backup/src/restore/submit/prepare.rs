@@ -122,7 +122,7 @@ pub(crate) async fn load_from<'a>(
     config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
     let listing = sizes::list(&open, &info, &selected, timeout).await;
-    if let Some(damage) = listing.as_ref().err().filter(|error| sizes::is_damage(error)) {
+    if let Some(damage) = damage_in(&open, listing.as_ref().err()).await? {
         match archive {
             None => findings.add_damaged_snapshot(snapshot, damage),
             // The cause is either a record of the archive, or a manifest of the snapshot that the archive continues.
@@ -382,11 +382,17 @@ fn view_warnings(
     warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 
+/// Returns `error` if it shows damage. Fails if the repository is unmounted, because every object then seems to be missing.
+async fn damage_in<'e>(open: &coffer_repo::Repository, error: Option<&'e Error>) -> Result<Option<&'e Error>> {
+    let Some(damage) = error.filter(|error| sizes::is_damage(error)) else { return Ok(None) };
+    within("the repository", open.check_there()).await.map(|()| Some(damage))
+}
+
 /// The error from reading the first of a snapshot's manifest parts that is damaged.
 async fn damaged_manifest(open: &coffer_repo::Repository, snapshot: &SnapshotId) -> Result<Option<Error>> {
     for part in within("the repository", open.read_info(snapshot)).await?.manifests {
         match within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await {
-            Err(error) if sizes::is_damage(&error) => return Ok(Some(error)),
+            Err(error) if damage_in(open, Some(&error)).await?.is_some() => return Ok(Some(error)),
             read => drop(read?),
         }
     }
@@ -431,7 +437,7 @@ async fn read(
     let reading = async {
         let info = open.read_info(snapshot).await?;
         let meta = open.read_meta(&info).await;
-        if let Some(damage) = meta.as_ref().err().filter(|error| sizes::is_damage(error)) {
+        if let Some(damage) = damage_in(open, meta.as_ref().err()).await? {
             findings.add_damaged_snapshot(snapshot, damage);
         }
         let meta = meta?;

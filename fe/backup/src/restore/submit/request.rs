@@ -18,7 +18,7 @@ use coffer_proto::ids::DbId;
 use coffer_repo::Listed;
 use coffer_repo::SnapshotId;
 use coffer_repo::archive::Located;
-use coffer_repo::points::{DatabasePoints, RecoveryPoint};
+use coffer_repo::points::DatabasePoints;
 use coffer_repo::view::Scope;
 use futures::FutureExt;
 use std::sync::Arc;
@@ -57,9 +57,8 @@ pub(super) struct Archived {
 }
 
 impl Archived {
-    fn of(listing: &Listing, point: &RecoveryPoint, located: Option<Located>) -> Option<Archived> {
-        let (located, points) = (located?, listing.points.database(&point.cluster_id, point.database_id)?.clone());
-        Some(Archived { located, points, state: Arc::new(listing.state.clone()) })
+    fn of(listing: &Listing, points: DatabasePoints, located: Option<Located>) -> Option<Archived> {
+        Some(Archived { located: located?, points, state: Arc::new(listing.state.clone()) })
     }
 }
 
@@ -95,7 +94,7 @@ impl<'a> RestoreRequest<'a> {
         let listed = listing.snapshot(&self.snapshot).cloned();
         RestoreRequest {
             listed,
-            archived: Archived::of(listing, &found.point, found.archived),
+            archived: Archived::of(listing, found.points, found.archived),
             warnings: found.warnings,
             is_recovery: true,
             ..self
@@ -182,7 +181,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         snapshot: found.snapshot(),
         source: None,
         is_whole_past: (until_ms.is_some() || found.archived.is_some()) && !found.point.partial,
-        archived: Archived::of(listing, &found.point, found.archived),
+        archived: Archived::of(listing, found.points, found.archived),
         target,
         listed: None,
         objects: &statement.objects,

@@ -6,18 +6,24 @@ use super::plan::{self, Plan, Protected, Rules};
 use super::series::{self, Candidate, Integrity};
 use crate::backup::{row_counts, tally};
 use crate::context::Context;
+use crate::dating::Dating;
+use crate::repository::points::READ_TIMEOUT;
 use crate::repository::removal;
 use crate::schedule::destination::Destination;
 use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
+use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
 use coffer_repo::{Listed, Repository, SnapshotId, Tally};
 use coffer_stdx::Result;
 use coffer_stdx::error::Context as _;
+use coffer_stdx::time::now_ms;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// Added to the repository timeout for each label that is read.
 const TIMEOUT_PER_LABEL: Duration = Duration::from_millis(100);
@@ -33,6 +39,8 @@ pub(crate) struct Evidence<'a> {
     pub(super) open: Repository,
     pub(crate) listed: Vec<Listed>,
     infos: Infos,
+    /// Prepared when the first database needs it.
+    checks: OnceCell<Result<QuickChecks>>,
 }
 
 fn time_for(labels: usize) -> Duration {
@@ -47,12 +55,13 @@ impl<'a> Evidence<'a> {
         let (listed, infos) = within_more(REPOSITORY, time_for(labels.count()), labels.starting_with(&prefix)).await?;
         // An unmounted file system lists as empty.
         within(REPOSITORY, open.check_there()).await?;
-        Ok(Evidence { destination, open, listed, infos })
+        Ok(Evidence { destination, open, listed, infos, checks: OnceCell::new() })
     }
 
     /// One plan for each database. One database's problem does not affect the others.
     pub(super) async fn plans(&self, context: &Context) -> Result<Vec<Plan>> {
-        let points = within(REPOSITORY, self.open.snapshot_points(&self.listed)).await?;
+        let correction = Dating::at(self.destination.state, now_ms()).correction(self.destination.repository()?);
+        let points = within(REPOSITORY, self.open.snapshot_points(&self.listed, correction)).await?;
         let series_of = |one| (one, series::of(one, &self.listed, &points));
         let mut all = Vec::from_iter(self.destination.in_same_repository().into_iter().map(series_of));
         let mut planning = Vec::new();
@@ -85,12 +94,26 @@ impl<'a> Evidence<'a> {
         }
         let mut plan = Plan { decisions, problem: None };
         if problem.is_none() && plan.expiring().next().is_some() {
-            // Its commit checked the snapshot, but that may be long ago.
-            let checked = within_more(REPOSITORY, CHECK_TIMEOUT, self.open.first_damaged_object(&newest.label)).await;
-            problem = checked.map_or_else(Some, |path| Some(plan::newest_is_damaged(newest, &path?)));
+            problem =
+                self.check(newest).await.map_or_else(Some, |found| Some(plan::check_found_damage(newest, &found?)));
         }
         problem.into_iter().for_each(|problem| plan.suspend(problem));
         plan
+    }
+
+    /// The snapshot's commit has checked it, but that may be long ago, and it read none of the packs.
+    async fn check(&self, newest: &Success) -> Result<Option<Finding>> {
+        let checks = self.checks.get_or_init(|| within_more(REPOSITORY, READ_TIMEOUT, self.open.quick_checks())).await;
+        let has_progressed = AtomicBool::new(false);
+        let progress = |_| has_progressed.store(true, Ordering::Relaxed);
+        let mut checking = checks.as_ref().map_err(Clone::clone)?.first_damage(&newest.label, &progress).map(Ok);
+        // A large snapshot may take any time, as long as packs are being read.
+        loop {
+            match within_more(REPOSITORY, CHECK_TIMEOUT, &mut checking).await {
+                Err(_) if has_progressed.swap(false, Ordering::Relaxed) => {}
+                checked => return checked?,
+            }
+        }
     }
 
     async fn plan_series(&self, destination: Destination<'_>, newest: &Success, series: Vec<Candidate>) -> Plan {

@@ -55,12 +55,8 @@ pub(crate) async fn run(context: &Context, id: &String, role: Role) -> Result<bo
     // A pass under an old policy must leave retention due, also if the change is applied just before its report.
     let is_outdated = || context.meta.view(|state| state.schedules.contains_key(id) && !is_current(state, schedule));
     loop {
-        if is_outdated() {
-            (report.retry, report.listed) = (true, None);
-        }
-        for command in destination.commands(&report, now_ms()) {
-            context.meta.propose(command).await?;
-        }
+        report.retry |= is_outdated();
+        context.meta.propose(destination.record_pass(&report, now_ms())).await?;
         if report.retry || !is_outdated() {
             return Ok(!report.retry);
         }
@@ -72,7 +68,11 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     let plans = evidence.plans(context).await?;
     plans.iter().flat_map(|plan| &plan.problem).for_each(|problem| report.add(problem));
     // After a problem, such as a missing newest snapshot, the listing may be incomplete.
-    report.listed = ownership::ledger_change(destination, &evidence.listed).filter(|_| report.error.is_none());
+    let change = ownership::ledger_change(destination, &evidence.listed).filter(|_| report.error.is_none());
+    if let Some(command) = change.and_then(|change| destination.record_listing(change, report, now_ms())) {
+        context.meta.view(|state| check_current(state, destination.schedule))?;
+        context.meta.propose(command).await?;
+    }
     for (one, decision) in plans.iter().flat_map(|plan| &plan.decisions) {
         tracing::debug!(schedule = %destination.schedule.spec.name, role = ?destination.role, snapshot = %one.id, ?decision, "retention planned");
     }

@@ -1,9 +1,12 @@
 //! Decides which snapshots of one database stay, and why. Pure.
 //!
-//! [`Reason`] lists every ground for keeping a snapshot, and each has a function below. A snapshot to which none applies
-//! expires. Snapshots do not age by the current time, so a jump of the clock cannot expire them.
+//! [`Reason`] lists the grounds for keeping a snapshot, and each has a function below. A snapshot to which none applies
+//! expires. Snapshots do not age by the current time, so a jump of the clock cannot expire them. Only an *intact* snapshot
+//! takes the place of another: one without known damage, and not a copy whose job was interrupted.
 //!
-//! A plan covers the complete, readable snapshots that the schedule took or adopted. Retention never touches others.
+//! A snapshot also stays if no plan covers it: it is incomplete or was listed as unreadable, the schedule neither took nor
+//! adopted it, its database no longer gets backups, or a metadata recovery has paused the schedule. And the deletion of an
+//! expiring snapshot is put off while a job uses it.
 
 use super::series::{Candidate, Integrity};
 use crate::dating::{Date, EXPLANATIONS};
@@ -12,6 +15,7 @@ use crate::schedule::policy::Period;
 use crate::schedule::timing::{seconds, to_local};
 use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::error::Error;
+use coffer_repo::verify::Finding;
 use coffer_repo::{SnapshotId, Tally};
 use std::collections::BTreeSet;
 
@@ -24,7 +28,7 @@ pub(crate) enum Decision {
 /// Why a snapshot stays. If several reasons apply, the plan names the first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Its `__info_` object cannot be read, so nothing is known about it.
+    /// Its `__info_` object was listed from the cache, and has since proved unreadable.
     Unreadable,
     /// Its run is later than the backup that started this pass. The next pass decides.
     LaterRun,
@@ -88,7 +92,8 @@ pub(crate) struct Plan {
 /// that it keeps.
 type Ground = for<'a> fn(&[&'a Candidate], Rules<'_>) -> Vec<&'a Candidate>;
 
-const GROUNDS: [(Reason, Ground); 7] = [
+const GROUNDS: [(Reason, Ground); 8] = [
+    (Reason::NoRules, no_rules),
     (Reason::Newest, newest),
     (Reason::Held, held),
     (Reason::BeforeLoss, before_loss),
@@ -105,13 +110,11 @@ impl Plan {
             Plan { decisions: all.iter().map(|one| (one.clone(), Decision::Expire)).collect(), problem: None };
         let (unreadable, readable): (Vec<_>, Vec<_>) = all.iter().partition(|one| is_unreadable(one));
         plan.keep(&Reason::Unreadable, &unreadable);
-        let Some(at) = readable.iter().position(|one| is_of_run(one, rules.newest) && one.is_intact()) else {
+        let Some((later_runs, series)) = split_off_later_runs(&readable, rules) else {
             plan.suspend(newest_is_missing(rules.newest));
             return plan;
         };
-        let (later_runs, series) = readable.split_at(at);
         plan.keep(&Reason::LaterRun, later_runs);
-        plan.keep_if(&Reason::NoRules, |_| rules.policy.is_empty());
         for (period, count) in rules.policy {
             plan.keep(&Reason::Rule(*period), &selected_by_rule(series, *period, *count, rules.zone));
         }
@@ -121,7 +124,7 @@ impl Plan {
         plan
     }
 
-    /// Keeps everything. The problem is [`newest_is_missing`], [`newest_is_damaged`] or [`drill_found_wrong_rows`], or the
+    /// Keeps everything. The problem is [`newest_is_missing`], [`check_found_damage`] or [`drill_found_wrong_rows`], or the
     /// pass could not read something that the plan relies on.
     pub(crate) fn suspend(&mut self, problem: Error) {
         self.keep_if(&Reason::Suspended(problem.clone()), |_| true);
@@ -129,9 +132,9 @@ impl Plan {
     }
 
     pub(crate) fn protect(&mut self, protected: &Protected) {
-        self.keep_if(&Reason::OriginalHeld, |one| protected.held_originals.contains(&one.id));
-        self.keep_if(&Reason::Attached, |one| protected.attached.contains(&one.id));
-        self.keep_if(&Reason::Locked, |one| protected.locked.contains(&one.id));
+        self.keep_if(&Reason::OriginalHeld, |one| original_is_held(one, protected));
+        self.keep_if(&Reason::Attached, |one| is_attached(one, protected));
+        self.keep_if(&Reason::Locked, |one| is_locked(one, protected));
     }
 
     /// Oldest first.
@@ -164,12 +167,20 @@ fn is_unreadable(one: &Candidate) -> bool {
     one.integrity == Integrity::Unreadable
 }
 
+/// The snapshots after the newest backup, and those from it on. `None` if that backup is missing or not intact.
+fn split_off_later_runs<'a>(
+    all: &'a [&'a Candidate],
+    rules: Rules<'_>,
+) -> Option<(&'a [&'a Candidate], &'a [&'a Candidate])> {
+    Some(all.split_at(all.iter().position(|one| is_of_run(one, rules.newest) && one.is_intact())?))
+}
+
 pub(super) fn is_of_run(one: &Candidate, run: &Success) -> bool {
     one.sequence == run.sequence && one.id.label() == run.label
 }
 
-/// The newest snapshot of each of the last `count` periods that have one. If a clock was wrong, a snapshot stays if any
-/// explanation of the dates selects it.
+/// The newest snapshot of each of the last `count` periods that have one. After a step of the clock it can be unclear which
+/// snapshots are misdated, so the rule is applied once for each possible answer, and keeps what any of them selects.
 fn selected_by_rule<'a>(series: &[&'a Candidate], period: Period, count: u64, zone: &str) -> Vec<&'a Candidate> {
     let select = |is_misdated: fn(&Date) -> bool| {
         let (mut periods, mut misdated_periods, mut kept) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
@@ -200,6 +211,10 @@ fn period_of(one: &Candidate, period: Period, zone: &str) -> Option<i64> {
     let utc_s = seconds(one.time_ms);
     let offset_s = to_local(utc_s, zone)? - utc_s;
     if period == Period::Run { Some(one.sequence.cast_signed()) } else { period.shared().number(utc_s, offset_s) }
+}
+
+fn no_rules<'a>(series: &[&'a Candidate], rules: Rules<'_>) -> Vec<&'a Candidate> {
+    if rules.policy.is_empty() { series.to_vec() } else { Vec::new() }
 }
 
 fn newest<'a>(series: &[&'a Candidate], rules: Rules<'_>) -> Vec<&'a Candidate> {
@@ -241,6 +256,18 @@ fn last_whole<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> 
     up_to_first(undamaged(series).filter(|one| one.lost.is_empty()), Candidate::is_intact)
 }
 
+fn original_is_held(one: &Candidate, protected: &Protected) -> bool {
+    protected.held_originals.contains(&one.id)
+}
+
+fn is_attached(one: &Candidate, protected: &Protected) -> bool {
+    protected.attached.contains(&one.id)
+}
+
+fn is_locked(one: &Candidate, protected: &Protected) -> bool {
+    protected.locked.contains(&one.id)
+}
+
 /// The snapshot of a run. If that is gone or not intact, also the older ones up to the next intact one.
 fn of_run_or_earlier<'a>(series: &[&'a Candidate], sequence: u64) -> Vec<&'a Candidate> {
     up_to_first(series.iter().copied().filter(|one| one.sequence <= sequence), Candidate::is_intact)
@@ -267,12 +294,12 @@ fn newest_is_missing(newest: &Success) -> Error {
     ))
 }
 
-/// The check that precedes every expiry has failed at the object with this `path`.
-pub(super) fn newest_is_damaged(newest: &Success, path: &str) -> Error {
+/// The quick verification of the newest snapshot, which precedes every expiry, has failed.
+pub(super) fn check_found_damage(newest: &Success, found: &Finding) -> Error {
     Error::corrupt(format!(
-        "older snapshots were kept, because the newest one, '{}', is damaged at '{path}'; use VERIFY REPOSITORY and then RUN \
-         BACKUP SCHEDULE, or free space with DROP SNAPSHOT",
-        newest.label
+        "older snapshots were kept, because the check of the newest one, '{}', failed at '{}': {}. Use VERIFY REPOSITORY, \
+         follow its advice, and then RUN BACKUP SCHEDULE; DROP SNAPSHOT frees space meanwhile",
+        newest.label, found.object, found.problem
     ))
 }
 

@@ -129,9 +129,9 @@ fn a_pass_that_learns_of_a_new_policy_after_its_report_is_repeated_in_either_rep
         let (before, mut state) = (with_passes_due(), with_passes_due());
         let destination = Destination::find(&before, &"id".to_owned(), role).unwrap();
         for retry in [false, true] {
-            for command in destination.commands(&Report { retry, ..Report::default() }, HOUR) {
-                apply(&mut state, &command).into_result().unwrap();
-            }
+            apply(&mut state, &destination.record_pass(&Report { retry, ..Report::default() }, HOUR))
+                .into_result()
+                .unwrap();
             assert_eq!(starts_pass(&state, role), retry, "{role:?}");
         }
     }

@@ -92,7 +92,7 @@ async fn a_snapshot_that_is_marked_as_misdated_does_not_displace_the_one_that_a_
     let ((state, listed), (open, _)) =
         (runs(3), Repository::create(Arc::new(MemoryStore::new()), "r", 1).await.unwrap());
     let expiring = async || {
-        let points = open.snapshot_points(&listed).await.unwrap();
+        let points = open.snapshot_points(&listed, None).await.unwrap();
         let series = retention::series::of(Destination::first(&state, record(&state)), &listed, &points);
         Vec::from_iter(
             plan(&series["d0"], 2, &[(Period::Run, 1)], &Tally::default(), 0).expiring().map(|one| one.id.clone()),
