@@ -100,6 +100,9 @@ impl RepositoryState {
 mod tests {
     use super::*;
     use coffer_fe_meta::catalog::cluster::Access;
+    use coffer_proto::v1::StorageSpec;
+    use coffer_repo::Credential;
+    use coffer_store::LocalAccess;
     use coffer_store::memory::MemoryStore;
 
     #[test]
@@ -128,6 +131,15 @@ mod tests {
         let (all, before) = (RepositoryStates::default(), Instant::now());
         all.of(record.id).remember(&record, &handle);
         let is_reused = |record: &Repository, began| all.of(record.id).handle(record, began).is_some();
+        assert!(!is_reused(&record, before), "this store may be a mount point");
+        let spec = StorageSpec {
+            location: record.location.clone(),
+            brokers: vec!["127.0.0.1:1".to_owned()],
+            ..StorageSpec::default()
+        };
+        let store = coffer_store::open(&spec, &LocalAccess::default()).unwrap();
+        let handle = coffer_repo::Repository::unchecked(store, "r", &Credential::None).unwrap().unwrap();
+        all.of(record.id).remember(&record, &handle);
         assert!(is_reused(&record, before));
         assert!(!is_reused(&record, Instant::now() + HANDLE_LIFETIME));
         assert!(!is_reused(&Repository { properties: [Default::default()].into(), ..record.clone() }, before));

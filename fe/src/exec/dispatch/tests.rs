@@ -7,7 +7,6 @@ use crate::login::Login;
 use crate::metrics::Metrics;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
-use coffer_fe_meta::command::Command;
 use coffer_fe_query::Engine;
 use coffer_fe_raft::Meta;
 use coffer_stdx::shutdown::Shutdown;
@@ -36,7 +35,6 @@ fn declared_variants() -> Vec<String> {
 
 async fn context(meta_dir: &std::path::Path) -> Context {
     let (meta, config) = (Meta::in_memory(), Arc::new(Config { meta_dir: meta_dir.to_owned(), ..Config::default() }));
-    meta.propose(Command::Bootstrap { cluster_id: "c".to_owned() }).await.unwrap();
     let (backends, audit) = (Backends::disconnected(Arc::clone(&config)), Audit::off());
     let login = Login::new(meta.clone(), Metrics::new().unwrap(), audit.clone());
     let loads =
