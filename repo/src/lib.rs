@@ -45,6 +45,7 @@ pub use write::{body, reuse};
 
 pub use crypto::{Credential, KeyObject, MasterKey};
 pub use delete::progress::PruneProgress;
+pub use delete::prune::preview::SegmentExpiry;
 pub use delete::prune::{PruneItem, PruneReport};
 pub use delete::removal::Removed;
 pub use format::checksum::Checksum;
@@ -67,6 +68,7 @@ pub use protect::object_lock::probe_object_lock;
 pub use read::health::SnapshotHealth;
 pub use read::places::repositories_at;
 pub use read::snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
+pub use repository::advice::PruneAdvice;
 pub use repository::summary_cache::SummaryCache;
 pub use repository::{ObjectLock, Opened, Repository};
 pub use view::list::Listed;

@@ -105,6 +105,17 @@ impl<'a> Dating<'a> {
         Dating::at(state, if *clock == Clock::default() { u64::MAX } else { clock.next_tick_ms() })
     }
 
+    /// The time that lies `age_ms` before `time_ms`. A time in the future counts as the present, and jumps that are in doubt
+    /// do not count.
+    pub(crate) fn before(self, time_ms: u64, age_ms: u64) -> u64 {
+        self.clock.cutoff_ms(time_ms.min(self.now_ms), age_ms)
+    }
+
+    /// The span of dates that the last `period_ms` covers: a day becomes three after a jump of two days that is in doubt.
+    pub(crate) fn with_jumps(self, period_ms: u64) -> u64 {
+        period_ms.max(self.now_ms - self.before(self.now_ms, period_ms))
+    }
+
     /// A time about which nothing else is known.
     pub(crate) fn of_time(self, time_ms: u64) -> Date {
         let jump = self.clock.jumps.iter().find(|jump| jump.is_long());

@@ -13,11 +13,15 @@ pub fn head(state: &State, schedule: &Schedule, db: DbId, anchor: &Anchor) -> Re
     let mut head = SegmentHead::new(anchor.pack_prefix.parse()?, SnapshotId::new(&anchor.label, &anchor.timestamp)?);
     (head.job, head.start_ms) = (anchor.job.0, anchor.at_ms);
     (head.database, head.database_id, head.cluster_id) = (anchor.database.clone(), db.0, state.cluster_id.clone());
-    head.retention_ms = duration_ms(
-        schedule.spec.properties.get(CONTINUOUS_RETENTION).map_or(DEFAULT_CONTINUOUS_RETENTION, String::as_str),
-    )?;
+    head.retention_ms = retention_ms(schedule)?;
+    head.is_promised = schedule.spec.properties.contains_key(CONTINUOUS_RETENTION);
     head.schedule_id.clone_from(&schedule.id);
     Ok(head)
+}
+
+/// The schedule's `continuous_retention`, or its default.
+pub fn retention_ms(schedule: &Schedule) -> Result<u64> {
+    duration_ms(schedule.spec.properties.get(CONTINUOUS_RETENTION).map_or(DEFAULT_CONTINUOUS_RETENTION, String::as_str))
 }
 
 pub fn last_record(segment: &OpenSegment) -> Result<Link> {

@@ -1,4 +1,4 @@
-//! RESTORE LOST TABLETS, SHOW BACKUP LOG, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
+//! RESTORE LOST TABLETS, SHOW BACKUP LOG, EXPLAIN BACKUP SCHEDULE, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
 
 use crate::ast::{AnyStatement, RestoreLostTablets, TablePartitions};
 use crate::cursor::Cursor;
@@ -19,6 +19,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<AnyStatement>> {
         cursor.check_cost()?;
         cursor.need_one_of(&["ON", "FROM"])?;
         AnyStatement::ShowBackupLog { repository: cursor.name("a repository name")?, filter: rows::filter(cursor)? }
+    } else if ["EXPLAIN", "DESC", "DESCRIBE"].into_iter().any(|word| cursor.eat_all(&[word, "BACKUP", "SCHEDULE"])) {
+        cursor.check_cost()?;
+        let (name, properties) = (cursor.name("a backup schedule name")?, cursor.optional_properties()?);
+        AnyStatement::ExplainSchedule { name, properties, filter: rows::filter(cursor)? }
     } else if cursor.eat_all(&["SHOW", "DELETED", "ROWS"]) {
         cursor.need_one_of(&["FROM", "IN"])?;
         AnyStatement::ShowDeletedRows(table_partitions(cursor)?)

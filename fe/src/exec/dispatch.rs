@@ -54,6 +54,9 @@ pub(crate) fn execute_any<'a>(
             }
             AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
             AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
+            AnyStatement::ExplainSchedule { name, properties, filter, .. } => {
+                filter::apply(schedule::explain(context, &name, &properties).await?, &filter).map(Answer::Rows)
+            }
             _ => Err(Error::bug("a statement has no executor")),
         }
     })

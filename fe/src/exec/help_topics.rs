@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 139] = files![
+pub(super) static FILES: [&str; 140] = files![
     "admin-clean-trash",
     "admin-compact-table",
     "admin-set-backend-config",
@@ -65,6 +65,7 @@ pub(super) static FILES: [&str; 139] = files![
     "drop-view",
     "explain",
     "explain-backup",
+    "explain-backup-schedule",
     "explain-restore",
     "grant",
     "help",

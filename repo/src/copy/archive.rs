@@ -177,6 +177,7 @@ impl Archives<'_> {
 
     /// See [`super::Copier::follow_archive`].
     pub(super) async fn follow(self, copied: Option<Link>, wanted: Link, mover: &dyn Mover) -> Result<bool> {
+        let is_first_call = copied.is_none();
         let copied = match copied {
             Some(link) if self.has_record(link).await? => Some(link),
             // The copy goes on with a later segment, and the loss of this record must not become a gap before that.
@@ -192,7 +193,7 @@ impl Archives<'_> {
             let mut copy = SegmentCopy::after(self.source, self.target, link);
             return copy.run(wanted.number, mover, &mut ArchiveEntry::default()).await.map(|()| true);
         }
-        let chain = self.chain(copied, wanted).await?;
+        let chain = self.chain(copied, wanted, is_first_call || copied.is_some()).await?;
         if let Some(link) = copied.filter(|link| chain.first().is_none_or(|first| first.id != link.segment)) {
             self.copy(self.rest_of_timeline(link, &chain).await?, mover).await?;
         }
@@ -219,8 +220,8 @@ impl Archives<'_> {
     }
 
     /// The segments that lead to `wanted`: from that of `copied`, or else from the nearest snapshot in the target. With
-    /// `copied`, from the earliest such snapshot, because the times since then are wanted too. Empty if nothing leads there.
-    async fn chain(self, copied: Option<Link>, wanted: Link) -> Result<Vec<Wanted>> {
+    /// `from_earliest`, from the earliest such snapshot, so that the times since then arrive too. Empty if nothing leads there.
+    async fn chain(self, copied: Option<Link>, wanted: Link, from_earliest: bool) -> Result<Vec<Wanted>> {
         let (mut chain, mut usable, mut next) = (Vec::<Wanted>::new(), 0, Some(wanted));
         while let Some(link) = next.filter(|link| chain.iter().all(|later| later.id != link.segment)) {
             let first = match unless_outage(self.source.read_record(link.segment, 0).await)? {
@@ -234,7 +235,7 @@ impl Archives<'_> {
             chain.push(Wanted { id: link.segment, previous: next, last: link.number, is_closed, copied: here });
             if is_continued || self.target.has_info(&first.segment.snapshot).await? {
                 usable = chain.len();
-                next = next.filter(|_| !is_continued && copied.is_some());
+                next = next.filter(|_| !is_continued && from_earliest);
             }
         }
         self.source.check_there().await?;

@@ -40,6 +40,9 @@ pub struct SegmentHead {
     pub schedule_id: String,
     /// How long before `start_ms` the database must stay restorable.
     pub retention_ms: u64,
+    /// Whether the schedule sets that period explicitly. Its changes then stay even if only an old held snapshot leads to them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_promised: bool,
 }
 
 impl SegmentHead {
@@ -55,6 +58,7 @@ impl SegmentHead {
             cluster_id: String::new(),
             schedule_id: String::new(),
             retention_ms: u64::MAX,
+            is_promised: false,
         }
     }
 

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Base {
     Absent,
-    /// It is being written or dropped, or is damaged.
+    /// It is being written or dropped, is damaged, or is attached and may expire when that ends.
     Doubtful,
+    /// Only an attachment keeps it.
+    Lingering,
     Intact,
     /// Intact, and on hold.
     Held,

@@ -3,7 +3,6 @@
 use super::bases::{self, Base};
 use crate::archive::segment::{Segment, Segments};
 use crate::format::layout::{PackPrefix, SnapshotId};
-use coffer_stdx::simulation::is_planted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An interval between two segments that exceeds this, and twice the usual one, is a clock jump or an outage.
@@ -67,7 +66,7 @@ pub(crate) fn confirmed_expiry(
 }
 
 /// The segments of each database and schedule.
-fn by_schedule(segments: &Segments) -> impl Iterator<Item = Vec<&Segment>> {
+pub(super) fn by_schedule(segments: &Segments) -> impl Iterator<Item = Vec<&Segment>> {
     let mut all: BTreeMap<_, Vec<&Segment>> = BTreeMap::new();
     for segment in &segments.readable {
         all.entry((segment.head.source(), &segment.head.schedule_id)).or_default().push(segment);
@@ -80,6 +79,7 @@ fn needed(series: &[&Segment], states: &[Base]) -> BTreeSet<usize> {
     let (links, ages) = (bases::predecessors(series.iter().copied()), ages(series));
     let (bases, retention_ms) =
         (bases::nearest(&links, states), series.last().map_or(0, |newest| newest.head.retention_ms));
+    let is_promised = series.last().is_some_and(|newest| newest.head.is_promised);
     let last_intact = states.iter().rposition(|state| state.is_intact());
     let newest_start_ms = series.last().map_or(0, |newest| newest.head.start_ms);
     // Whether a later segment needs this one, and whether an intact snapshot continues its timeline.
@@ -92,10 +92,11 @@ fn needed(series: &[&Segment], states: &[Base]) -> BTreeSet<usize> {
             && (last_intact <= Some(at) || newest_start_ms.abs_diff(series[at].head.start_ms) < retention_ms);
         let is_outlived = |base: usize| {
             base != at
-                && states[base] == Base::Held
+                && matches!(states[base], Base::Held | Base::Lingering)
+                && !is_promised
                 && ages[base] / 2 >= retention_ms
                 && is_continued[at]
-                && !is_planted("hold-keeps-whole-archive")
+                && !states[base..=at].contains(&Base::Doubtful)
         };
         if bases[at].is_some_and(|base| leads_on[at] || may_be_open || is_recent && !is_outlived(base)) {
             found.insert(at);
@@ -109,7 +110,7 @@ fn needed(series: &[&Segment], states: &[Base]) -> BTreeSet<usize> {
 }
 
 /// The time from each segment's start to that of the newest, without jumps. No segment is older than one before it.
-fn ages(series: &[&Segment]) -> Vec<u64> {
+pub(super) fn ages(series: &[&Segment]) -> Vec<u64> {
     let starts: Vec<u64> = series.iter().map(|segment| segment.head.start_ms).collect();
     let mut intervals: Vec<u64> = starts.windows(2).map(|pair| pair[0].abs_diff(pair[1])).collect();
     intervals.sort_unstable();

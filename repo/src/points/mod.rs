@@ -1,8 +1,10 @@
 //! Recovery points: what a repository can restore. `docs/design/recovery-points.md` gives the rules.
 //!
-//! Modules, bottom to top: `model`, `clock`, `bases` | `compute`, `expiry` | `database` | `misdated` | `survey`, `state` | `compat`.
-//! Only the last four do I/O.
+//! Modules, bottom to top: `model`, `clock`, `bases` | `compute`, `expiry` | `database` | `misdated` | `survey`, `state` |
+//! `archives`, `compat`.
+//! Only the last five do I/O.
 
+mod archives;
 mod bases;
 mod clock;
 mod compat;
@@ -14,6 +16,7 @@ mod model;
 mod state;
 mod survey;
 
+pub use archives::{AgedSegment, Archives, SegmentEnd};
 pub(crate) use bases::Base;
 pub use database::{DatabasePoints, RecoveryPoints};
 pub(crate) use expiry::confirmed_expiry;

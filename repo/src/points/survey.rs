@@ -146,7 +146,7 @@ impl Repository {
     }
 
     /// `None` if a PRUNE has deleted the segment.
-    async fn survey_segment(&self, segment: Segment) -> Result<Option<Surveyed>> {
+    pub(super) async fn survey_segment(&self, segment: Segment) -> Result<Option<Surveyed>> {
         let (id, start_ms) = (segment.head.id, segment.head.start_ms);
         let numbers = self.record_numbers(id).await?;
         // Records after the one that the next segment continues were written by a copy of the cluster.

@@ -34,6 +34,25 @@ pub struct Lease {
     pub reads: Vec<SnapshotId>,
 }
 
+/// How the `holder` of an attachment's lease starts, in every release.
+const ATTACHMENT: &str = "attached database '";
+
+impl Lease {
+    /// The lease of a snapshot that is attached as a database. Unlike a restore, that reads nothing from the archive.
+    pub fn of_attachment(database: &str, cluster_id: &str, snapshot: SnapshotId, duration_ms: u64) -> Lease {
+        Lease {
+            holder: format!("{ATTACHMENT}{database}' of cluster {cluster_id}"),
+            duration_ms,
+            writes: None,
+            reads: vec![snapshot],
+        }
+    }
+
+    pub(crate) fn is_of_attachment(&self) -> bool {
+        self.holder.starts_with(ATTACHMENT)
+    }
+}
+
 /// Identifies the objects that a running backup writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSnapshot {

@@ -9,6 +9,7 @@
 //! settings, so a folder with a complete snapshot opens without it. An unmounted mount point has neither `__repo_info`
 //! nor a snapshot.
 
+pub(crate) mod advice;
 pub(crate) mod objects;
 pub(crate) mod parts;
 mod put;
@@ -75,6 +76,8 @@ pub struct Repository {
     /// See [`Repository::with_unrecorded_damage`].
     pub(crate) suspect_packs: Arc<[PackId]>,
     pub(crate) suspect_labels: Arc<BTreeMap<String, String>>,
+    /// See [`Repository::with_prune_advice`].
+    pub(crate) prune_advice: Option<Arc<dyn advice::PruneAdvice>>,
     /// See [`Repository::with_open_segments`].
     pub(crate) open_segments: Arc<[(SegmentHead, Link)]>,
 }
@@ -196,6 +199,7 @@ impl Repository {
             suspect_packs: Arc::default(),
             suspect_labels: Arc::default(),
             open_segments: Arc::default(),
+            prune_advice: None,
         })
     }
 

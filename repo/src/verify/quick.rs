@@ -3,36 +3,30 @@
 use super::inventory::Surroundings;
 use super::report::Finding;
 use super::request::{Depth, Request, Scope, Selection};
-use crate::archive::segment::{Segment, Segments};
+use crate::archive::segment::Segments;
+use crate::points::Archives;
 use crate::read::health::Health;
 use crate::repository::Repository;
-use crate::repository::shelf::Source;
 use coffer_stdx::Result;
 use futures::future::BoxFuture;
-use std::collections::BTreeMap;
 
 /// Quick verifications of several snapshots of one repository. They write nothing.
 #[non_exhaustive]
 pub struct QuickChecks {
     repository: Repository,
     health: Health,
-    /// By the label of the snapshot that they start from.
-    segments: BTreeMap<String, Vec<Segment>>,
     /// Damage that leaves every snapshot in doubt, such as that of a key object.
     common_damage: Option<Finding>,
 }
 
 impl Repository {
-    /// Checks the repository's own objects, and finds out where each segment of the archive must end.
+    /// Checks the repository's own objects.
     pub fn quick_checks(&self) -> BoxFuture<'_, Result<QuickChecks>> {
         Box::pin(async move {
-            let (health, mut segments) = (self.health().await?, BTreeMap::<_, Vec<_>>::new());
-            for segment in self.list_segments(Source::Known).await?.readable {
-                segments.entry(segment.head.snapshot.label().to_owned()).or_default().push(segment);
-            }
+            let health = self.health().await?;
             let own = self.damaged_keys().await?.into_iter().chain(self.missing_repo_info().await?);
             let common_damage = own.chain(self.corrupt_health_records(&health)).next();
-            Ok(QuickChecks { repository: self.clone(), health, segments, common_damage })
+            Ok(QuickChecks { repository: self.clone(), health, common_damage })
         })
     }
 }
@@ -43,13 +37,13 @@ impl QuickChecks {
     pub fn first_damage<'a>(
         &'a self,
         label: &'a str,
+        archives: &'a Archives,
         progress: &'a (dyn Fn(u64) + Sync),
     ) -> BoxFuture<'a, Result<Option<Finding>>> {
         Box::pin(async move {
             let (repository, scope) = (&self.repository, Scope::Label { label: label.to_owned(), timestamp: None });
             let request = Request { scope, depth: Depth::Quick, selection: Selection::All };
-            let own =
-                Segments { readable: self.segments.get(label).cloned().unwrap_or_default(), ..Segments::default() };
+            let own = Segments { readable: archives.starting_at(label), ..Segments::default() };
             let (mut next, mut damage) = (Some(0), self.common_damage.clone());
             while let Some(from) = next.filter(|_| damage.is_none()) {
                 let known = Surroundings { segments: &own, health: &self.health };

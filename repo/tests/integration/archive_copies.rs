@@ -207,8 +207,15 @@ async fn a_follower_does_not_take_the_loss_of_a_record_that_it_has_copied_for_a_
 async fn the_check_before_an_expiry_notices_that_a_segment_has_lost_its_end() {
     let dir = tempfile::tempdir().unwrap();
     let (repository, last, _) = closed_segment(dir.path()).await;
-    let check =
-        async || repository.quick_checks().await.unwrap().first_damage(sample::id().label(), &|_| ()).await.unwrap();
+    let check = async || {
+        repository
+            .quick_checks()
+            .await
+            .unwrap()
+            .first_damage(sample::id().label(), &repository.archives().await.unwrap(), &|_| ())
+            .await
+            .unwrap()
+    };
     assert_eq!(check().await, None);
     std::fs::remove_file(&last).unwrap();
     assert!(last.to_string_lossy().contains(&check().await.unwrap().object));

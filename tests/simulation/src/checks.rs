@@ -114,11 +114,8 @@ impl Known {
         Known("a new interval makes a schedule OVERDUE before its next run (issue 69, point 4)");
     pub(crate) const UNREADABLE_TABLE_IS_OK: Known =
         Known("health is OK while the backends of a table are down (issue 69, point 4)");
-    pub(crate) const WINDOW_LACKS_BASE: Known =
-        Known("the keep_ rules cut an explicit continuous_retention short (issue 69, point 1)");
 
-    pub(crate) const ALL: &[Known] =
-        &[Self::SILENT_SHORTFALL, Self::OVERDUE_AFTER_ALTER, Self::UNREADABLE_TABLE_IS_OK, Self::WINDOW_LACKS_BASE];
+    pub(crate) const ALL: &[Known] = &[Self::SILENT_SHORTFALL, Self::OVERDUE_AFTER_ALTER, Self::UNREADABLE_TABLE_IS_OK];
 
     pub(crate) fn occurred(self, evidence: impl Display) -> Result<()> {
         ensure!(!STRICT.load(Ordering::Relaxed), "known fault: {}: {evidence}", self.0);

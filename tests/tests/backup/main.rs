@@ -28,6 +28,7 @@ mod rescue;
 mod restore_all;
 mod restore_options;
 mod restore_sources;
+mod retention_promise;
 mod round_trip;
 mod s3;
 mod schedules;

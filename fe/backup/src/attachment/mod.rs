@@ -35,12 +35,9 @@ const REPOSITORY: &str = "the repository";
 pub async fn attach(context: &Context, statement: &AttachSnapshot) -> Result<Vec<String>> {
     let (name, (timestamp, lifetime_ms)) = (&statement.database, options(statement)?);
     coffer_fe_sql::names::check_not_reserved(name)?;
-    let (repository, holder) = context.meta.view(|state| match state.find_database(name) {
+    let (repository, cluster_id) = context.meta.view(|state| match state.find_database(name) {
         Some(_) => Err(error::database_exists(name)),
-        None => Ok((
-            state.repository(&statement.repository)?.clone(),
-            format!("attached database '{name}' of cluster {}", state.cluster_id),
-        )),
+        None => Ok((state.repository(&statement.repository)?.clone(), state.cluster_id.clone())),
     })?;
     let open = within(REPOSITORY, context.open(&repository)).await?;
     let (info, meta, mut warnings) = within(REPOSITORY, read(&open, statement, timestamp)).await?;
@@ -65,8 +62,7 @@ pub async fn attach(context: &Context, statement: &AttachSnapshot) -> Result<Vec
     database.properties = shown.map(|(key, value)| (key.to_owned(), value.clone())).into();
 
     let (lease_name, snapshot) = (attachment.lease.clone(), info.id()?);
-    let lease =
-        Lease { holder, duration_ms: lifetime_ms + LEASE_MARGIN_MS, writes: None, reads: vec![snapshot.clone()] };
+    let lease = Lease::of_attachment(name, &cluster_id, snapshot.clone(), lifetime_ms + LEASE_MARGIN_MS);
     let leased = match &lease_name {
         Some(lease_name) => within(REPOSITORY, open.put_lease(lease_name, &lease)).await,
         None => Err(Error::denied("the repository is READ ONLY")),

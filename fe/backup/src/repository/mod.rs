@@ -14,6 +14,7 @@ pub(crate) mod overlap;
 pub mod points;
 pub mod properties;
 mod protection;
+pub(crate) mod prune_advice;
 pub mod removal;
 pub(crate) mod weakening;
 

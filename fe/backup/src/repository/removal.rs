@@ -6,6 +6,7 @@
 
 use super::check_writable;
 use super::overlap::is_same;
+use super::prune_advice::Advice;
 use crate::context::Context;
 use crate::log;
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -18,6 +19,7 @@ use coffer_fe_sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::{PruneReport, Remover, SnapshotEntry, SnapshotId, SnapshotStatus, layout};
 use coffer_stdx::time::now_ms;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long one statement may spend deleting. Repeating the statement continues the work.
@@ -99,8 +101,19 @@ pub(crate) async fn expire(
 
 /// Deletes what no snapshot or running job needs, or with `dry_run` only reports it.
 pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
+    prune_with(context, repository, dry_run, BTreeSet::new()).await
+}
+
+/// `lingering` has the snapshots that only an attachment keeps.
+pub(crate) async fn prune_with(
+    context: &Context,
+    repository: &Repository,
+    dry_run: bool,
+    lingering: BTreeSet<SnapshotId>,
+) -> Result<PruneReport> {
     check_writable(repository)?;
-    let open = within("the repository", context.open(repository)).await?;
+    let advice = context.meta.view(|state| Advice::new(state, context.state_of(repository.id), lingering));
+    let open = within("the repository", context.open(repository)).await?.with_prune_advice(advice);
     let (remover, progress) = (remover(context), context.state_of(repository.id).register_prune());
     let pruning = open.prune_with_progress(&remover, dry_run, &progress);
     let report = within_more("the repository", REMOVE_TIMEOUT, pruning).await;

@@ -31,6 +31,8 @@ pub(crate) struct RepositoryStates {
 pub(crate) struct RepositoryState {
     opened: Mutex<Option<Opened>>,
     prunes: Mutex<Vec<Weak<PruneProgress>>>,
+    /// The ids of the schedules whose retention is planning or expiring.
+    expiring: Mutex<Vec<Weak<str>>>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
@@ -62,8 +64,15 @@ impl RepositoryStates {
 
 impl Default for RepositoryState {
     fn default() -> RepositoryState {
-        let (opened, prunes, unindexed, foreign_bases) = Default::default();
-        RepositoryState { opened, prunes, unindexed, manifest_readers: Semaphore::new(MANIFEST_READERS), foreign_bases }
+        let (opened, prunes, expiring, unindexed, foreign_bases) = Default::default();
+        RepositoryState {
+            opened,
+            prunes,
+            expiring,
+            unindexed,
+            manifest_readers: Semaphore::new(MANIFEST_READERS),
+            foreign_bases,
+        }
     }
 }
 
@@ -88,6 +97,18 @@ impl RepositoryState {
         prunes.retain(|progress| progress.strong_count() > 0);
         prunes.push(Arc::downgrade(&progress));
         progress
+    }
+
+    /// Makes [`Self::is_expiring`] true for the schedule with this id until the result is dropped.
+    pub(crate) fn register_expiry(&self, schedule: &str) -> Arc<str> {
+        let (id, mut all) = (Arc::from(schedule), lock(&self.expiring));
+        all.retain(|id| id.strong_count() > 0);
+        all.push(Arc::downgrade(&id));
+        id
+    }
+
+    pub(crate) fn is_expiring(&self, schedule: &str) -> bool {
+        lock(&self.expiring).iter().filter_map(Weak::upgrade).any(|id| *id == *schedule)
     }
 
     /// The progress of the oldest running prune.

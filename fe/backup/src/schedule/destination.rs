@@ -23,6 +23,13 @@ pub(crate) enum Role {
     FormerCopies,
 }
 
+impl Role {
+    /// How the names of its retention rules start.
+    pub(super) fn rule_prefix(self) -> &'static str {
+        if self == Role::First { "keep_" } else { "copy_keep_" }
+    }
+}
+
 /// The snapshots of one schedule in one repository that one policy governs.
 #[derive(Clone, Copy)]
 pub(crate) struct Destination<'a> {
@@ -69,13 +76,15 @@ impl<'a> Destination<'a> {
         Some(Destination { role, ledger: Some(ledger), copies, ..first })
     }
 
-    /// The destinations that one pass over this repository serves. Empty if nothing ever expires there.
+    /// The destinations that one pass over this repository serves.
     pub(super) fn in_same_repository(self) -> Vec<Destination<'a>> {
-        match Destination::find(self.state, &self.schedule.id, Role::FormerCopies) {
-            _ if self.role != Role::First => vec![self],
-            Some(former) => vec![former, self],
-            None => Vec::from_iter(self.schedule.spec.has_retention().then_some(self)),
-        }
+        let former = Destination::find(self.state, &self.schedule.id, Role::FormerCopies);
+        former.filter(|_| self.role == Role::First).into_iter().chain([self]).collect()
+    }
+
+    /// False for a first repository in which nothing ever expires.
+    pub(super) fn has_passes(self) -> bool {
+        self.role != Role::First || self.schedule.spec.has_retention() || self.in_same_repository().len() > 1
     }
 
     pub(super) fn repository(self) -> Result<&'a Repository> {
@@ -136,6 +145,17 @@ impl<'a> Destination<'a> {
         let Some(copies) = self.copies else { return self.schedule.pending_retention().collect() };
         let name = |db| if db == GLOBAL_DB { Some(GLOBAL) } else { Some(self.state.databases.get(&db)?.name.as_str()) };
         copies.newest.iter().filter_map(|(db, (newest, _))| Some((name(*db)?, newest))).collect()
+    }
+
+    /// Like [`Destination::newest`], including the databases whose retention is not due.
+    pub(super) fn newest_of_all(self) -> Vec<(&'a str, &'a Success)> {
+        if self.copies.is_some() {
+            return self.newest();
+        }
+        let moved_after = self.state.extensions().moved.get(&self.schedule.id).map(|moved| moved.sequence);
+        let all =
+            self.schedule.targets.iter().filter_map(|(name, target)| Some((name.as_str(), target.success.as_ref()?)));
+        all.filter(|(_, success)| Some(success.sequence) > moved_after).collect()
     }
 
     /// The log entry that applies a listing to the ledger. A copy has none, and takes the change with its `report`.

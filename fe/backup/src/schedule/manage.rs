@@ -2,11 +2,13 @@
 
 use super::destination::Destination;
 use super::retention::evidence::Evidence;
+use super::retention::explain::{self, Explained};
 use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, timing};
 use crate::backup::submit::objects;
 use crate::context::Context;
 use crate::repository::{check_apart, check_copy_target, exposure};
+use crate::submit::simulate;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::copy::{COPY_PREFIX, COPY_TO};
@@ -58,6 +60,18 @@ pub async fn alter(
         ));
     }
     Ok(warnings)
+}
+
+/// What retention would do after an ALTER with these properties. Changes nothing.
+pub async fn explain(context: &Context, name: &str, properties: &Properties) -> Result<Vec<Explained>> {
+    let (mut state, properties) = (context.meta.view(State::clone), properties::for_alter(properties)?);
+    let id = state.find_schedule(name).ok_or_else(|| unknown(name))?.id.clone();
+    let alter = (!properties.is_empty()).then_some(ScheduleChange::Alter { timing: None, properties });
+    // A paused schedule is shown as if it were resumed, which is when it takes over a lost cluster's snapshots.
+    for change in alter.into_iter().chain([ScheduleChange::Resume]) {
+        simulate(&mut state, &Command::Schedule { id: id.clone(), change, now_ms: now_ms() })?;
+    }
+    Box::pin(explain::explain(context, &state, &id)).await
 }
 
 /// Checks the `given` properties that concern the second repository, and returns warnings about them.

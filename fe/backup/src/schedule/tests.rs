@@ -1,6 +1,7 @@
 //! Timing, planning and retention against the real state machine, with a simulated clock.
 
 mod ledgers;
+mod promise;
 mod reasons;
 mod retention_model;
 

@@ -11,6 +11,7 @@ use crate::catalog::schedule::{
 };
 use crate::command::{Command, LedgerChange, ScheduleChange};
 use crate::duration::{duration_ms, interval_s};
+use crate::feature_version::CLAIMS;
 use crate::feature_version::LOSSES;
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +59,11 @@ impl Before {
                     schedule: spec.name.clone(),
                     detail: describe_schedule(state, command, old, new),
                     weakens: old.is_some_and(|old| {
-                        new.is_none_or(|new| new.paused && !old.paused || weakens_schedule(&old.spec, &new.spec))
+                        new.is_none_or(|new| {
+                            new.paused && !old.paused
+                                || weakens_schedule(&old.spec, &new.spec)
+                                || state.rules >= CLAIMS && promises_less(&old.spec, &new.spec)
+                        })
                     }),
                     ..Entry::new(kind::POLICY, name_of(state, spec))
                 };
@@ -137,6 +142,12 @@ fn weakens_schedule(old: &ScheduleSpec, new: &ScheduleSpec) -> bool {
         || old.is_continuous() && archive_ms(new) < archive_ms(old)
         || [CONTINUOUS, VERIFY_EVERY, DRILL_EVERY].into_iter().any(is_rarer)
         || interval_s(old).zip(interval_s(new)).map_or(old.timing != new.timing, |(before, now)| now > before)
+}
+
+/// Whether an explicit `continuous_retention` is shortened or removed. It also covers an archive that has ended.
+fn promises_less(old: &ScheduleSpec, new: &ScheduleSpec) -> bool {
+    let promise_ms = |spec: &ScheduleSpec| duration_ms(spec.properties.get(CONTINUOUS_RETENTION)?).ok();
+    promise_ms(new) < promise_ms(old)
 }
 
 /// Compares the `keep_` rules with this prefix. Without any, all snapshots stay.

@@ -1,5 +1,6 @@
 //! The open statement type, to which new statements are added.
 
+use super::Properties;
 use super::Statement;
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
@@ -31,6 +32,13 @@ pub enum AnyStatement {
     CompactTable(TablePartitions),
     /// SHOW DELETED ROWS FROM table
     ShowDeletedRows(TablePartitions),
+    /// EXPLAIN BACKUP SCHEDULE name [PROPERTIES (...)]
+    #[non_exhaustive]
+    ExplainSchedule {
+        name: String,
+        properties: Properties,
+        filter: RowFilter,
+    },
 }
 
 impl AnyStatement {
@@ -42,6 +50,7 @@ impl AnyStatement {
         match self {
             AnyStatement::Base(statement) => statement.is_show(),
             AnyStatement::ShowRecoveryPoints { .. }
+            | AnyStatement::ExplainSchedule { .. }
             | AnyStatement::ShowBackupLog { .. }
             | AnyStatement::ShowDeletedRows(_) => true,
             AnyStatement::RestoreLostTablets(statement) => statement.explain,

@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
 /// One for each variant, in their order. Only an executor can find out that `missing` does not exist.
-const STATEMENTS: [&str; 7] = [
+const STATEMENTS: [&str; 8] = [
     "DROP DATABASE missing",
     "SHOW RECOVERY POINTS ON missing",
     "PAUSE COPY ON missing",
@@ -21,6 +21,7 @@ const STATEMENTS: [&str; 7] = [
     "RESTORE LOST TABLETS FROM missing",
     "ADMIN COMPACT TABLE missing.t",
     "SHOW DELETED ROWS FROM missing.t",
+    "EXPLAIN BACKUP SCHEDULE missing",
 ];
 
 fn leading_name(text: &str) -> String {

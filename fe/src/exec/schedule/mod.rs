@@ -11,7 +11,9 @@ use coffer_fe_backup::schedule::manage;
 use coffer_fe_backup::schedule::statement::create_text;
 use coffer_fe_meta::command::ScheduleChange;
 use coffer_fe_meta::error::{ErrorKind, Result};
+use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::Properties;
 use coffer_fe_sql::ast::ScheduleStatement;
 
 /// Executes a schedule statement on the leader. The caller has checked the ADMIN privilege.
@@ -48,6 +50,25 @@ pub async fn execute(context: &Context, _session: &Session, statement: ScheduleS
             Ok(Answer::Rows(set))
         }
     }
+}
+
+pub(super) async fn explain(context: &Context, name: &str, properties: &Properties) -> Result<RowSet> {
+    let mut set =
+        RowSet::new(["Repository", "Database", "Kind", "Snapshot", "StartTime", "EndTime", "Action", "Reason"]);
+    let time = |ms: Option<u64>| ms.map_or_else(|| "NULL".to_owned(), exact_time);
+    for one in manage::explain(&context.backup(), name, properties).await? {
+        set.push([
+            one.repository,
+            one.database,
+            if one.end_ms.is_some() { "RANGE" } else { "SNAPSHOT" }.to_owned(),
+            one.label,
+            time(one.start_ms),
+            time(one.end_ms.or(one.start_ms)),
+            if one.expires { "EXPIRE" } else { "KEEP" }.to_owned(),
+            one.reason,
+        ]);
+    }
+    Ok(set)
 }
 
 async fn propose(context: &coffer_fe_backup::Context, name: &str, change: ScheduleChange) -> Result<Answer> {

@@ -9,11 +9,13 @@ use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
 use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
+use crate::repository::advice::PruneAdvice;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream, try_join};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Segments that are deleted together. The paths of their objects are in memory, up to some 40,000 for each.
 pub(super) const SEGMENTS_AT_ONCE: usize = 16;
@@ -38,11 +40,26 @@ pub(super) struct Expired {
 }
 
 pub(super) struct ListedSegment {
-    id: PackPrefix,
+    pub(super) id: PackPrefix,
     objects: Vec<String>,
 }
 
 impl Repository {
+    /// Lets prunes through this handle consult `advice`.
+    pub fn with_prune_advice(mut self, advice: Arc<dyn PruneAdvice>) -> Repository {
+        self.prune_advice = Some(advice);
+        self
+    }
+
+    pub(super) fn with_promises(&self, mut segments: Segments) -> Segments {
+        for Segment { head, .. } in &mut segments.readable {
+            if let Some(promised_ms) = self.prune_advice.as_ref().and_then(|advice| advice.promised_ms(head)) {
+                (head.retention_ms, head.is_promised) = (head.retention_ms.max(promised_ms), true);
+            }
+        }
+        segments
+    }
+
     /// The segments to delete. `scan` must be newer than `segments`, so that it shows the backup of each.
     pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan, packs: &Packs) -> Result<Expired> {
         let leases = || scan.leases.iter().filter(|found| !found.has_ended);
@@ -66,12 +83,16 @@ impl Repository {
                 || self.suspect_labels.contains_key(id.label())
                 || unreadable.contains(id);
             let is_written = leases().any(|lease| lease.writes.as_ref().is_some_and(|new| new.snapshot == *id));
-            let is_leased = leases().any(|lease| lease.reads.contains(id));
+            let readers = || leases().filter(|lease| lease.reads.contains(id));
+            let is_leased = readers().any(|lease| !lease.is_of_attachment());
+            let is_lingering = self.prune_advice.as_ref().is_some_and(|advice| advice.is_lingering(id));
             let is_open = self.open_segments.iter().any(|(head, _)| head.id == segment.head.id);
             match (has(ObjectKind::Info), has(ObjectKind::Drop)) {
                 (true, false) if is_leased && !is_damaged => Base::LeasedIntact,
                 _ if is_leased => Base::Leased,
                 (true, false) if !is_damaged && holds.contains(id) => Base::Held,
+                _ if readers().next().is_some() && is_lingering => Base::Lingering,
+                _ if readers().next().is_some() => Base::Doubtful,
                 (true, false) if !is_damaged => Base::Intact,
                 _ if is_written || is_open => Base::Doubtful,
                 (false, true) => Base::Absent,

@@ -6,6 +6,7 @@
 mod archive;
 mod candidates;
 mod keys;
+pub(crate) mod preview;
 mod report;
 
 pub use report::{PruneItem, PruneReport};
@@ -141,7 +142,7 @@ impl Repository {
         // A dry run reads everything, so that it explains what is unreadable now.
         collector.source = if clock.is_some() { Source::Storage } else { Source::Known };
         collector.stored = Some(packs.keys().copied().collect());
-        let archive = self.list_segments(collector.source).await?;
+        let archive = self.with_promises(self.list_segments(collector.source).await?);
         let mut scan = collector.scan().await?;
         scan.strays.extend(self.stray_holds(&scan.top).await?);
         let orphans = self.orphans(&collector, &scan).await?;

@@ -25,9 +25,14 @@ fn segment(job: u64, start_ms: u64, previous: Option<&Segment>) -> Segment {
 
 /// The number of expired segments in one timeline with a retention of 15 ms.
 fn count(starts: [u64; 5], bases: [Base; 5]) -> usize {
+    count_with(starts, bases, false)
+}
+
+fn count_with(starts: [u64; 5], bases: [Base; 5], is_promised: bool) -> usize {
     let mut segments = Segments::default();
     for (job, start_ms) in (0..).zip(starts) {
-        let next = Segment { is_closed: job < 4, ..segment(job, start_ms, segments.readable.last()) };
+        let mut next = Segment { is_closed: job < 4, ..segment(job, start_ms, segments.readable.last()) };
+        next.head.is_promised = is_promised;
         segments.readable.push(next);
     }
     let all = segments.readable.iter().map(|segment| segment.head.snapshot.clone()).collect();
@@ -56,6 +61,18 @@ fn the_window_starts_at_an_intact_snapshot_before_the_retention() {
     assert_eq!(count(starts, [Held, Absent, Absent, Absent, Intact]), 4);
     assert_eq!(count(starts, [Held, Absent, Absent, Absent, Absent]), 0);
     assert_eq!(count([0, 1, 2, MONTHS, MONTHS + 1], [Intact; 5]), 0);
+}
+
+#[test]
+fn an_old_held_or_attached_snapshot_keeps_only_promised_changes() {
+    let starts = [0, 10, 20, 30, 40];
+    for old in [Held, Base::Lingering] {
+        assert_eq!(
+            [false, true].map(|promised| count_with(starts, [old, Absent, Absent, Absent, Intact], promised)),
+            [4, 0]
+        );
+        assert_eq!(count_with(starts, [old, Absent, Intact, Absent, Intact], true), 2);
+    }
 }
 
 /// Confirms each awaited snapshot. Returns them, and the segments that then expire.

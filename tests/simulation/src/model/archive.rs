@@ -16,14 +16,19 @@ pub(crate) struct Range {
 pub(crate) struct Reach {
     pub(crate) listed: Vec<u64>,
     pub(crate) lost: Vec<u64>,
-    /// Lost too, but the `keep_` rules have left no snapshot from before them.
-    pub(crate) without_base: Vec<u64>,
 }
 
 impl Model {
     /// Compares `ranges` with the changes since a schedule's first run after `calm_ms`. Since then there has been no fault,
     /// no new policy, and no interval between two runs that looks like a clock jump.
-    pub(crate) fn judge_archive(&self, name: &str, database: usize, calm_ms: u64, ranges: &[Range]) -> Reach {
+    pub(crate) fn judge_archive(
+        &self,
+        name: &str,
+        repository: &str,
+        database: usize,
+        calm_ms: u64,
+        ranges: &[Range],
+    ) -> Reach {
         let schedule = &self.schedules[name];
         let policy = schedule.policy();
         let is_own = |label: &str| label.starts_with(&format!("{name}_")) && self.database_of(label) == Some(database);
@@ -32,7 +37,8 @@ impl Model {
         let runs: Vec<_> = self
             .snapshots
             .iter()
-            .filter(|one| !one.is_copy && one.written_ms >= calm_ms && is_own(&one.label))
+            .filter(|one| one.repository == repository && is_own(&one.label))
+            .filter(|one| self.original(&one.label).is_some_and(|run| run.written_ms >= calm_ms))
             .collect();
         let (Some(retention_ms), Some(newest), Some(oldest)) = (policy.archive_ms(), runs.last(), runs.first()) else {
             return Reach::default();
@@ -46,8 +52,11 @@ impl Model {
                 |range: &&Range| *range.times.start() <= sent_ms + slack_ms && sent_ms <= range.times.end() + slack_ms;
             match ranges.iter().any(has_it) {
                 true => reach.listed.push(sent_ms),
-                false if base.is_some_and(|base| base.written_ms <= sent_ms) => reach.lost.push(sent_ms),
-                false => reach.without_base.push(sent_ms),
+                false if policy.promise_ms().is_some() || base.is_some_and(|base| base.written_ms <= sent_ms) => {
+                    reach.lost.push(sent_ms)
+                }
+                // Without a promise, the `keep_` rules may have left no snapshot from before the change.
+                false => {}
             }
         }
         reach

@@ -79,6 +79,11 @@ impl Policy {
         self.get("continuous").map(|_| self.duration("continuous_retention").unwrap_or(35 * DAY_MS))
     }
 
+    /// An explicit `continuous_retention`.
+    pub(crate) fn promise_ms(&self) -> Option<u64> {
+        self.duration("continuous_retention")
+    }
+
     fn is_weaker_than(&self, old: &Policy) -> bool {
         let keeps_less = |prefix| {
             let counts = |keep: Keep| if keep == Keep::default() { [u64::MAX; 6] } else { keep };
@@ -89,6 +94,7 @@ impl Policy {
             || (old.copies() && (!self.copies() || keeps_less("copy_")))
             || (old.keeps_after_loss() && !self.keeps_after_loss())
             || self.archive_ms() < old.archive_ms()
+            || self.promise_ms() < old.promise_ms()
             || ["continuous", "verify_every", "drill_every"].into_iter().any(is_rarer)
     }
 }

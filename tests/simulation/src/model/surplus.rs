@@ -13,6 +13,12 @@ use super::{DAY_MS, LONG_JUMP_MS, MAX_SKEW_MS, Model};
 /// A longer interval between two segments may count as an outage, which does not age the archive.
 const MAX_SEGMENT_INTERVAL_MS: u64 = 8 * DAY_MS;
 
+/// The time from the start of the first segment to that of the last.
+fn age_ms(segments: &[Segment<'_>]) -> u64 {
+    let intervals = segments.windows(2).map(|pair| pair[1].head.start_ms - pair[0].head.start_ms);
+    intervals.filter(|ms| *ms <= MAX_SEGMENT_INTERVAL_MS).sum()
+}
+
 /// One database's snapshots by one schedule in one repository, at a time when the schedule had no work and no error.
 pub(crate) struct Series<'a> {
     model: &'a Model,
@@ -131,6 +137,7 @@ impl<'a> Series<'a> {
                 && (!contents(snapshot).iter().any(has_rows)
                     || later.iter().any(|one| contents(one).iter().all(has_rows)))
                 && !self.may_be_protected(snapshot)
+                && !self.may_be_base(snapshot)
                 && !later.first().is_some_and(|next| self.may_precede_loss(snapshot, next))
         };
         self.owned
@@ -151,6 +158,33 @@ impl<'a> Series<'a> {
             || self.is_locked(&format!("__ss_{label}/"))
             || model.was_sent(self.schedule.cluster, &attachment, since_ms - DAY_MS - MAX_SKEW_MS)
             || model.damage_of(snapshot, since_ms).is_some_and(|damage| !damage.is_in_pack())
+    }
+
+    /// Whether an explicit `continuous_retention` may keep a snapshot, by the rules in `docs/undo.md`.
+    fn may_be_base(&self, snapshot: &Snapshot) -> bool {
+        let (model, repository) = (self.model, snapshot.repository);
+        let promises = Vec::from_iter(self.schedule.policies_since(self.since_ms()).filter_map(Policy::promise_ms));
+        let Some((shortest_ms, longest_ms)) = promises.iter().min().zip(promises.iter().max()) else { return false };
+        let segments = self.segments_of(snapshot);
+        let Some(at) = segments.iter().position(|one| one.head.label == snapshot.label) else {
+            // Its segment, or an earlier one, may have been on its way.
+            return model.segments(self.schedule.repository).iter().any(|one| {
+                one.head.source == snapshot.info.source
+                    && segments.last().is_none_or(|last| last.head.start_ms < one.head.start_ms)
+            });
+        };
+        let is_stored = |at: usize| self.owned.iter().any(|one| one.label == segments[at].head.label);
+        let continues = |at: &usize| segments[*at].head.previous.as_deref() == Some(segments[at - 1].folder);
+        let is_old = |at: usize, retention_ms: u64| age_ms(&segments[at..]) >= retention_ms;
+        let is_replaced = (at + 1..segments.len()).any(|next| is_stored(next) && is_old(next, *longest_ms));
+        // The pass may also have seen the segment of the newest run, which makes this snapshot older.
+        let is_inside = self.newest().info.taken_ms.saturating_sub(snapshot.info.taken_ms) < *shortest_ms
+            && !is_old(at, *shortest_ms);
+        let mut earlier = (1..=at).rev().take_while(continues).map(|later| later - 1);
+        let has_recent_base = earlier.any(|base| is_stored(base) && age_ms(&segments[base..=at]) < *shortest_ms);
+        let has_damage =
+            model.database_of(&snapshot.label).is_some_and(|db| model.damage_of_points(repository, db, 0).is_some());
+        has_damage || !(is_replaced || is_inside && has_recent_base)
     }
 
     fn is_locked(&self, folder: &str) -> bool {
@@ -179,31 +213,52 @@ impl<'a> Series<'a> {
             })
     }
 
-    /// The segments that the last pass has seen and left, oldest first.
-    fn segments(&self) -> Vec<Segment<'a>> {
-        let (newest, mut segments) = (self.newest(), self.model.segments(self.newest().repository));
+    /// The segments of a snapshot's archive that the last pass has seen and left, oldest first.
+    fn segments_of(&self, snapshot: &Snapshot) -> Vec<Segment<'a>> {
+        let mut segments = self.model.segments(snapshot.repository);
         segments.retain(|one| {
-            one.head.source == newest.info.source
-                && one.head.label.split('_').next() == newest.label.split('_').next()
+            one.head.source == snapshot.info.source
+                && one.head.label.split('_').next() == snapshot.label.split('_').next()
                 && one.object.removed_ms.is_none()
                 && one.object.written_ms < self.since_ms()
         });
         segments
     }
 
+    /// Under a promise, a base that no rule keeps gets a successor after one period, and is replaced by it after another.
+    /// The model requires that only of a calm history under `keep_last` alone.
+    fn is_replacement_overdue(&self, segments: &[Segment<'_>]) -> bool {
+        let (model, repository, since_ms) = (self.model, self.newest().repository, segments[0].head.start_ms);
+        let [policy] = Vec::from_iter(self.schedule.policies_since(since_ms))[..] else { return false };
+        let is_ordinary = |segment: &Segment<'_>| {
+            let mut stored =
+                model.snapshots.iter().filter(|one| one.repository == repository && one.label == segment.head.label);
+            stored.any(|one| one.finished && !one.drop_sent())
+                && !model.has_had(repository, &format!("holds/{}/", segment.head.label), 0)
+                && !model.was_sent(ANY_CLUSTER, &format!("FROM SNAPSHOT {} ", segment.head.label), 0)
+        };
+        let is_due = |retention_ms| {
+            (1..segments.len()).any(|at| age_ms(&segments[..=at]).min(age_ms(&segments[at..])) >= retention_ms)
+        };
+        self.schedule.keep_in(repository, policy)[1..] == [0; 5]
+            && !model.storms.disturbed(since_ms, self.since_ms())
+            && self.owned.iter().any(|one| one.label == segments[0].head.label)
+            && segments[1..].iter().all(is_ordinary)
+            && policy.promise_ms().is_some_and(is_due)
+    }
+
     /// The folders of the segments that nothing keeps. `None` if the series has no archive, or a damaged one.
     pub(crate) fn surplus_segments(&self) -> Option<Vec<&'a str>> {
         let (model, repository, since_ms, segments) =
-            (self.model, self.newest().repository, self.since_ms(), self.segments());
+            (self.model, self.newest().repository, self.since_ms(), self.segments_of(self.newest()));
         if model.damage_of_points(repository, model.database_of(&self.newest().label)?, 0).is_some() {
             return None;
         }
-        let policies = self.schedule.policies_since(segments.last()?.head.start_ms - model.tolerance_ms());
-        let retention_ms = policies.filter_map(Policy::archive_ms).max()?;
-        let age_ms = |at: usize| -> u64 {
-            let intervals = segments[at..].windows(2).map(|pair| pair[1].head.start_ms - pair[0].head.start_ms);
-            intervals.filter(|ms| *ms <= MAX_SEGMENT_INTERVAL_MS).sum()
-        };
+        let policies =
+            Vec::from_iter(self.schedule.policies_since(segments.last()?.head.start_ms - model.tolerance_ms()));
+        let retention_ms = policies.iter().filter_map(|policy| policy.archive_ms()).max()?;
+        let may_promise = policies.iter().any(|policy| policy.promise_ms().is_some());
+        let age_ms = |at: usize| age_ms(&segments[at..]);
         let snapshot = |at: usize| {
             self.owned.iter().find(|one| one.label == segments[at].head.label && one.written_ms <= since_ms)
         };
@@ -224,13 +279,15 @@ impl<'a> Series<'a> {
                 |base: &usize| model.has_had(repository, &format!("__ss_{}/", segments[*base].head.label), since_ms);
             let is_outlived = |base: usize| {
                 let is_held = snapshot(base).is_some_and(|one| one.was_held_during(since_ms, u64::MAX));
-                base < at && is_held && age_ms(base) >= 2 * retention_ms
+                base < at && is_held && !may_promise && age_ms(base) >= 2 * retention_ms
             };
             let is_continued = later
                 .by_ref()
                 .take_while(|next| segments[*next].head.previous.as_deref() == Some(segments[next - 1].folder))
                 .any(replaces);
-            is_replaced || (is_continued && (0..=at).rfind(has_remains).is_none_or(is_outlived))
+            is_replaced
+                || self.is_replacement_overdue(&segments[at..])
+                || (is_continued && (0..=at).rfind(has_remains).is_none_or(is_outlived))
         };
         // A lease keeps all later segments too.
         let unleased =

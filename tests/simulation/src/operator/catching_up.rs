@@ -2,7 +2,7 @@
 
 use super::health::covers;
 use super::{LONGEST_PAUSE_MS, Operator, now, parse_time};
-use crate::checks::{Check, Known};
+use crate::checks::Check;
 use crate::model::archive::Range;
 use crate::model::damage::Damage;
 use crate::sql::Row;
@@ -116,8 +116,16 @@ impl Operator<'_> {
 
     /// Each archive reaches back as far as it should, among the changes since `calm_ms`.
     pub(crate) async fn check_archive_reach(&self, calm_ms: u64) -> Result<()> {
+        let mut archives = Vec::new();
         for row in self.idle_schedules().await?.into_iter().filter(|row| row["ArchiveLag"] == "0") {
-            let (repository, mut ranges) = (&row["Repository"], Vec::new());
+            let first = self.model().schedules[&row["Name"]].repository;
+            archives.extend(
+                (row["CopyLag"] == "0" && row["LastError"] == "NULL").then(|| (row.clone(), other_repository(first))),
+            );
+            archives.push((row, first));
+        }
+        for (row, repository) in archives {
+            let mut ranges = Vec::new();
             for point in self.recovery_points(repository).await?.iter().filter(|point| point["Kind"] == "RANGE") {
                 let times = parse_time(&point["StartTime"])?..=parse_time(&point["EndTime"])?;
                 ranges.push(Range { label: point["Snapshot"].clone(), times });
@@ -126,20 +134,16 @@ impl Operator<'_> {
             for database in databases {
                 let has_emptied =
                     model.databases[database].during(calm_ms, now()).iter().any(|state| state.tables.is_empty());
-                let (name, reach) = (&row["Name"], model.judge_archive(&row["Name"], database, calm_ms, &ranges));
+                let (name, reach) =
+                    (&row["Name"], model.judge_archive(&row["Name"], repository, database, calm_ms, &ranges));
                 reach.listed.iter().for_each(|_| Check::ArchiveReach.passed());
                 match model.damage_of_points(repository, database, calm_ms) {
                     _ if reach.lost.is_empty() => {}
                     Some(damage) => Check::ArchiveReach.excuse_for(damage),
                     None if has_emptied => Check::ArchiveReach.excuse("its database was dropped"),
-                    None => bail!("archive: {name} has lost the changes of {:?}: {ranges:?}", reach.lost),
-                }
-                if !has_emptied
-                    && !reach.without_base.is_empty()
-                    && model.schedules[name].policy().get("continuous_retention").is_some()
-                {
-                    Known::WINDOW_LACKS_BASE
-                        .occurred(format_args!("{name} lacks {:?}: {ranges:?}", reach.without_base))?;
+                    None => {
+                        bail!("archive: {name} has lost the changes of {:?} in {repository}: {ranges:?}", reach.lost)
+                    }
                 }
             }
         }

@@ -1,18 +1,21 @@
-//! Makes the plans of a pass, and reads from the storage what they rely on. Writes nothing.
+//! Makes the plans of a pass, and reads from the storage what they rely on. Deletes nothing.
 //!
 //! A database whose listing alone expires nothing costs no further request.
 
-use super::plan::{self, Plan, Protected, Rules};
+use super::plan::{self, Bases, Plan, Protected, Rules};
+use super::promise::Promise;
 use super::series::{self, Candidate, Integrity};
 use crate::backup::{row_counts, tally};
 use crate::context::Context;
 use crate::dating::Dating;
 use crate::repository::points::READ_TIMEOUT;
+use crate::repository::prune_advice::promise_ms;
 use crate::repository::removal;
 use crate::schedule::destination::Destination;
 use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
+use coffer_repo::points::Archives;
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
 use coffer_repo::{Listed, Repository, SnapshotId, Tally};
@@ -39,7 +42,8 @@ pub(crate) struct Evidence<'a> {
     pub(super) open: Repository,
     pub(crate) listed: Vec<Listed>,
     infos: Infos,
-    /// Prepared when the first database needs it.
+    /// This and `checks` are read when the first database needs them.
+    archives: OnceCell<Result<Archives>>,
     checks: OnceCell<Result<QuickChecks>>,
 }
 
@@ -55,17 +59,22 @@ impl<'a> Evidence<'a> {
         let (listed, infos) = within_more(REPOSITORY, time_for(labels.count()), labels.starting_with(&prefix)).await?;
         // An unmounted file system lists as empty.
         within(REPOSITORY, open.check_there()).await?;
-        Ok(Evidence { destination, open, listed, infos, checks: OnceCell::new() })
+        Ok(Evidence { destination, open, listed, infos, archives: OnceCell::new(), checks: OnceCell::new() })
     }
 
-    /// One plan for each database. One database's problem does not affect the others.
-    pub(super) async fn plans(&self, context: &Context) -> Result<Vec<Plan>> {
+    pub(super) async fn archives(&self) -> Result<&Archives> {
+        let listing = || within_more(REPOSITORY, READ_TIMEOUT, self.open.archives());
+        self.archives.get_or_init(listing).await.as_ref().map_err(Clone::clone)
+    }
+
+    /// One plan for each database, given its newest backup. One database's problem does not affect the others.
+    pub(super) async fn plans(&self, context: &Context, databases: Vec<(&str, &Success)>) -> Result<Vec<Plan>> {
         let correction = Dating::at(self.destination.state, now_ms()).correction(self.destination.repository()?);
         let points = within(REPOSITORY, self.open.snapshot_points(&self.listed, correction)).await?;
         let series_of = |one| (one, series::of(one, &self.listed, &points));
         let mut all = Vec::from_iter(self.destination.in_same_repository().into_iter().map(series_of));
         let mut planning = Vec::new();
-        for (database, newest) in self.destination.newest() {
+        for (database, newest) in databases {
             let series =
                 all.iter_mut().map(|(one, by_database)| (*one, by_database.remove(database).unwrap_or_default()));
             planning.push(self.plan_database(database, newest, series.collect()).boxed());
@@ -94,19 +103,22 @@ impl<'a> Evidence<'a> {
         }
         let mut plan = Plan { decisions, problem: None };
         if problem.is_none() && plan.expiring().next().is_some() {
-            problem =
-                self.check(newest).await.map_or_else(Some, |found| Some(plan::check_found_damage(newest, &found?)));
+            problem = self
+                .check(&newest.label)
+                .await
+                .map_or_else(Some, |found| Some(plan::check_found_damage(newest, &found?)));
         }
         problem.into_iter().for_each(|problem| plan.suspend(problem));
         plan
     }
 
     /// The snapshot's commit has checked it, but that may be long ago, and it read none of the packs.
-    async fn check(&self, newest: &Success) -> Result<Option<Finding>> {
+    async fn check(&self, label: &str) -> Result<Option<Finding>> {
         let checks = self.checks.get_or_init(|| within_more(REPOSITORY, READ_TIMEOUT, self.open.quick_checks())).await;
         let has_progressed = AtomicBool::new(false);
         let progress = |_| has_progressed.store(true, Ordering::Relaxed);
-        let mut checking = checks.as_ref().map_err(Clone::clone)?.first_damage(&newest.label, &progress).map(Ok);
+        let mut checking =
+            checks.as_ref().map_err(Clone::clone)?.first_damage(label, self.archives().await?, &progress).map(Ok);
         // A large snapshot may take any time, as long as packs are being read.
         loop {
             match within_more(REPOSITORY, CHECK_TIMEOUT, &mut checking).await {
@@ -126,7 +138,7 @@ impl<'a> Evidence<'a> {
             keep_after_loss_ms: schedule.spec.keep_after_loss_ms(),
         };
         let mut draft = Plan::new(&series, rules);
-        let newest = series.iter().find(|one| plan::is_of_run(one, newest)).map(|one| one.id.clone());
+        let newest = series.iter().find(|one| plan::is_of_run(one, newest)).cloned();
         let confirmed = match (&policy, newest) {
             (Err(error), _) => Err(error.clone()),
             (Ok(_), Some(newest)) if draft.expiring().next().is_some() => self.confirm(newest, series, rules).await,
@@ -138,21 +150,36 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// Plans again with what a listing lacks: the recent losses, the row counts, and whether the snapshots that take the
-    /// place of the expiring ones are still readable.
-    async fn confirm(&self, newest: SnapshotId, mut series: Vec<Candidate>, rules: Rules<'_>) -> Result<Plan> {
-        let (_, tally) = &within(REPOSITORY, self.infos.read(&newest)).await?;
-        let mut read = BTreeSet::from([newest]);
+    /// Plans again with what a listing lacks: the recent losses, the row counts, the archive, and whether the snapshots
+    /// that take the place of the expiring ones are still readable.
+    async fn confirm(&self, newest: Candidate, mut series: Vec<Candidate>, rules: Rules<'_>) -> Result<Plan> {
+        let (_, tally) = &within(REPOSITORY, self.infos.read(&newest.id)).await?;
+        let mut read = BTreeSet::from([newest.id]);
+        let mut checked = read.clone();
         'plan: loop {
             if tally.rows.iter().all(|rows| *rows <= Some(0)) {
                 let later_runs = series.partition_point(|one| one.sequence > rules.newest.sequence);
                 self.find_rows(&mut series[later_runs..]).await?;
             }
-            let plan = Plan::new(&series, Rules { tally, ..rules });
-            for id in plan.successors() {
+            let (mut plan, mut bases) = (Plan::new(&series, Rules { tally, ..rules }), Bases::default());
+            let successors = Vec::from_iter(plan.successors().into_iter().cloned());
+            if let Some(retention_ms) = promise_ms(self.destination.schedule) {
+                let (destination, open, archives) = (self.destination, &self.open, self.archives().await?);
+                bases = Promise { destination, open, archives, retention_ms, newest_ms: newest.time_ms }
+                    .keep(&mut plan)
+                    .boxed()
+                    .await?;
+            }
+            for id in successors.iter().chain(&bases.relied_on) {
                 if read.insert(id.clone()) && tally::readable(within(REPOSITORY, self.infos.read(id)).await)?.is_none()
                 {
                     series.iter_mut().filter(|one| one.id == *id).for_each(|one| one.integrity = Integrity::Unreadable);
+                    continue 'plan;
+                }
+            }
+            for id in &bases.new {
+                if checked.insert(id.clone()) && self.check(id.label()).boxed().await?.is_some() {
+                    series.iter_mut().filter(|one| one.id == *id).for_each(|one| one.integrity = Integrity::Damaged);
                     continue 'plan;
                 }
             }

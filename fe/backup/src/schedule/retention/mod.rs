@@ -1,15 +1,18 @@
 //! Retention: which snapshots of a schedule expire. **`plan` says why a snapshot is kept.**
 //!
-//! Modules, bottom to top: `series` sorts a listing by database, `plan` decides, `evidence` reads what the decisions rely
-//! on, and `pass` carries them out.
+//! Modules, bottom to top: `series` sorts a listing by database, `plan` decides, `promise` and `evidence` read what the
+//! decisions rely on, `pass` carries them out, and `explain` shows them.
 
 pub(super) mod evidence;
+pub(super) mod explain;
 pub(super) mod pass;
 pub(crate) mod plan;
+mod promise;
 pub(crate) mod series;
 
 pub use super::compat::in_retention::*;
 pub use super::policy::{Period, Policy};
+pub use explain::Explained;
 pub use series::Candidate;
 
 use coffer_fe_meta::catalog::schedule::KEEP_AFTER_LOSS;

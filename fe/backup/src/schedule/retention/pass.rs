@@ -3,6 +3,7 @@
 
 use super::evidence::Evidence;
 use super::plan::Plan;
+use super::promise::only_attached;
 use super::series::Candidate;
 use crate::context::Context;
 use crate::log::Deletion;
@@ -44,7 +45,7 @@ pub(crate) async fn run(context: &Context, id: &String, role: Role) -> Result<bo
     let state = context.meta.view(State::clone);
     let Some(destination) = Destination::find(&state, id, role) else { return Ok(true) };
     let (schedule, mut report) = (destination.schedule, Report::default());
-    if !destination.in_same_repository().is_empty()
+    if destination.has_passes()
         && let Err(error) = pass(context, destination, &mut report).boxed().await
     {
         report.add(&error);
@@ -64,8 +65,10 @@ pub(crate) async fn run(context: &Context, id: &String, role: Role) -> Result<bo
 }
 
 async fn pass(context: &Context, destination: Destination<'_>, report: &mut Report) -> Result<()> {
+    let record = destination.repository()?;
+    let registration = context.state_of(record.id).register_expiry(&destination.schedule.id);
     let evidence = Evidence::list(context, destination).await?;
-    let plans = evidence.plans(context).await?;
+    let plans = evidence.plans(context, destination.newest()).await?;
     plans.iter().flat_map(|plan| &plan.problem).for_each(|problem| report.add(problem));
     // After a problem, such as a missing newest snapshot, the listing may be incomplete.
     let change = ownership::ledger_change(destination, &evidence.listed).filter(|_| report.error.is_none());
@@ -80,9 +83,9 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     for batch in expiring.chunks(EXPIRE_BATCH) {
         expire(context, destination, &evidence.open, batch, report).await?;
     }
+    drop(registration);
     // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
-    let record = destination.repository()?;
-    match removal::prune(context, record, false).await?.problems.first() {
+    match removal::prune_with(context, record, false, only_attached(&plans)).await?.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
         None => Ok(()),
     }

@@ -17,7 +17,9 @@ use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::error::Error;
 use coffer_repo::verify::Finding;
 use coffer_repo::{SnapshotId, Tally};
-use std::collections::BTreeSet;
+use coffer_stdx::simulation::is_planted;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Decision {
@@ -50,14 +52,18 @@ pub(crate) enum Reason {
     LastWithPartition,
     /// All later snapshots lack partitions because tablets were lost.
     LastWhole,
+    /// `continuous_retention` is set, and the archived changes after it have not reached this repository yet.
+    AwaitsSegment,
+    /// `continuous_retention` is set, and archived changes of that period are restored from it.
+    StartsArchive,
     /// Nothing of this database expires until the problem is solved; see [`Plan::suspend`].
     Suspended(Error),
     /// It is a copy of a snapshot that is on hold. The next COPY job brings that hold.
     OriginalHeld,
-    /// It is attached as a database. A pass after the attachment has ended expires it.
-    Attached,
     /// It is under S3 Object Lock. A pass after the lock has ended expires it.
     Locked,
+    /// It is attached as a database. A pass after the attachment has ended expires it.
+    Attached,
 }
 
 /// What a plan depends on, apart from the snapshots.
@@ -70,6 +76,35 @@ pub(crate) struct Rules<'a> {
     /// The row counts and losses that the newest snapshot records.
     pub(crate) tally: &'a Tally,
     pub(crate) keep_after_loss_ms: u64,
+}
+
+/// The changes that an archive has between one run and the next.
+pub(crate) struct ArchivedRun {
+    /// The run's snapshot, which may be gone.
+    pub(crate) snapshot: SnapshotId,
+    /// The position of the run whose changes lead to these without a gap.
+    pub(crate) previous: Option<usize>,
+    /// Whether the changes of that run are damaged.
+    pub(crate) follows_damage: bool,
+    /// The time from this run to the archive's newest.
+    pub(crate) age_ms: u64,
+}
+
+/// An explicit `continuous_retention`.
+#[derive(Clone, Copy)]
+pub(crate) struct Window {
+    pub(crate) retention_ms: u64,
+    /// The same, plus the jumps of the clock that are in doubt.
+    pub(crate) with_jumps_ms: u64,
+}
+
+/// The snapshots from which promised changes are restored, as far as the pass must check them.
+#[derive(Default)]
+pub(crate) struct Bases {
+    /// Those on which the changes after an expiring snapshot now depend.
+    pub(crate) relied_on: BTreeSet<SnapshotId>,
+    /// Those that take over from an older base, which expires.
+    pub(crate) new: BTreeSet<SnapshotId>,
 }
 
 /// The snapshots that something other than the schedule protects.
@@ -104,7 +139,7 @@ const GROUNDS: [(Reason, Ground); 8] = [
 ];
 
 impl Plan {
-    /// `all` is newest first. The pass then applies [`Plan::suspend`] and [`Plan::protect`].
+    /// `all` is newest first. The pass then applies the next four methods, each with what it has read.
     pub(crate) fn new(all: &[Candidate], rules: Rules<'_>) -> Plan {
         let mut plan =
             Plan { decisions: all.iter().map(|one| (one.clone(), Decision::Expire)).collect(), problem: None };
@@ -124,6 +159,56 @@ impl Plan {
         plan
     }
 
+    /// Keeps the snapshots whose segments are pending, back to the last one at or before `horizon_ms`.
+    pub(super) fn keep_for_pending_segments(&mut self, horizon_ms: u64, is_pending: impl Fn(&Candidate) -> bool) {
+        let pending = self.decisions.iter().map(|(one, _)| one).filter(|one| is_pending(one));
+        let first = pending.filter(|one| one.is_intact() && one.time_ms <= horizon_ms).map(|one| one.sequence).max();
+        self.keep_if(&Reason::AwaitsSegment, |one| is_pending(one) && Some(one.sequence) >= first);
+    }
+
+    /// Keeps a *base* for every change of an archive within the window: an intact snapshot that leads to it. `runs`
+    /// is oldest first. Adds to `found`.
+    ///
+    /// The first base is the last snapshot before the period. With `keep_last` 1 it would never have a successor, and the
+    /// archive would grow for ever. So a base that no rule keeps is followed by another after `retention_ms`.
+    pub(crate) fn keep_for_archive(&mut self, runs: &[ArchivedRun], window: Window, found: &mut Bases) {
+        let own =
+            BTreeMap::from_iter(self.decisions.iter().filter(|(one, _)| !one.is_guest).map(|pair| (&pair.0.id, pair)));
+        let is_intact = |at: usize| own.get(&runs[at].snapshot).is_some_and(|(one, _)| one.is_intact());
+        let decision = |at: usize| own.get(&runs[at].snapshot).map(|(_, decision)| decision);
+        let is_replaced = |base: usize, at: usize| {
+            let is_due = runs[base].age_ms.saturating_sub(runs[at].age_ms) >= window.retention_ms
+                && !matches!(decision(base), Some(Decision::Keep(Reason::Rule(_))))
+                && !(is_planted("hold-keeps-whole-archive") && decision(base) == Some(&Decision::Keep(Reason::Held)));
+            is_intact(at) && (is_due || decision(at) != Some(&Decision::Expire))
+        };
+        let undamaged = |at: &usize| runs[*at].previous.filter(|_| !runs[*at].follows_damage);
+        let back_from = |at: usize| successors(Some(at), |later| runs[*later].previous);
+        let (mut bases, mut kept) = (BTreeMap::new(), BTreeSet::new());
+        // Damaged snapshots on the way back to a base stay too, because they may be repaired.
+        let mut keep_until_intact = |at: &usize| {
+            kept.insert(&runs[*at].snapshot);
+            is_intact(*at)
+        };
+        for at in (0..runs.len()).filter(|at| runs.get(at + 1).is_none_or(|next| next.age_ms < window.with_jumps_ms)) {
+            let inherited = undamaged(&at).and_then(|before| bases.get(&before).copied());
+            let base = inherited.filter(|base| !is_replaced(*base, at));
+            let Some(base) = base.or_else(|| successors(Some(at), undamaged).find(&mut keep_until_intact)) else {
+                // The base before the damage still restores the other tables, and all of them after a repair.
+                back_from(at).find(&mut keep_until_intact);
+                continue;
+            };
+            bases.insert(at, base);
+            if inherited.is_none() || decision(at) == Some(&Decision::Expire) {
+                found.relied_on.insert(runs[base].snapshot.clone());
+            }
+            if inherited.is_none() && back_from(base).skip(1).any(|older| decision(older) == Some(&Decision::Expire)) {
+                found.new.insert(runs[base].snapshot.clone());
+            }
+        }
+        self.keep_if(&Reason::StartsArchive, |one| kept.contains(&one.id));
+    }
+
     /// Keeps everything. The problem is [`newest_is_missing`], [`check_found_damage`] or [`drill_found_wrong_rows`], or the
     /// pass could not read something that the plan relies on.
     pub(crate) fn suspend(&mut self, problem: Error) {
@@ -133,8 +218,8 @@ impl Plan {
 
     pub(crate) fn protect(&mut self, protected: &Protected) {
         self.keep_if(&Reason::OriginalHeld, |one| original_is_held(one, protected));
-        self.keep_if(&Reason::Attached, |one| is_attached(one, protected));
         self.keep_if(&Reason::Locked, |one| is_locked(one, protected));
+        self.keep_if(&Reason::Attached, |one| is_attached(one, protected));
     }
 
     /// Oldest first.

@@ -1,7 +1,7 @@
 //! Sorts the snapshots of a destination into one series per database. Pure.
 
 use crate::dating::{Date, Dating, Run};
-use crate::schedule::destination::Destination;
+use crate::schedule::destination::{Destination, Role};
 use crate::schedule::ownership::Members;
 use coffer_proto::ids::DbId;
 use coffer_repo::points::{RecoveryPoint, RecoveryPoints};
@@ -16,6 +16,10 @@ pub struct Candidate {
     pub(crate) id: SnapshotId,
     /// The database's name when the snapshot was taken.
     pub(super) database: String,
+    /// The database's id, if this cluster took the snapshot.
+    pub(super) own_database: Option<DbId>,
+    /// Whose rules it is judged by.
+    pub(super) role: Role,
     /// The number of its run. Later runs have higher numbers, whatever the clock says.
     pub(super) sequence: u64,
     pub(super) time_ms: u64,
@@ -83,7 +87,7 @@ fn current_name<'a>(Destination { state, schedule, .. }: Destination<'a>, point:
 }
 
 fn candidate(
-    Destination { ledger, .. }: Destination<'_>,
+    Destination { state, role, ledger, .. }: Destination<'_>,
     members: &Members<'_>,
     summary: &SnapshotSummary,
     point: &RecoveryPoint,
@@ -94,6 +98,8 @@ fn candidate(
     Candidate {
         id: summary.id.clone(),
         database: summary.database.clone(),
+        own_database: (summary.cluster_id == state.cluster_id).then_some(DbId(summary.database_id)),
+        role,
         sequence: sequence(point),
         time_ms: point.start_ms,
         date,

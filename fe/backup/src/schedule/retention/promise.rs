@@ -1,0 +1,94 @@
+//! Finds out what an explicit `continuous_retention` promises for one database, and adds that to its plan. Writes nothing.
+
+use super::plan::{ArchivedRun, Bases, Decision, Plan, Reason, Window};
+use super::series::Candidate;
+use crate::dating::Dating;
+use crate::schedule::destination::Destination;
+use coffer_fe_cluster::repositories::within;
+use coffer_proto::ids::DbId;
+use coffer_repo::points::{AgedSegment, Archives};
+use coffer_repo::{Repository, SnapshotId};
+use coffer_stdx::Result;
+use std::collections::BTreeSet;
+
+pub(super) struct Promise<'a> {
+    pub(super) destination: Destination<'a>,
+    pub(super) open: &'a Repository,
+    pub(super) archives: &'a Archives,
+    pub(super) retention_ms: u64,
+    /// The time of the database's newest backup.
+    pub(super) newest_ms: u64,
+}
+
+impl Promise<'_> {
+    /// Returns the snapshots from which the promised changes are restored in place of an expiring one.
+    pub(super) async fn keep(&self, plan: &mut Plan) -> Result<Bases> {
+        let dating = Dating::by_log(self.destination.state);
+        let window = Window { retention_ms: self.retention_ms, with_jumps_ms: dating.with_jumps(self.retention_ms) };
+        let horizon_ms = dating.before(self.newest_ms, self.retention_ms);
+        plan.keep_for_pending_segments(horizon_ms, |one| self.awaits_segment(one));
+        let mut bases = Bases::default();
+        for archive in self.archives.of(plan.decisions.iter().filter(|(one, _)| !one.is_guest).map(|(one, _)| &one.id))
+        {
+            let expiring = BTreeSet::from_iter(plan.expiring().map(|one| &one.id));
+            let is_expiring = Vec::from_iter(archive.iter().map(|one| expiring.contains(&one.head().snapshot)));
+            if is_expiring.contains(&true) && !self.has_lapsed(archive, horizon_ms).await? {
+                let runs = self.runs(archive, &is_expiring).await?;
+                plan.keep_for_archive(&runs, window, &mut bases);
+            }
+        }
+        Ok(bases)
+    }
+
+    /// Whether the snapshot starts a segment that is yet to be written or copied to this repository.
+    fn awaits_segment(&self, one: &Candidate) -> bool {
+        let (Destination { state, schedule, copies, .. }, label) = (self.destination, one.id.label());
+        let Some(db) = one.own_database else { return false };
+        let archive = state.history.archive(db, &schedule.id);
+        let is_uncopied = copies.and_then(|copies| copies.archives.get(&db)).is_some_and(|copy| match &copy.copied {
+            Some(copied) => copied.anchor.at_ms < one.time_ms && copied.anchor.label != label && !copy.is_current(),
+            // Older snapshots have no segment if the archive has only just begun.
+            None => {
+                copy.wanted.anchor.label == label
+                    || archive.is_none_or(|own| own.first_job != Some(copy.wanted.anchor.job))
+            }
+        });
+        is_uncopied || archive.is_some_and(|own| own.anchors.iter().any(|anchor| anchor.label == label))
+    }
+
+    /// Whether the archive has ended, and its last record is older than the promise.
+    async fn has_lapsed(&self, archive: &[AgedSegment], horizon_ms: u64) -> Result<bool> {
+        let (state, Some(last)) = (self.destination.state, archive.last()) else { return Ok(true) };
+        let head = last.head();
+        let is_live = head.cluster_id == state.cluster_id
+            && state.history.archive(DbId(head.database_id), &head.schedule_id).is_some();
+        Ok(!is_live
+            && head.start_ms < horizon_ms
+            && within("the repository", self.open.segment_end(last)).await?.last_ms < horizon_ms)
+    }
+
+    /// A segment with damage leads to no later one. This checks the segment before each expiring snapshot, and all earlier
+    /// ones too if the repository is known to have damage.
+    async fn runs(&self, archive: &[AgedSegment], is_expiring: &[bool]) -> Result<Vec<ArchivedRun>> {
+        let (state, repository) = (self.destination.state, self.destination.repository()?.id);
+        let has_damage = state.unrecorded_damage.contains_key(&repository)
+            || state.repository_health.get(&repository).is_some_and(|health| health.damaged_snapshots > 0);
+        let mut runs = Vec::new();
+        for (at, one) in archive.iter().enumerate() {
+            let follows_damage =
+                match one.previous.filter(|_| is_expiring[at] || has_damage && is_expiring[at..].contains(&true)) {
+                    Some(before) => !within("the repository", self.open.segment_end(&archive[before])).await?.is_intact,
+                    None => false,
+                };
+            let (snapshot, previous) = (one.head().snapshot.clone(), one.previous);
+            runs.push(ArchivedRun { snapshot, previous, follows_damage, age_ms: one.age_ms });
+        }
+        Ok(runs)
+    }
+}
+
+/// The snapshots that only an attachment keeps. Like held ones, they do not keep the archive for ever.
+pub(super) fn only_attached(plans: &[Plan]) -> BTreeSet<SnapshotId> {
+    let all = plans.iter().flat_map(|plan| &plan.decisions);
+    all.filter(|(_, decision)| *decision == Decision::Keep(Reason::Attached)).map(|(one, _)| one.id.clone()).collect()
+}

@@ -1,0 +1,14 @@
+//! What a cluster knows about the archive's retention, beyond what the repository records.
+
+use crate::format::layout::SnapshotId;
+use crate::format::record::SegmentHead;
+
+/// Consulted by a prune after it has listed the segments.
+pub trait PruneAdvice: std::fmt::Debug + Send + Sync {
+    /// The period that the segment's schedule now promises. The prune keeps the longer of this and the recorded one.
+    /// It asks before it lists the snapshots.
+    fn promised_ms(&self, head: &SegmentHead) -> Option<u64>;
+
+    /// Whether only an attachment keeps the snapshot. It then keeps later changes only as long as a held one does.
+    fn is_lingering(&self, snapshot: &SnapshotId) -> bool;
+}

@@ -1,0 +1,159 @@
+//! An explicit `continuous_retention`, and EXPLAIN BACKUP SCHEDULE.
+
+use crate::incremental_support::{Database, Site, TIMEOUT};
+use anyhow::{Result, ensure};
+use coffer_tests::{Outcome, eventually};
+
+const PROMISE: &str = "'continuous' = '1 SECOND', 'continuous_retention' = '7 DAY', 'keep_last' = '1'";
+
+/// Creates schedule `d` and repository `far`, and returns the first snapshot.
+async fn start(db: &mut Database<'_>, properties: &str) -> Result<String> {
+    db.load("t", 1).await?;
+    db.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
+    db.run(&format!("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ({properties})")).await?;
+    settle(db).await?;
+    Ok(db.sql().job_finished("SHOW BACKUP").await?.get("SnapshotName").to_owned())
+}
+
+async fn settle(db: &Database<'_>) -> Outcome {
+    db.wait_for_schedule(|row| {
+        (row.get("ArchiveLag"), row.get("Activity")) == ("0", "IDLE") && ["0", "NULL"].contains(&row.get("CopyLag"))
+    })
+    .await
+}
+
+async fn run(db: &mut Database<'_>) -> Result<String> {
+    db.load("t", 1).await?;
+    let label = db.run_schedule().await?;
+    settle(db).await.map(|()| label)
+}
+
+/// "KIND label ACTION reason" for each row of a repository, with the reason up to its first colon.
+async fn explain(db: &Database<'_>, properties: &str, repository: &str) -> Result<Vec<String>> {
+    let rows =
+        db.sql().query(&format!("EXPLAIN BACKUP SCHEDULE d {properties} WHERE Repository = '{repository}'")).await?;
+    let lines = rows.iter().map(|row| ["Kind", "Snapshot", "Action", "Reason"].map(|column| row.get(column)).join(" "));
+    Ok(lines.map(|line| line.split(':').next().unwrap_or_default().to_owned()).collect())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_day_stays_in_both_repositories_and_explain_foretells_its_expiry() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    let first = start(&mut db, &format!("{PROMISE}, 'copy_to' = 'far', 'copy_keep_last' = '1'")).await?;
+    let mut moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+    run(&mut db).await?;
+    moments.push(db.moment().await?);
+    let last = run(&mut db).await?;
+    let other_policy = "('continuous_retention' = '', 'keep_daily' = '1')";
+    for (repository, rule) in [("d", "keep_"), ("far", "copy_keep_")] {
+        repository.clone_into(&mut db.repository);
+        db.check_moments(&site, &moments).await?;
+        let now = [
+            format!("SNAPSHOT {first} KEEP continuous_retention"),
+            format!("RANGE {first} KEEP continuous_retention"),
+            format!("SNAPSHOT {last} KEEP {rule}last"),
+        ];
+        assert_eq!(explain(&db, "", repository).await?, now);
+        let then = [
+            format!("SNAPSHOT {first} EXPIRE no {rule} rule selects it"),
+            format!("RANGE {first} EXPIRE no snapshot that the rules keep leads to it"),
+        ];
+        assert_eq!(explain(&db, &format!("PROPERTIES {other_policy}"), repository).await?[..2], then);
+        assert_eq!(db.labels_in(repository).await?, [first.clone(), last.clone()].into());
+    }
+    assert_eq!(db.show_snapshot(&first).await?.get("KeptBecause"), "NULL");
+    db.check_refused("EXPLAIN BACKUP SCHEDULE d PROPERTIES ('keep_last' = '0')", "keep_last").await?;
+
+    db.run(&format!("ALTER BACKUP SCHEDULE d SET {other_policy}")).await?;
+    settle(&db).await?;
+    for repository in ["d", "far"] {
+        assert_eq!(db.labels_in(repository).await?, [last.clone()].into());
+        assert_eq!(explain(&db, "", repository).await?[1..], [format!("RANGE {last} KEEP continuous_retention")]);
+    }
+    let changes = db.sql().query("SHOW BACKUP LOG ON d WHERE Weakens = 'true'").await?;
+    assert!(changes.iter().any(|row| row.get("Detail").contains("continuous_retention")), "{changes:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_clusters_archive_stays_until_its_last_record_is_too_old() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    let first = start(&mut db, PROMISE).await?;
+    let moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+    run(&mut db).await?;
+    db.run("BACKUP GLOBAL SNAPSHOT g TO d").await?;
+    site.cluster.nodes().iter().for_each(|node| node.kill());
+
+    db.site = &other;
+    other.cluster.sql().run(&db.create_repository).await?;
+    other.cluster.sql().query("RESTORE ALL DATABASES FROM d").await?;
+    db.sql().job_finished("SHOW RESTORE").await?;
+    db.run("RESUME BACKUP SCHEDULE d").await?;
+    run(&mut db).await?;
+    db.check_moments(&other, &moments).await?;
+
+    db.run("ALTER BACKUP SCHEDULE d SET ('continuous_retention' = '1 SECOND')").await?;
+    eventually("the promise ends", TIMEOUT, || async {
+        db.run_schedule().await?;
+        ensure!(!db.labels_in("d").await?.contains(&first));
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_after_a_lost_record_stays() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    start(&mut db, PROMISE).await?;
+    db.load("t", 1).await?;
+    settle(&db).await?;
+    let record = db.files("archive").into_iter().find(|path| path.ends_with("records/0000000001")).unwrap();
+    run(&mut db).await?;
+    std::fs::remove_file(record)?;
+    let moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+    run(&mut db).await?;
+    db.check_moments(&site, &moments).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_attached_snapshot_does_not_keep_the_archive() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    let first = start(&mut db, &PROMISE.replace("7 DAY", "1 SECOND")).await?;
+    let record = db.files("archive").pop_first().unwrap();
+    db.run(&format!("CREATE DATABASE audit FROM SNAPSHOT {first} ON d PROPERTIES ('expire_after' = '365 DAY')"))
+        .await?;
+    eventually("the first changes expire", TIMEOUT, || async {
+        db.run_schedule().await?;
+        ensure!(!record.exists());
+        Ok(())
+    })
+    .await?;
+    assert_eq!(
+        db.sql().scalar("SELECT count(*) FROM audit.t").await?,
+        db.sql().scalar("SELECT count(*) FROM t").await?
+    );
+    assert_eq!(explain(&db, "", "d").await?[0], format!("SNAPSHOT {first} KEEP it is attached as a database"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_promise_applies_before_the_next_run() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    start(&mut db, "'continuous' = '1 SECOND', 'continuous_retention' = '1 SECOND'").await?;
+    let moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+    eventually("the first changes are too old", TIMEOUT, || async {
+        db.run_schedule().await?;
+        ensure!(explain(&db, "", "d").await?.iter().any(|line| line.contains("PRUNE REPOSITORY would delete it")));
+        Ok(())
+    })
+    .await?;
+    settle(&db).await?;
+    db.run("ALTER BACKUP SCHEDULE d SET ('continuous_retention' = '7 DAY')").await?;
+    db.sql().query("PRUNE REPOSITORY d").await?;
+    db.check_moments(&site, &moments).await
+}
