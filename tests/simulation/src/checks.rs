@@ -108,14 +108,12 @@ pub(crate) struct Known(pub(crate) &'static str);
 pub(crate) static STRICT: AtomicBool = AtomicBool::new(false);
 
 impl Known {
-    pub(crate) const SILENT_SHORTFALL: Known =
-        Known("AS OF gives an earlier snapshot without a warning if the database has no archive (issue 69, point 5)");
     pub(crate) const OVERDUE_AFTER_ALTER: Known =
         Known("a new interval makes a schedule OVERDUE before its next run (issue 69, point 4)");
     pub(crate) const UNREADABLE_TABLE_IS_OK: Known =
         Known("health is OK while the backends of a table are down (issue 69, point 4)");
 
-    pub(crate) const ALL: &[Known] = &[Self::SILENT_SHORTFALL, Self::OVERDUE_AFTER_ALTER, Self::UNREADABLE_TABLE_IS_OK];
+    pub(crate) const ALL: &[Known] = &[Self::OVERDUE_AFTER_ALTER, Self::UNREADABLE_TABLE_IS_OK];
 
     pub(crate) fn occurred(self, evidence: impl Display) -> Result<()> {
         ensure!(!STRICT.load(Ordering::Relaxed), "known fault: {}: {evidence}", self.0);

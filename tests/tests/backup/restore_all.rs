@@ -227,3 +227,50 @@ async fn a_continuous_schedule_saves_the_accounts_before_its_first_run() -> Outc
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshots_of_a_schedule_with_exclude_win_over_an_archive_that_has_ended() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.run("CREATE TABLE scratch LIKE t").await?;
+    db.start_archive("1 SECOND").await?;
+    db.run("DROP BACKUP SCHEDULE d").await?;
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EXCLUDE (scratch) EVERY 1 DAY").await?;
+    db.load("t", 1).await?;
+    db.run_schedule().await?;
+    db.moments(&["BACKUP GLOBAL SNAPSHOT g TO d", "DROP TABLE scratch"]).await?;
+    let there = attach(&db, &other).await?;
+    assert_eq!(recover(&other, RESTORE).await?, ["RESTORE d"]);
+    assert_eq!(contents(there.sql()).await?, contents(db.sql()).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_falls_short_of_its_time_warns_and_exact_refuses_it() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.load_and_back_up("manual").await?;
+    db.load("t", 1).await?;
+    let (unarchived, there) = (db.moment().await?.time, attach(&db, &other).await?);
+    let restore = |time: &str, exact| {
+        format!("EXPLAIN RESTORE DATABASE d AS past FROM d AS OF '{time}' PROPERTIES ('exact' = '{exact}')")
+    };
+    for mut sql in [site.cluster.sql(), other.cluster.sql()] {
+        assert!(sql.table(&restore(&unarchived, false)).await?.concat().concat().contains("without later changes"));
+        let refusal = sql.error(&restore(&unarchived, true)).await?.message;
+        let (_, named) = refusal.split_once("AS OF \"").unwrap();
+        sql.table(&restore(named.split('"').next().unwrap(), true)).await?;
+    }
+    let all = format!("EXPLAIN {RESTORE} AS OF '{unarchived}' PROPERTIES ('exact' = 'true')");
+    assert_eq!(recover(there.site, &all).await?, ["FAIL d"]);
+    db.check_refused("RESTORE DATABASE d FROM d PROPERTIES ('exact' = 'true')", "AS OF").await?;
+
+    db.start_archive("1 SECOND").await?;
+    let moments = db.moments(&["DELETE FROM t WHERE k < 3", "DELETE FROM t WHERE k < 6"]).await?;
+    // Only the source knows that nothing has changed since the last record.
+    let [within, after] = [&moments[0].time, "2200-01-01"].map(|time| restore(time, true));
+    db.sql().table(&after).await?;
+    other.cluster.sql().table(&within).await?;
+    assert!(other.cluster.sql().error(&after).await?.message.contains("exactly"));
+    Ok(())
+}

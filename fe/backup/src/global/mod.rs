@@ -15,6 +15,7 @@ use coffer_fe_meta::error::Result;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::Properties;
+use coffer_repo::ScheduleTag;
 use coffer_stdx::secret::is_secret_key;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -156,6 +157,12 @@ impl Content {
     /// The id that the schedule had, if it was saved.
     pub(crate) fn schedule_id(&self, name: &str) -> Option<String> {
         self.schedules.iter().find(|saved| saved.spec.name == name)?.id.clone()
+    }
+
+    /// Whether the schedule that took a snapshot exists, and has a continuous backup.
+    pub(crate) fn archives(&self, tag: &ScheduleTag) -> bool {
+        let is_it = |saved: &SavedSchedule| saved.id.as_ref().map_or(saved.spec.name == tag.name, |id| *id == tag.id);
+        self.schedules.iter().any(|saved| is_it(saved) && saved.spec.is_continuous())
     }
 
     /// Whether the schedule of this name leaves out tables with EXCLUDE.

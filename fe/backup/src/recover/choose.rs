@@ -3,6 +3,7 @@
 use crate::global::{Content, SavedDatabase};
 use coffer_fe_meta::history::exact_time;
 use coffer_repo::SnapshotSummary;
+use coffer_repo::points::RecoveryPoint;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
@@ -82,6 +83,15 @@ impl Cluster<'_> {
     pub(super) fn predates_last_run(&self, at_ms: u64) -> bool {
         let mut times = self.snapshots.iter().filter(|one| one.is_global()).map(|one| one.backup_time_ms);
         times.next().zip(times.next()).is_some_and(|(newest, previous)| at_ms < newest.midpoint(previous))
+    }
+
+    /// Whether a range of the archive had stopped growing by `until_ms`: it has missed the last run, or a later global
+    /// snapshot shows that its schedule was dropped or no longer archives.
+    pub(super) fn has_ended(&self, range: &RecoveryPoint, until_ms: u64) -> bool {
+        let end_ms = range.end_ms.min(until_ms);
+        let later = self.global.as_ref().filter(|(summary, _)| end_ms < summary.backup_time_ms);
+        self.predates_last_run(end_ms)
+            || later.zip(range.schedule.as_ref()).is_some_and(|((_, content), tag)| !content.archives(tag))
     }
 
     /// The databases of the global snapshot, and all others that have a snapshot.

@@ -178,11 +178,26 @@ impl<'a> Source<'a> {
         Ok(Plan { steps, oldest_ms })
     }
 
+    /// A database that was empty at `listed_ms` may have got tables before the AS OF time.
+    fn doubt_about_empty(&self, name: &str, newest: Option<&Found>, listed_ms: u64) -> Result<Option<Change>> {
+        let is_known = |until_ms| until_ms <= listed_ms || newest.is_some_and(|one| one.point.contains(until_ms));
+        if self.search.until_ms.is_none_or(is_known) {
+            return Ok(None);
+        }
+        let text = format!("it was empty at {}, and later changes may be missing", exact_time(listed_ms));
+        if self.search.is_exact {
+            return Err(Error::conflict(format!("{text}; use that time, or leave out the property exact")));
+        }
+        Ok(Some(change("WARNING", "DATABASE", name, text)))
+    }
+
     async fn newest(&self, cluster: &Cluster<'_>, database: &Evidence<'_>) -> (Result<Option<Found>>, Findings) {
         let points = database.snapshot.and_then(|one| self.search.listing.points.database(cluster.id, one.database_id));
         let Some(points) = points else { return (Ok(None), Findings::default()) };
-        let archive_end = points.archive_end(self.search.until_ms.unwrap_or(u64::MAX));
-        let is_archived = archive_end.is_some_and(|(end_ms, _)| !cluster.predates_last_run(end_ms));
+        let until_ms = self.search.until_ms.unwrap_or(u64::MAX);
+        let mut ranges =
+            points.points().iter().filter(|one| one.is_range() && !one.misdated && one.start_ms <= until_ms);
+        let is_archived = ranges.any(|range| !cluster.has_ended(range, until_ms));
         // What a schedule excludes is not meant to come back, unless another one still archives it.
         let is_whole = |point: &RecoveryPoint| {
             let schedule = cluster.global.as_ref().zip(point.schedule.as_ref());
@@ -215,7 +230,8 @@ impl<'a> Source<'a> {
                 Step::Create(Definition::CreateDatabase { name: name.clone(), properties: saved.properties.clone() })
             });
             let action = if step.is_some() { "CREATE" } else { "UNCHANGED" };
-            return Ok(Decision { step, ..Decision::nothing(action, "it was empty") });
+            let warnings = self.doubt_about_empty(name, newest.as_ref(), listed_ms)?.into_iter().collect();
+            return Ok(Decision { step, warnings, ..Decision::nothing(action, "it was empty") });
         }
         let found = newest.ok_or_else(|| match cluster.left_behind.get(name) {
             Some(id) => {

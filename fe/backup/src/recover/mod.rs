@@ -45,6 +45,7 @@ const MAX_NAMED_FAILURES: usize = 5;
 struct Options {
     overwrite: bool,
     allow_partial: bool,
+    is_exact: bool,
     cluster_id: Option<String>,
     until_ms: Option<u64>,
     for_jobs: Properties,
@@ -61,6 +62,7 @@ impl Options {
         let options = Options {
             overwrite: parse_bool("overwrite", left.remove("overwrite"))?,
             allow_partial: parse_bool(ALLOW_PARTIAL, left.remove(ALLOW_PARTIAL))?,
+            is_exact: properties::take_exact(&mut left, statement.as_of.is_some())?,
             cluster_id: left.remove("cluster_id"),
             until_ms: statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?,
             for_jobs,
@@ -75,7 +77,8 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     let asked = &flush(context, record.id, None).await;
     let (ref listing, mut findings) = points::read(context, &record, &Scope::ALL).boxed().await?;
-    let search = Search { listing, asked, until_ms: options.until_ms, objects: &Objects::All };
+    let search =
+        Search { listing, asked, until_ms: options.until_ms, is_exact: options.is_exact, objects: &Objects::All };
     let source = Source { context, search, properties: &options.for_jobs };
     let planned = plan(&source, who, &options, &mut findings).boxed().await;
     listing.record(context, findings).await?;

@@ -4,7 +4,7 @@ use super::repositories::Access;
 use super::restores::{AsOf, Expected, Restore};
 use super::steps::Taken;
 use super::{Operator, now, parse_time, time_text};
-use crate::checks::{Check, Known};
+use crate::checks::Check;
 use crate::model::MAX_SKEW_MS;
 use crate::model::history::Tables;
 use crate::model::snapshots::Snapshot;
@@ -55,7 +55,7 @@ impl Operator<'_> {
         let statement = format!(
             "RESTORE DATABASE {name} AS {{}} FROM {repository} AS OF '{time}' PROPERTIES ('from_snapshot' = '{label}', "
         );
-        let as_of = AsOf { name, at_ms, promised: Some(point.database), archived: vec![label.clone()], listed_ms };
+        let as_of = AsOf { name, at_ms, promised: Some(point.database), listed_ms };
         self.start_restore(&statement, Access::writable(repository), label, Expected::AsOf(as_of)).await
     }
 
@@ -84,11 +84,9 @@ impl Operator<'_> {
             named.retain(is_own);
         }
         let promised = named.iter().find(|one| one.is_whole() && one.times.contains(&at_ms)).map(|one| one.database);
-        let archived = points.iter().filter(|one| one.is_range()).map(|one| one.row["Snapshot"].clone()).collect();
         let statement =
             format!("RESTORE DATABASE {name} AS {{}} FROM {} AS OF '{}' PROPERTIES (", access.name, time_text(at_ms)?);
-        self.start_restore(&statement, access, "", Expected::AsOf(AsOf { name, at_ms, promised, archived, listed_ms }))
-            .await
+        self.start_restore(&statement, access, "", Expected::AsOf(AsOf { name, at_ms, promised, listed_ms })).await
     }
 
     /// Restores the newest state that a repository has, which must be the present one.
@@ -96,8 +94,7 @@ impl Operator<'_> {
         let name = self.model().databases[database].current().name.clone();
         let statement = format!("RESTORE DATABASE {name} AS {{}} FROM {repository} PROPERTIES (");
         // Expiry never takes the newest point, so no deletion excuses this restore.
-        let as_of =
-            AsOf { name, at_ms: now() + 1_000, promised: Some(database), archived: Vec::new(), listed_ms: u64::MAX };
+        let as_of = AsOf { name, at_ms: now() + 1_000, promised: Some(database), listed_ms: u64::MAX };
         self.retry("a restore is accepted", async || {
             self.start_restore(&statement, Access::writable(repository), "", Expected::AsOf(as_of.clone())).await
         })
@@ -160,12 +157,8 @@ impl Operator<'_> {
             reached_ms <= as_of.at_ms && claimed.contains(found),
             "archive: {outcome}, but its reply promised one of {claimed:?}"
         );
-        let is_of_base =
-            |label: &String| self.model().original(label).is_some_and(|one| one.info.source == base.source);
         if SHORTFALLS.iter().any(|words| warnings.contains(words)) {
             Check::Shortfall.passed();
-        } else if restore.reached_ms.is_none() && (may_have_expired || !as_of.archived.iter().any(is_of_base)) {
-            Known::SILENT_SHORTFALL.occurred(outcome)?;
         } else {
             let is_exact = self.model().contents_at(chosen, as_of.at_ms).contains(found);
             ensure!(is_exact, "archive: no warning says that it ends before its time: {outcome}");

@@ -43,8 +43,6 @@ pub(super) struct AsOf {
     pub(super) at_ms: u64,
     /// The database whose rows of exactly that time a listing has promised.
     pub(super) promised: Option<usize>,
-    /// The labels of the snapshots from which the repository lists a range.
-    pub(super) archived: Vec<String>,
     /// When that listing was requested.
     pub(super) listed_ms: u64,
 }

@@ -11,8 +11,8 @@
 //! 3. **Is a partial snapshot better?** A newer snapshot of part of the database wins if it has all that the restore would
 //!    take from the point of step 2. For RESTORE DATABASE without an archive, it needs only the tables that ON names.
 //! 4. **Is the point good enough?** If it ends before the time, the restore warns, or is refused when changes are known to
-//!    be missing (`shortfall`). It is also refused if an unreadable snapshot might be closer to the time, or if a clone of
-//!    this cluster has added records to the archive.
+//!    be missing or the property `exact` is set (`shortfall`). It is also refused if an unreadable snapshot might be closer
+//!    to the time, or if a clone of this cluster has added records to the archive.
 //!
 //! For example, with snapshots at 10:00 and 11:00 and an unbroken archive, AS OF 10:30 takes the snapshot of 10:00 and the
 //! records up to 10:30. If the archive has a gap from 10:20 to 11:00, the restore is refused and names 10:20.
@@ -77,6 +77,8 @@ pub(crate) struct Search<'a> {
     /// The metadata when the statement began. The restore need not include later commits.
     pub(crate) asked: &'a State,
     pub(crate) until_ms: Option<u64>,
+    /// Whether a point that may lack changes from before that time is refused.
+    pub(crate) is_exact: bool,
     pub(crate) objects: &'a Objects,
 }
 
@@ -178,6 +180,9 @@ impl Search<'_> {
         };
         shortfall.check_not_foreign(&self.listing.later_state)?;
         found.warnings.extend(shortfall.judge()?);
+        if self.is_exact {
+            shortfall.check_exact()?;
+        }
         Ok(Found { points: database.clone(), ..found })
     }
 

@@ -162,6 +162,16 @@ fn allocation(value: &str) -> Result<u32> {
     }
 }
 
+/// Removes the property `exact` from `left`, whose keys are in lower case, and returns its value.
+pub(crate) fn take_exact(left: &mut Properties, has_time: bool) -> Result<bool> {
+    match parse_bool("exact", left.remove("exact"))? {
+        true if !has_time => {
+            Err(Error::invalid("The property exact needs a time; add AS OF, or leave the property out"))
+        }
+        is_exact => Ok(is_exact),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

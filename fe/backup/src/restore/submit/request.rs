@@ -160,6 +160,7 @@ pub async fn by_label<'a>(
 pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDatabase) -> Result<RestoreRequest<'a>> {
     let mut given = lower_keys(&statement.properties);
     let from_snapshot = given.remove("from_snapshot");
+    let is_exact = properties::take_exact(&mut given, statement.as_of.is_some())?;
     let (repository, options) = repository_and_options(context, &statement.repository, &given)?;
     if !options.timestamp.is_empty() {
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
@@ -169,7 +170,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
     let asked = &flush(context, repository.id, Some(name)).await;
     let (ref listing, mut findings) =
         points::read(context, &repository, &Scope::databases([name]).during(at_ms..=at_ms)).boxed().await?;
-    let search = Search { listing, asked, until_ms, objects: &statement.objects };
+    let search = Search { listing, asked, until_ms, is_exact, objects: &statement.objects };
     let (found, more) = search.by_name(name, from_snapshot.as_deref()).boxed().await;
     findings.add(more);
     listing.record(context, findings).await?;

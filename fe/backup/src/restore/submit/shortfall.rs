@@ -9,6 +9,7 @@ use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::Objects;
 use coffer_proto::ids::{DbId, RepositoryId, TableId};
+use coffer_repo::PackPrefix;
 use coffer_repo::archive::{Ending, Located};
 use coffer_repo::points::{DatabasePoints, RecoveryPoint};
 use std::collections::BTreeSet;
@@ -39,12 +40,52 @@ impl Shortfall<'_> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
         warnings.extend(self.judge_clock()?);
-        match self.archived {
-            _ if self.until_ms == Some(self.at_ms()) => {}
-            Some(located) => warnings.extend(self.judge_range(located)?),
-            None => warnings.extend(self.judge_snapshot()?),
-        }
+        let shortfall = match self.archived {
+            _ if self.until_ms == Some(self.at_ms()) => None,
+            Some(located) => self.judge_range(located)?,
+            None => self.judge_snapshot()?,
+        };
+        let plain = || {
+            format!("restores up to {}, where its recovery point ends, without later changes", exact_time(self.at_ms()))
+        };
+        warnings.extend(shortfall.or_else(|| self.ends_early().then(plain)));
         Ok(warnings)
+    }
+
+    fn ends_early(&self) -> bool {
+        self.until_ms.is_some_and(|until_ms| !self.point.contains(until_ms))
+    }
+
+    /// Fails unless the point is known to have every change up to the requested time. After the last record, only the
+    /// cluster that is writing the archive knows that.
+    pub(super) fn check_exact(&self) -> Result<()> {
+        if self.point.misdated {
+            return Err(Error::conflict(format!(
+                "Cannot restore database '{}' exactly to that time: a wrong clock dated its best recovery point. See SHOW \
+                 RECOVERY POINTS, or leave out the property exact",
+                self.point.database
+            )));
+        }
+        let is_last = self.archived.is_some_and(|located| located.ending == Ending::LastRecord);
+        let is_written = |archive: &Archive| {
+            let is_next = |id: PackPrefix| archive.anchors.iter().any(|anchor| anchor.pack_prefix == id.to_string());
+            self.is_continued_by(archive) || self.point.segments().next_back().is_some_and(is_next)
+        };
+        if !self.ends_early() || is_last && self.archives(self.asked).any(is_written) && !self.has_changed() {
+            return Ok(());
+        }
+        let at = exact_time(self.point.end_ms);
+        Err(Error::conflict(format!(
+            "Cannot restore database '{}' exactly to that time: its best recovery point ends at {at}, and later changes may \
+             be missing. Use AS OF \"{at}\", or leave out the property exact",
+            self.point.database
+        )))
+    }
+
+    /// Whether the archive's open segment is the point's last one.
+    fn is_continued_by(&self, archive: &Archive) -> bool {
+        let last = self.point.segments().next_back().map(|id| id.to_string());
+        archive.segment.as_ref().is_some_and(|open| Some(&open.anchor.pack_prefix) == last.as_ref())
     }
 
     /// Fails if the state has records that this cluster did not write. `state` must be newer than the listing.
@@ -101,10 +142,7 @@ impl Shortfall<'_> {
     fn judge_snapshot(&self) -> Result<Option<String>> {
         let (id, until_ms) = (&self.point.snapshot, self.until_ms.unwrap_or(u64::MAX));
         let Some((end_ms, ending)) = self.database.archive_end(until_ms) else {
-            // Of another cluster's database, only the repository shows that it has an archive.
-            let is_archived = self.asked.history.archives().any(|(db, ..)| Some(db) == self.own())
-                || self.database.points().iter().any(RecoveryPoint::is_range);
-            return Ok((self.until_ms.is_some() && is_archived).then(|| {
+            return Ok(self.until_ms.is_some().then(|| {
                 format!(
                     "this repository has no archive of that time, so snapshot {id} is restored without later changes"
                 )
@@ -135,14 +173,12 @@ impl Shortfall<'_> {
     fn gap(&self, at_ms: u64, ending: &Ending) -> Option<String> {
         let at = exact_time(at_ms);
         // An archive keeps its gap until the next snapshot, even if the damage was undone.
-        let last = self.point.segments().next_back().map(|id| id.to_string());
-        let goes_on = |archive: &Archive| {
-            archive.segment.as_ref().is_some_and(|open| Some(&open.anchor.pack_prefix) == last.as_ref())
-        };
         let why = match ending {
             Ending::Gap(next_ms) => return Some(format!("has a gap from {at} to {}", exact_time(*next_ms))),
             Ending::Damage(why) => why,
-            _ if self.archives(self.asked).any(|archive| archive.gap.is_none() || goes_on(archive)) => return None,
+            _ if self.archives(self.asked).any(|archive| archive.gap.is_none() || self.is_continued_by(archive)) => {
+                return None;
+            }
             Ending::LastRecord => &self.archives(self.asked).next()?.gap.as_ref()?.message,
             // A range that was written while the clock was ahead seems to go on after its timeline has ended.
             _ => {
