@@ -62,7 +62,7 @@ async fn the_first_day_stays_in_both_repositories_and_explain_foretells_its_expi
         assert_eq!(explain(&db, &format!("PROPERTIES {other_policy}"), repository).await?[..2], then);
         assert_eq!(db.labels_in(repository).await?, [first.clone(), last.clone()].into());
     }
-    assert_eq!(db.show_snapshot(&first).await?.get("KeptBecause"), "NULL");
+    assert_eq!(db.show_snapshot(&first).await?.get("KeptBecause"), "");
     db.check_refused("EXPLAIN BACKUP SCHEDULE d PROPERTIES ('keep_last' = '0')", "keep_last").await?;
 
     db.run(&format!("ALTER BACKUP SCHEDULE d SET {other_policy}")).await?;
@@ -155,5 +155,21 @@ async fn a_longer_promise_applies_before_the_next_run() -> Outcome {
     settle(&db).await?;
     db.run("ALTER BACKUP SCHEDULE d SET ('continuous_retention' = '7 DAY')").await?;
     db.sql().query("PRUNE REPOSITORY d").await?;
+    db.check_moments(&site, &moments).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_begins_with_several_snapshots_gets_the_changes_between_them() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    let first = start(&mut db, PROMISE).await?;
+    let moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+    for label in [first, run(&mut db).await?] {
+        db.run(&format!("COPY SNAPSHOT {label} FROM d TO far")).await?;
+        db.sql().job_finished("SHOW COPY").await?;
+    }
+    db.run("ALTER BACKUP SCHEDULE d SET ('copy_to' = 'far')").await?;
+    run(&mut db).await?;
+    "far".clone_into(&mut db.repository);
     db.check_moments(&site, &moments).await
 }
