@@ -81,8 +81,11 @@ impl Repository {
             self.commit(info, new.origin, &[]).await
         };
         let written = written.await;
-        if written.is_err() && self.delete_leftovers(&id, &job, &stored.meta).await.is_err() {
-            // Keep the lease: it shows PRUNE and VERIFY that the leftovers belong to a failed job.
+        if let Err(error) = &written
+            && (self.delete_leftovers(&id, &job, &stored.meta).await.is_err() || error.kind().is_transient())
+        {
+            // Keep the lease: it shows PRUNE and VERIFY that the leftovers belong to a failed job. A write that got no
+            // answer may also arrive after the cleanup.
             return written;
         }
         if let Err(error) = self.release_lease(&name).await {

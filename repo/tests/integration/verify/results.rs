@@ -2,9 +2,11 @@
 
 use crate::verify::fixture::{Fixture, LABELS, Objects, Replica, everything, id, objects_of, run_job, store_of};
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
-use coffer_repo::{Lease, NewSnapshot, PackPrefix, Remover, Repository};
+use coffer_repo::{Lease, NewGlobalSnapshot, NewSnapshot, Origin, PackPrefix, Remover, Repository};
 use coffer_stdx::{Error, ErrorKind};
 use coffer_store::faulty::Faulty;
+use coffer_store::memory::MemoryStore;
+use coffer_store::{PutOptions, Store};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
@@ -15,6 +17,24 @@ fn flipped(fixture: &Fixture, number: usize, offsets: &[usize]) -> Objects {
     offsets.iter().for_each(|at| bytes[*at] ^= 1);
     objects.insert(path, bytes.into());
     objects
+}
+
+#[tokio::test]
+async fn a_write_that_arrives_after_its_global_backup_has_failed_is_no_damage() {
+    let (store, (sender, delayed)) = (Arc::new(MemoryStore::new()), std::sync::mpsc::channel());
+    let slow = Faulty::new(Arc::<MemoryStore>::clone(&store), move |call| {
+        (call.operation == "put" && call.path.contains("/__meta_")).then(|| {
+            sender.send(call.path.to_owned()).unwrap();
+            Error::unavailable("no answer")
+        })
+    });
+    let (repository, _) = Repository::create(Arc::new(slow), "r", 1).await.unwrap();
+    let new =
+        NewGlobalSnapshot { id: id("g"), backup_time_ms: 1, cluster_id: "c".to_owned(), origin: Origin::default() };
+    repository.write_global(new, &[1]).await.unwrap_err();
+    let body = Box::pin(futures::stream::iter([Ok("{}".into())]));
+    store.put(&delayed.recv().unwrap(), body, PutOptions::default()).await.unwrap();
+    assert_eq!(repository.verify(&everything(), &()).await.unwrap().findings, []);
 }
 
 fn label(label: &str) -> Request {
