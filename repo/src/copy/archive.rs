@@ -89,12 +89,26 @@ impl Archives<'_> {
             return Ok(done);
         }
         let stored = self.target.cached_segments().await?;
-        let wanted = by_database.values().flatten().map(|segment| segment.head.id).collect();
+        let wanted: BTreeSet<_> = by_database.values().flatten().map(|segment| segment.head.id).collect();
         let (present, ends) = &(stored.ids(), stored.ends());
         for id in &self.source.cut_segments().await? & &wanted {
             // If the target has the segment and continues it, it has had the end, and a marker would hide its loss.
             if !present.contains(&id) || !ends.contains_key(&id) {
                 self.target.mark_cut(id).await?;
+            }
+        }
+        // No later segment will ever name the last record of one that has expired in the source, so a marker must.
+        let marked = if stored.has_cuts { self.target.cut_segments().await? } else { BTreeSet::new() };
+        for Segment { head, .. } in stored.readable.iter().filter(|one| !one.is_closed) {
+            let mut offered = by_database.get(&(head.cluster_id.clone(), head.database_id)).into_iter().flatten();
+            if !wanted.contains(&head.id)
+                && !marked.contains(&head.id)
+                && offered.any(|one| {
+                    one.head.schedule_id == head.schedule_id
+                        && (one.head.job, one.head.start_ms) > (head.job, head.start_ms)
+                })
+            {
+                self.target.mark_cut(head.id).await?;
             }
         }
         let copy = |segments: Vec<Segment>| {
@@ -195,7 +209,11 @@ impl Archives<'_> {
         }
         let chain = self.chain(copied, wanted, is_first_call || copied.is_some()).await?;
         if let Some(link) = copied.filter(|link| chain.first().is_none_or(|first| first.id != link.segment)) {
-            self.copy(self.rest_of_timeline(link, &chain).await?, mover).await?;
+            let rest = self.rest_of_timeline(link, &chain).await?;
+            if rest.is_empty() {
+                self.target.mark_cut(link.segment).await?;
+            }
+            self.copy(rest, mover).await?;
         }
         if chain.is_empty() {
             return Ok(false);

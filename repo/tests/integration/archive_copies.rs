@@ -155,6 +155,25 @@ async fn a_record_that_is_lost_before_a_cut_is_damage() {
     assert_damaged(&repository, &last).await;
 }
 
+#[tokio::test]
+async fn a_record_that_is_lost_before_a_gap_of_whole_segments_is_damage() {
+    for is_follower in [false, true] {
+        let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let ((source, _), (target, copied)) = (write(here.path()).await, write(there.path()).await);
+        let last = records(there.path()).pop().unwrap();
+        std::fs::remove_dir_all(records(here.path())[0].ancestors().nth(2).unwrap()).unwrap();
+        let later = head("0123456789abcdef", sample::id(), START + 100);
+        let wanted = source.append_record(Record::after(None, later)).await.unwrap().1;
+        if is_follower {
+            assert!(follow(&source, &target, Some(copied), wanted).await.unwrap());
+        } else {
+            assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
+        }
+        std::fs::remove_file(&last).unwrap();
+        assert_damaged(&target, &last).await;
+    }
+}
+
 /// Returns the last record of a segment that another one continues, and the path that its cut marker would have.
 async fn closed_segment(dir: &Path) -> (Repository, PathBuf, PathBuf) {
     let ((repository, end), last) = (write(dir).await, records(dir).pop().unwrap());
