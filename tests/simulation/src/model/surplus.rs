@@ -128,7 +128,9 @@ impl<'a> Series<'a> {
         let (model, schedule) = (self.model, self.schedule);
         let is_surplus = |at: usize, snapshot: &Snapshot| {
             // A snapshot with known damage displaces no other, and the record of its damage may outlast a repair.
-            let later = Vec::from_iter(self.owned[at + 1..].iter().filter(|one| model.damage_of(one, 0).is_none()));
+            let mut later = Vec::from_iter(self.owned[at + 1..].iter().filter(|one| model.damage_of(one, 0).is_none()));
+            // Nor does one that was copied back after the last run, because no pass follows that.
+            later.retain(|one| one.repository != schedule.repository || one.written_ms <= self.since_ms());
             let dates: Vec<u64> = later.iter().map(|one| one.dated_ms).collect();
             let selects =
                 |policy| schedule.keeps(&schedule.keep_in(snapshot.repository, policy), snapshot.dated_ms, &dates);
