@@ -128,6 +128,14 @@ impl<'a> Evidence<'a> {
         }
     }
 
+    /// False if the snapshot is damaged, or the storage refuses to deliver a part of it.
+    async fn is_usable(&self, id: &SnapshotId) -> Result<bool> {
+        match self.check(id.label()).await {
+            Err(error) if error.kind().is_transient() => Err(error),
+            checked => Ok(matches!(checked, Ok(None))),
+        }
+    }
+
     async fn plan_series(&self, destination: Destination<'_>, newest: &Success, series: Vec<Candidate>) -> Plan {
         let (schedule, policy) = (destination.schedule, destination.policy());
         let rules = Rules {
@@ -178,7 +186,7 @@ impl<'a> Evidence<'a> {
                 }
             }
             for id in &bases.new {
-                if checked.insert(id.clone()) && self.check(id.label()).boxed().await?.is_some() {
+                if checked.insert(id.clone()) && !self.is_usable(id).boxed().await? {
                     series.iter_mut().filter(|one| one.id == *id).for_each(|one| one.integrity = Integrity::Damaged);
                     continue 'plan;
                 }

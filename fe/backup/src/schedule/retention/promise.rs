@@ -6,7 +6,7 @@ use crate::dating::Dating;
 use crate::schedule::destination::Destination;
 use coffer_fe_cluster::repositories::within;
 use coffer_proto::ids::DbId;
-use coffer_repo::points::{AgedSegment, Archives};
+use coffer_repo::points::{AgedSegment, Archives, SegmentEnd};
 use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::Result;
 use std::collections::BTreeSet;
@@ -64,7 +64,18 @@ impl Promise<'_> {
             && state.history.archive(DbId(head.database_id), &head.schedule_id).is_some();
         Ok(!is_live
             && head.start_ms < horizon_ms
-            && within("the repository", self.open.segment_end(last)).await?.last_ms < horizon_ms)
+            && self.end_of(last).await?.is_some_and(|end| end.last_ms < horizon_ms))
+    }
+
+    /// `None` if the storage refuses to deliver a record. That must keep the segment's base, but not all other snapshots.
+    async fn end_of(&self, segment: &AgedSegment) -> Result<Option<SegmentEnd>> {
+        match within("the repository", self.open.segment_end(segment)).await {
+            Err(error) if !error.kind().is_transient() => {
+                tracing::warn!(segment = %segment.head().id, %error, "retention cannot read a segment, and keeps its snapshot");
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
     }
 
     /// A segment with damage leads to no later one. This checks the segment before each expiring snapshot, and all earlier
@@ -77,7 +88,7 @@ impl Promise<'_> {
         for (at, one) in archive.iter().enumerate() {
             let follows_damage =
                 match one.previous.filter(|_| is_expiring[at] || has_damage && is_expiring[at..].contains(&true)) {
-                    Some(before) => !within("the repository", self.open.segment_end(&archive[before])).await?.is_intact,
+                    Some(before) => self.end_of(&archive[before]).await?.is_none_or(|end| !end.is_intact),
                     None => false,
                 };
             let (snapshot, previous) = (one.head().snapshot.clone(), one.previous);
