@@ -195,9 +195,15 @@ impl<'a> Source<'a> {
         let points = database.snapshot.and_then(|one| self.search.listing.points.database(cluster.id, one.database_id));
         let Some(points) = points else { return (Ok(None), Findings::default()) };
         let until_ms = self.search.until_ms.unwrap_or(u64::MAX);
-        let mut ranges =
-            points.points().iter().filter(|one| one.is_range() && !one.misdated && one.start_ms <= until_ms);
-        let is_archived = ranges.any(|range| !cluster.has_ended(range, until_ms));
+        let ranges = Vec::from_iter(
+            points.points().iter().filter(|one| one.is_range() && !one.misdated && one.start_ms <= until_ms),
+        );
+        let is_archived = if ranges.is_empty() {
+            // The archive may be misdated, or have lost its snapshot.
+            points.archive_end(until_ms).is_some_and(|(end_ms, _)| !cluster.predates_last_run(end_ms))
+        } else {
+            ranges.iter().any(|range| !cluster.has_ended(range, until_ms))
+        };
         // What a schedule excludes is not meant to come back, unless another one still archives it.
         let is_whole = |point: &RecoveryPoint| {
             let schedule = cluster.global.as_ref().zip(point.schedule.as_ref());
