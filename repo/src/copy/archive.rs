@@ -210,7 +210,11 @@ impl Archives<'_> {
         let chain = self.chain(copied, wanted, is_first_call || copied.is_some()).await?;
         if let Some(link) = copied.filter(|link| chain.first().is_none_or(|first| first.id != link.segment)) {
             let rest = self.rest_of_timeline(link, &chain).await?;
-            if rest.is_empty() {
+            let is_unnamed = |one: &Segment| one.head.id == link.segment && !one.is_closed;
+            if rest.is_empty()
+                && self.target.cached_segments().await?.readable.iter().any(is_unnamed)
+                && !self.target.exists(&self.target.layout.cut_marker(link.segment)).await?
+            {
                 self.target.mark_cut(link.segment).await?;
             }
             self.copy(rest, mover).await?;
