@@ -169,16 +169,17 @@ impl<'a> Series<'a> {
         let Some((shortest_ms, longest_ms)) = promises.iter().min().zip(promises.iter().max()) else { return false };
         let segments = self.segments_of(snapshot);
         let Some(at) = segments.iter().position(|one| one.head.label == snapshot.label) else {
-            // Its segment, or an earlier one, may have been on its way.
-            return model.segments(self.schedule.repository).iter().any(|one| {
-                one.head.source == snapshot.info.source
-                    && segments.last().is_none_or(|last| last.head.start_ms < one.head.start_ms)
-            });
+            // Its segment may have been on its way. Or a prune has deleted it since, having seen a newer segment than the plan.
+            let was_just_pruned =
+                |one: &Segment<'_>| one.head.label == snapshot.label && one.object.removed_ms >= Some(self.since_ms());
+            return model.segments(repository).iter().any(was_just_pruned)
+                || segments.last().is_none_or(|last| last.head.start_ms < snapshot.written_ms);
         };
         let is_stored = |at: usize| self.owned.iter().any(|one| one.label == segments[at].head.label);
         let continues = |at: &usize| segments[*at].head.previous.as_deref() == Some(segments[at - 1].folder);
         let is_old = |at: usize, retention_ms: u64| age_ms(&segments[at..]) >= retention_ms;
-        let is_replaced = (at + 1..segments.len()).any(|next| is_stored(next) && is_old(next, *longest_ms));
+        let is_replaced =
+            (at + 1..segments.len()).any(|next| is_stored(next) && is_old(next, longest_ms + self.doubtful_ms()));
         // The pass may also have seen the segment of the newest run, which makes this snapshot older.
         let is_inside = self.newest().info.taken_ms.saturating_sub(snapshot.info.taken_ms) < *shortest_ms
             && !is_old(at, *shortest_ms);
@@ -187,6 +188,14 @@ impl<'a> Series<'a> {
         let has_damage =
             model.database_of(&snapshot.label).is_some_and(|db| model.damage_of_points(repository, db, 0).is_some());
         has_damage || !(is_replaced || is_inside && has_recent_base)
+    }
+
+    /// The skipped time that may still be in doubt. A promised period does not count it (`docs/design/clock.md`).
+    fn doubtful_ms(&self) -> u64 {
+        match self.model.storms.skipped_since(self.newest().info.taken_ms - DAY_MS - MAX_SKEW_MS) {
+            0 => 0,
+            skipped_ms => skipped_ms + MAX_SKEW_MS,
+        }
     }
 
     fn is_locked(&self, folder: &str) -> bool {
@@ -240,7 +249,9 @@ impl<'a> Series<'a> {
                 && !model.was_sent(ANY_CLUSTER, &format!("FROM SNAPSHOT {} ", segment.head.label), 0)
         };
         let is_due = |retention_ms| {
-            (1..segments.len()).any(|at| age_ms(&segments[..=at]).min(age_ms(&segments[at..])) >= retention_ms)
+            (1..segments.len()).any(|at| {
+                age_ms(&segments[..=at]).min(age_ms(&segments[at..]).saturating_sub(self.doubtful_ms())) >= retention_ms
+            })
         };
         self.schedule.keep_in(repository, policy)[1..] == [0; 5]
             && !model.storms.disturbed(since_ms, self.since_ms())
@@ -260,6 +271,7 @@ impl<'a> Series<'a> {
             Vec::from_iter(self.schedule.policies_since(segments.last()?.head.start_ms - model.tolerance_ms()));
         let retention_ms = policies.iter().filter_map(|policy| policy.archive_ms()).max()?;
         let may_promise = policies.iter().any(|policy| policy.promise_ms().is_some());
+        let retention_ms = retention_ms + if may_promise { self.doubtful_ms() } else { 0 };
         let age_ms = |at: usize| age_ms(&segments[at..]);
         let snapshot = |at: usize| {
             self.owned.iter().find(|one| one.label == segments[at].head.label && one.written_ms <= since_ms)
