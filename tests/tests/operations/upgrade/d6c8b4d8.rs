@@ -194,7 +194,8 @@ async fn continue_index(sql: &mut Sql) -> Outcome {
 /// Shorten the retention, and check which of the runs of 27, 28 and 29 December stay. This must precede any new run,
 /// because what such a run displaces depends on today's date.
 async fn expire_snapshots(cluster: &Cluster) -> Outcome {
-    let policy = "'keep_last' = '1', 'keep_daily' = '1', 'copy_keep_daily' = '2'";
+    // The fixture's `continuous_retention` would keep every database's first snapshot.
+    let policy = "'keep_last' = '1', 'keep_daily' = '1', 'copy_keep_daily' = '2', 'continuous_retention' = ''";
     cluster.sql().run(&format!("ALTER BACKUP SCHEDULE rare SET ({policy})")).await?;
     let kept = [
         // RESUME took no global snapshot on the 29th.
