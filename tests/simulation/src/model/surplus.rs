@@ -237,9 +237,10 @@ impl<'a> Series<'a> {
     }
 
     /// Under a promise, a base that no rule keeps gets a successor after one period, and is replaced by it after another.
-    /// The model requires that only of a calm history under `keep_last` alone.
+    /// The model requires that only of finished runs under `keep_last` alone.
     fn is_replacement_overdue(&self, segments: &[Segment<'_>]) -> bool {
-        let (model, repository, since_ms) = (self.model, self.newest().repository, segments[0].head.start_ms);
+        let Some(second) = segments.get(1) else { return false };
+        let (model, repository, since_ms) = (self.model, self.newest().repository, second.head.start_ms);
         let [policy] = Vec::from_iter(self.schedule.policies_since(since_ms))[..] else { return false };
         let is_ordinary = |segment: &Segment<'_>| {
             let mut stored =
@@ -254,7 +255,6 @@ impl<'a> Series<'a> {
             })
         };
         self.schedule.keep_in(repository, policy)[1..] == [0; 5]
-            && !model.storms.disturbed(since_ms, self.since_ms())
             && self.owned.iter().any(|one| one.label == segments[0].head.label)
             && segments[1..].iter().all(is_ordinary)
             && policy.promise_ms().is_some_and(is_due)

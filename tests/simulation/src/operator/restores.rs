@@ -269,6 +269,8 @@ impl Operator<'_> {
             check.excuse("its snapshot was being removed");
         } else if let Some(damage) = damage {
             check.excuse_for(damage);
+        } else if !stored.finished && why.contains(&format!("current running: label = {} ", stored.label)) {
+            check.excuse("the backup that writes its snapshot still runs on the target database");
         } else if !stored.finished && self.state_of(stored.repository, &stored.label).await? != "OK" {
             check.excuse("its snapshot is unfinished, and not listed as OK");
         } else {

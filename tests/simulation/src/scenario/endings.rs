@@ -14,7 +14,7 @@ use anyhow::Result;
 /// Of the seeds that age a year, the ones whose operators empty a database first, and load nothing more.
 const ABANDONED_PERCENT: u64 = 40;
 /// The runs that are a day or two apart while weeks pass.
-const DAILY_RUNS: u64 = 6;
+const DAILY_RUNS: u64 = 10;
 /// After this many more, `keep_daily` decides about the oldest snapshots of the recommended schedule.
 const HOURLY_RUNS: u64 = 22;
 
