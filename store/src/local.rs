@@ -1,6 +1,6 @@
 //! A store backed by a local directory. Each object is a file, and each folder in its path is a directory.
 //!
-//! A put writes `.coffer-tmp-<writer>-<random>` beside the target, syncs it, renames it (or hard-links it for
+//! A put writes `.coffer-tmp-<writer>-<random>` beside the target, syncs it, renames it (see `publish` for
 //! `create_new`) and syncs the directory. A crash leaves the old object or the new one, and possibly a temporary file,
 //! which listings hide. The first put into that directory, or the deletion of its last object, removes the file if its
 //! writer is known to be dead (see `temp_owner`) or it is a day old. Reads never write. Directories are created on demand
@@ -11,6 +11,7 @@
 
 mod direct;
 mod dirs;
+mod publish;
 mod temp_owner;
 mod walk;
 mod write;

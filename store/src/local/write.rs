@@ -4,6 +4,7 @@
 
 use super::direct::{self, MIN_DIRECT_BYTES};
 use super::dirs::Dirs;
+use super::publish::{self, Published};
 use super::temp_owner;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
@@ -81,17 +82,16 @@ impl Pending {
         self.file.sync_all().context(doing)?;
         let meta = self.file.metadata().context(doing)?;
         let temporary = &self.temporary.path;
-        if self.create_new {
-            fs::hard_link(temporary, target).map_err(|error| match error.kind() {
+        let published = if self.create_new {
+            publish::exclusively(temporary, target).map_err(|error| match error.kind() {
                 std::io::ErrorKind::AlreadyExists => exists(target),
                 _ => Error::from(error),
             })
         } else {
-            fs::rename(temporary, target).map_err(Error::from)
+            fs::rename(temporary, target).map(|()| Published::Renamed).map_err(Error::from)
         }
         .context(doing)?;
-        // A hard link leaves the temporary name in place, so it must still be removed.
-        self.temporary.renamed = !self.create_new;
+        self.temporary.renamed = published == Published::Renamed;
         let dir = target.parent().unwrap_or(target).to_owned();
         drop(self);
         fsx::sync_dir(&dir)?;
