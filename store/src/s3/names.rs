@@ -1,7 +1,7 @@
 //! The names of S3 properties in Coffer, Doris, StarRocks and Hadoop.
 //!
 //! A name is a prefix, such as `aws.s3.` or `fs.oss.`, followed by a suffix that selects the property. Any prefix
-//! combines with any suffix, and case does not matter.
+//! combines with any suffix, and case does not matter. A few names have no prefix.
 
 /// One setting and its spellings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +41,8 @@ const PREFIXES: &[&str] = &[
     "fs.cosn.",
     "fs.obs.",
     "fs.gs.",
+    "fs.tos.",
+    "fs.ks3.",
 ];
 
 pub(super) const ENDPOINT: Property = property("s3.endpoint", &["endpoint", "bucket.endpoint_suffix"]);
@@ -59,6 +61,7 @@ pub(super) const SECRET_KEY: Property = property(
         "secret.key",
         "secret.access.key",
         "accesskeysecret",
+        "accesssecret",
         "awssecretaccesskey",
         "userinfo.secretkey",
     ],
@@ -121,6 +124,18 @@ pub(super) const KNOWN: &[Property] = &[
     STS_REGION,
 ];
 
+/// Names of Doris that do not follow the pattern.
+const ALIASES: &[(&str, Property)] = &[
+    ("endpoint", ENDPOINT),
+    ("aws.endpoint", ENDPOINT),
+    ("region", REGION),
+    ("aws.region", REGION),
+    ("client.region", REGION),
+    ("access_key", ACCESS_KEY),
+    ("secret_key", SECRET_KEY),
+    ("session_token", TOKEN),
+];
+
 /// Suffixes that configure the S3 clients of other systems. None affects where or how an object is stored.
 const IGNORED: &[&str] = &[
     "attempts.maximum",
@@ -141,19 +156,24 @@ const IGNORED: &[&str] = &[
     "max_connections",
     "multipart.size",
     "multipart.threshold",
+    "multipart.uploads.block.size",
     "paging.maximum",
     "project.id",
     "request_timeout_ms",
     "retry.interval",
     "retry.limit",
+    "support",
     "threads.max",
 ];
-/// Ignored properties that Doris writes without a prefix.
-const IGNORED_NAMES: &[&str] = &["force_parsing_by_standard_uri", "s3_validity_check"];
+/// Ignored properties that Doris writes without one of the prefixes.
+const IGNORED_NAMES: &[&str] =
+    &["force_parsing_by_standard_uri", "s3_validity_check", "fs.gcs.support", "fs.minio.support"];
 
 impl Property {
     pub(super) fn is_named(&self, name: &str) -> bool {
-        self.name.eq_ignore_ascii_case(name) || has_suffix(name, self.suffixes)
+        self.name.eq_ignore_ascii_case(name)
+            || has_suffix(name, self.suffixes)
+            || ALIASES.iter().any(|(alias, property)| property == self && alias.eq_ignore_ascii_case(name))
     }
 }
 
@@ -179,7 +199,8 @@ mod tests {
 
     fn spellings(property: Property) -> Vec<String> {
         let with = |prefix: &'static str| property.suffixes.iter().map(move |suffix| format!("{prefix}{suffix}"));
-        PREFIXES.iter().copied().flat_map(with).collect()
+        let aliases = ALIASES.iter().filter(|(_, of)| *of == property).map(|(alias, _)| (*alias).to_owned());
+        PREFIXES.iter().copied().flat_map(with).chain(aliases).collect()
     }
 
     #[test]
@@ -203,5 +224,13 @@ mod tests {
         for name in [ACCESS_KEY, SECRET_KEY, TOKEN].into_iter().flat_map(spellings) {
             assert!(is_secret_key(&name), "{name}");
         }
+    }
+
+    #[test]
+    fn the_choice_of_a_provider_is_ignored_unless_it_is_another_protocol() {
+        for provider in ["s3", "oss", "cos", "obs", "gcs", "minio"] {
+            assert!(is_ignored(&format!("fs.{provider}.support")), "{provider}");
+        }
+        assert!(is_ignored("fs.bos.multipart.uploads.block.size") && !is_ignored("fs.oss-hdfs.support"));
     }
 }

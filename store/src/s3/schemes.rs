@@ -1,7 +1,7 @@
 //! The location schemes served over the S3 protocol, and the host names of their providers.
 
 /// Location schemes that are served over the S3 protocol.
-pub const SCHEMES: &[&str] = &["s3", "s3a", "s3n", "bos", "oss", "cos", "cosn", "obs", "gs"];
+pub const SCHEMES: &[&str] = &["s3", "s3a", "s3n", "bos", "oss", "cos", "cosn", "obs", "gs", "tos", "ks3"];
 
 /// The text before and after the region in a provider's host names.
 fn host_pattern(scheme: &str) -> Option<(&'static str, &'static str)> {
@@ -9,6 +9,7 @@ fn host_pattern(scheme: &str) -> Option<(&'static str, &'static str)> {
         "oss" => Some(("oss-", ".aliyuncs.com")),
         "cos" | "cosn" => Some(("cos.", ".myqcloud.com")),
         "obs" => Some(("obs.", ".myhuaweicloud.com")),
+        "tos" => Some(("tos-s3-", ".volces.com")),
         _ => None,
     }
 }

@@ -131,6 +131,7 @@ fn endpoint(spec: &StorageSpec, scheme: &str) -> Result<Option<String>> {
         Some(endpoint) => with_scheme(names::ENDPOINT, &endpoint, ssl).map(Some),
         None if scheme.starts_with("s3") => Ok(None),
         None if scheme == "bos" => Err(missing(spec, "bos_endpoint, for instance s3.bj.bcebos.com")),
+        None if scheme == "ks3" => Err(missing(spec, "s3.endpoint")),
         None => Err(missing(spec, "s3.endpoint or s3.region")),
     }
 }
@@ -458,6 +459,9 @@ mod tests {
             ("oss", ["aliyun.oss.endpoint", "aliyun.oss.access_key", "aliyun.oss.secret_key"]),
             ("oss", ["fs.oss.endpoint", "fs.oss.accessKeyId", "fs.oss.accessKeySecret"]),
             ("cos", ["cos.endpoint", "cos.access_key", "cos.secret_key"]),
+            ("tos", ["fs.tos.endpoint", "fs.tos.access.key", "fs.tos.secret.key"]),
+            ("ks3", ["fs.ks3.endpoint", "fs.ks3.AccessKey", "fs.ks3.AccessSecret"]),
+            ("s3", ["endpoint", "ACCESS_KEY", "secret_key"]),
             ("cosn", ["fs.cosn.bucket.endpoint_suffix", "fs.cosn.userinfo.secretId", "fs.cosn.userinfo.secretKey"]),
             ("obs", ["fs.obs.endpoint", "fs.obs.access.key", "fs.obs.secret.key"]),
             ("gs", ["gs.endpoint", "gs.access_key", "gs.secret_key"]),
@@ -485,6 +489,7 @@ mod tests {
     fn other_providers_never_default_to_aws() {
         for (location, region, endpoint) in [
             ("oss://b", "cn-beijing", "https://oss-cn-beijing.aliyuncs.com"),
+            ("tos://b", "cn-beijing", "https://tos-s3-cn-beijing.volces.com"),
             ("cosn://b", "ap-beijing", "https://cos.ap-beijing.myqcloud.com"),
             ("obs://b", "cn-north-4", "https://obs.cn-north-4.myhuaweicloud.com"),
         ] {
