@@ -10,10 +10,12 @@
 
 mod damage;
 mod diagnose;
+mod erasure;
 mod failure;
 mod names;
 mod pool;
 mod put;
+mod refusal;
 mod replay;
 mod replica;
 mod settings;

@@ -1,8 +1,10 @@
 //! Converts HDFS errors to Coffer errors that name the call, the host and port, the cause and the setting to change.
 //!
 //! The error kind follows the Java exception class that the NameNode reports. Unrecognised errors count as transient: a
-//! lost connection, a NameNode fail-over, a block that is not available yet.
+//! lost connection, a NameNode fail-over, a block that is not available yet. An unrecognised exception is still an
+//! answer, so it is reported at once, and not as an outage.
 
+use super::refusal;
 use super::replica::DatanodeId;
 use super::settings::{ClusterSettings, Kerberos};
 use coffer_stdx::error::Reason;
@@ -17,6 +19,27 @@ pub(super) const NO_ROOM: &str = "HDFS is full; free space or add DataNodes";
 const OVER_QUOTA: &str = "An HDFS quota is exceeded; free space or raise the quota";
 const NOT_PERMITTED: &str = "HDFS denied access; act as another user (property username), or change owner or mode";
 const UNREACHABLE: &str = "HDFS is not available; check the location, and that its NameNode and DataNodes are running";
+const REFUSED: &str = "The NameNode refused the request; check its reason, and its log";
+const WRITE_REFUSED: &str = "The NameNode refused to continue a file; check its reason, and its log";
+const TOO_FEW_DATANODES: &str =
+    "Too few DataNodes are alive and have room for the folder's erasure coding policy; add some, or change the policy";
+/// Exceptions of a NameNode or router that is starting, failing over, overloaded or cut off.
+const OUTAGES: [&str; 14] = [
+    "StandbyException",
+    "ObserverRetryOnActiveException",
+    "RetriableException",
+    "RetryStartFileException",
+    "RpcServerException",
+    "CallQueueOverflowException",
+    "NotReplicatedYetException",
+    "RecoveryInProgressException",
+    "NoNamenodesAvailableException",
+    "ConnectException",
+    "ConnectTimeoutException",
+    "SocketException",
+    "SocketTimeoutException",
+    "EOFException",
+];
 
 pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
     let (class, text) = match &error {
@@ -41,18 +64,39 @@ pub(super) fn convert(doing: &str, cluster: &ClusterSettings, error: HdfsError) 
 
 /// The lead sentence for a failure that an operator must act on, given the exception's class, if any, and its text.
 fn lead(kind: ErrorKind, class: &str, text: &str) -> Option<&'static str> {
-    let is_about_rights = matches!(class, "AccessControlException" | "AuthorizationException");
+    if let Some((_, lead)) = refusal::permanent(class, text) {
+        return Some(lead);
+    }
+    let is_answer = !class.is_empty() && !OUTAGES.contains(&class) && !text.contains("There are 0 datanode");
     Some(match kind {
-        ErrorKind::Denied if is_about_rights && !requires_kerberos(text) => NOT_PERMITTED,
+        ErrorKind::Denied if is_about_rights(class) && !requires_kerberos(text) => NOT_PERMITTED,
         ErrorKind::Denied => "The login to HDFS failed; check the repository's Kerberos properties",
         ErrorKind::NoSpace if class.contains("Quota") => OVER_QUOTA,
         ErrorKind::NoSpace => NO_ROOM,
         ErrorKind::Unavailable if is_safe_mode(class, text) => {
             "HDFS is in safe mode; wait for it to end, or ask its administrator"
         }
+        ErrorKind::Unavailable if unplaced_policy(text).is_some() => TOO_FEW_DATANODES,
+        ErrorKind::Unavailable if is_answer => REFUSED,
         ErrorKind::Unavailable | ErrorKind::Timeout => UNREACHABLE,
         _ => return None,
     })
+}
+
+/// Authorization plug-ins, such as Ranger, throw subclasses.
+fn is_about_rights(class: &str) -> bool {
+    class.ends_with("AccessControlException") || matches!(class, "AuthorizationException" | "AclException")
+}
+
+/// The erasure coding policy for which, according to `text`, the NameNode found too few DataNodes.
+pub(super) fn unplaced_policy(text: &str) -> Option<&str> {
+    text.rsplit_once(" required nodes for ")?.1.split(['.', ' ']).next()
+}
+
+/// [`convert`] for an open file. An unrecognised refusal may concern only that file, so another is worth trying.
+pub(super) fn convert_write(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
+    let error = convert(doing, cluster, error);
+    if error.lead() == Some(REFUSED) { Error::unavailable(error.details()).with_lead(WRITE_REFUSED) } else { error }
 }
 
 /// The error for a call that got no response within `seconds`.
@@ -80,10 +124,12 @@ pub(super) fn parent_is_file(error: &HdfsError) -> bool {
     matches!(error, HdfsError::RPCError(class, _) if class.ends_with(".ParentNotDirectoryException"))
 }
 
-/// Whether the store itself should repeat a failed call. Safe mode can last for hours, so it goes to the caller at once:
+/// Whether the store itself should repeat a failed call. Safe mode and refusals last, so they go to the caller at once:
 /// retries here would multiply with the caller's, and hide the cause from the operator for minutes.
 pub(super) fn is_retryable(error: &Error) -> bool {
-    error.kind().is_transient() && error.reason() != Some(Reason::SafeMode)
+    error.kind().is_transient()
+        && error.reason() != Some(Reason::SafeMode)
+        && !matches!(error.lead(), Some(REFUSED | TOO_FEW_DATANODES))
 }
 
 /// Whether retrying the write, possibly on other DataNodes, may succeed.
@@ -179,6 +225,9 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
         let advice = "wait until its DataNodes have reported; hdfs dfsadmin -safemode get shows the state";
         return (ErrorKind::Unavailable, format!("{name} is in safe mode: {advice} ({text})"));
     }
+    if let Some((kind, _)) = refusal::permanent(short, text) {
+        return (kind, said);
+    }
     match short {
         "StandbyException" | "ObserverRetryOnActiveException" => {
             (ErrorKind::Unavailable, format!("no NameNode of {name} is active ({text})"))
@@ -188,7 +237,7 @@ fn classify_exception(cluster: &ClusterSettings, class: &str, message: &str) -> 
             let advice = "set hadoop.security.authentication = kerberos, kerberos_principal and kerberos_keytab";
             (ErrorKind::Denied, format!("{name} requires Kerberos: {advice} ({text})"))
         }
-        "AccessControlException" | "AuthorizationException" => (ErrorKind::Denied, said),
+        _ if is_about_rights(short) => (ErrorKind::Denied, said),
         "SaslException" | "GSSException" | "InvalidToken" => {
             (ErrorKind::Denied, format!("{said}; {}", login_advice(text, cluster.kerberos.as_ref())))
         }
@@ -363,5 +412,23 @@ mod tests {
         assert!(blames_datanodes(&HdfsError::DataTransferError(String::new())));
         assert!(blames_datanodes(&io(io::ErrorKind::ConnectionRefused, "refused")));
         assert!(!blames_datanodes(&io(io::ErrorKind::ConnectionAborted, "RPC listener disconnected")));
+    }
+
+    #[test]
+    fn a_refusal_is_no_outage_and_is_not_repeated() {
+        for (class, text, is_transient, advice) in [
+            ("SnapshotAccessControlException", "Modification is disallowed", false, "READ ONLY"),
+            ("RangerAccessControlException", "Permission denied", false, "another user"),
+            ("FSLimitException$MaxDirectoryItemsExceededException", "limit=5", false, "no more files"),
+            ("IOException", "Requested replication factor of 9", false, "dfs.replication"),
+            ("IOException", "1 of the 6 required nodes for RS-6-3-1024k. There are 1", true, "Too few DataNodes"),
+            ("NewException", "whatever", true, "refused"),
+        ] {
+            let error = convert("put", &cluster("hdfs://h:1/"), rpc(class, text));
+            assert!(error.lead().unwrap().contains(advice) && error.details().contains(text), "{error}");
+            assert_eq!((error.kind().is_transient(), is_retryable_write(&error)), (is_transient, false), "{error}");
+        }
+        assert!(is_retryable(&convert("put", &cluster("hdfs://h:1/"), rpc("StandbyException", ""))));
+        assert!(is_retryable_write(&convert_write("put", &cluster("hdfs://h:1/"), rpc("LeaseExpiredException", ""))));
     }
 }

@@ -93,6 +93,7 @@ pub(super) struct Cluster {
     keytab_path: Option<String>,
     current: Mutex<Current>,
     rounds: Mutex<SweepSchedule>,
+    erasure_coded: Mutex<BTreeMap<String, Instant>>,
     /// When a write last failed at a DataNode.
     last_datanode_failure: Mutex<Option<Instant>>,
     /// When a refusal last caused a new login.
@@ -145,6 +146,7 @@ impl Cluster {
             keytab_path,
             current,
             rounds: Mutex::default(),
+            erasure_coded: Mutex::default(),
             last_datanode_failure: Mutex::default(),
             last_login: Mutex::default(),
             last_read: Mutex::default(),
@@ -154,6 +156,11 @@ impl Cluster {
     /// The schedule for removing old temporary files from this cluster's locations.
     pub(super) fn rounds(&self) -> MutexGuard<'_, SweepSchedule> {
         locked(&self.rounds)
+    }
+
+    /// The folders whose erasure coding policy was accepted, and when.
+    pub(super) fn erasure_coded(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        locked(&self.erasure_coded)
     }
 
     pub(super) fn note_failed_datanode(&self) {

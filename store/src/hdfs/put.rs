@@ -16,7 +16,7 @@ use super::pool::{CALL_TIMEOUT, Cluster, io};
 use super::replay::Replay;
 use super::umask::Umask;
 use super::window::{Admitted, PROBE_BYTES, Window};
-use super::{HdfsLocation, diagnose, failure, parent};
+use super::{HdfsLocation, diagnose, erasure, failure, parent};
 use crate::PutOptions;
 use crate::path::TEMPORARY;
 use bytes::Bytes;
@@ -152,6 +152,7 @@ impl Put {
             ErrorKind::NotFound => Error::invalid(error.message()),
             _ => error,
         })?;
+        erasure::check(&self.place, temporary, &doing).await?;
         let copies = if lonely { self.use_single_replica(temporary, &doing).await? } else { None };
         let mut file = OpenFile { cluster, doing: &doing, writer, window: Window::new(), bytes: 0 };
         let written = async {
@@ -273,7 +274,7 @@ struct OpenFile<'a> {
 impl OpenFile<'_> {
     fn stopped(&self, error: HdfsError) -> WriteError {
         let datanodes = failure::blames_datanodes(&error);
-        WriteError { error: failure::convert(self.doing, &self.cluster.settings, error), datanodes }
+        WriteError { error: failure::convert_write(self.doing, &self.cluster.settings, error), datanodes }
     }
 
     fn stalled(&self, limit: Duration) -> WriteError {

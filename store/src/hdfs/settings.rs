@@ -15,9 +15,13 @@ const DEFAULT_PORT: u16 = 8020;
 const MAX_REPLICATION: u32 = 512;
 /// Prefixes of Hadoop property names.
 const HADOOP_PREFIXES: [&str; 4] = ["dfs.", "hadoop.", "fs.", "ipc."];
-/// Deprecated names that Hadoop still reads, and their replacements.
-const DEPRECATED: [(&str, &str); 3] =
-    [("fs.default.name", "fs.defaultFS"), ("dfs.block.size", "dfs.blocksize"), ("dfs.umaskmode", Umask::PROPERTY)];
+/// Deprecated names that Hadoop still reads, or aliases of Doris, and their replacements.
+const DEPRECATED: [(&str, &str); 4] = [
+    ("fs.default.name", "fs.defaultFS"),
+    ("dfs.block.size", "dfs.blocksize"),
+    ("dfs.umaskmode", Umask::PROPERTY),
+    ("hdfs.authentication.type", "hadoop.security.authentication"),
+];
 /// Default DataNode socket timeout for hdfs-native, in milliseconds.
 const DATANODE_TIMEOUT_MS: &str = "20000";
 /// Number of times per call that hdfs-native tries each NameNode. Further retries happen in `pool`.
@@ -109,7 +113,8 @@ impl Settings {
         }
         let from_site = site.clone();
         let mut merged = with_current_names(site);
-        merged.extend(with_current_names(given.hadoop.clone()));
+        given.hadoop = with_current_names(given.hadoop);
+        merged.extend(given.hadoop.clone());
         let (authority, folder) = split(location, &merged)?;
         let mut namenodes = NamenodeResolver { location, given: &given.hadoop, merged: &merged, site: &from_site };
         let (url, nameservice, namenodes) = namenodes.find(&authority)?;
@@ -163,8 +168,8 @@ pub fn same_property(one: &str, other: &str) -> bool {
 fn canonical_name(name: &str) -> &str {
     match name {
         "hadoop.username" => "username",
-        "hadoop.kerberos.principal" => "kerberos_principal",
-        "hadoop.kerberos.keytab" => "kerberos_keytab",
+        "hadoop.kerberos.principal" | "hdfs.authentication.kerberos.principal" => "kerberos_principal",
+        "hadoop.kerberos.keytab" | "hdfs.authentication.kerberos.keytab" => "kerberos_keytab",
         other => DEPRECATED.iter().find(|(old, _)| *old == other).map_or(other, |(_, current)| *current),
     }
 }

@@ -172,3 +172,16 @@ fn observer_reads_are_never_used() {
         assert!(!parse("hdfs://ns/x", given, site).unwrap().cluster.properties.contains_key(provider[0].0));
     }
 }
+
+#[test]
+fn the_kerberos_names_of_doris_are_aliases() {
+    let with_type = |kind: &str| {
+        let given = [("type", kind), ("kerberos.principal", "p@R"), ("kerberos.keytab", "/k")];
+        let given =
+            BTreeMap::from(given.map(|(name, value)| (format!("hdfs.authentication.{name}"), value.to_owned())));
+        Settings::parse("hdfs://h:1/", &given, BTreeMap::new())
+    };
+    let login = with_type("kerberos").unwrap().cluster.kerberos.unwrap();
+    assert_eq!((login.principal.as_deref(), login.keytab.as_deref()), (Some("p@R"), Some("/k")));
+    assert!(with_type("simple").unwrap_err().message().contains("contradicts"));
+}

@@ -2,6 +2,7 @@
 
 mod a_bad_network;
 mod a_loss_unnoticed;
+mod refusals;
 
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;
