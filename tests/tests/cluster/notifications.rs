@@ -11,6 +11,7 @@ use ring::hmac;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
@@ -26,11 +27,12 @@ struct Request {
     body: String,
     /// The status that the receiver answered with.
     status: u16,
+    at: Instant,
 }
 
 struct Receiver {
     address: String,
-    /// The status to answer with, and the requests so far.
+    /// The status to answer with, and the requests so far. With 202, the answer is that of a chat bot.
     state: Arc<Mutex<(u16, Vec<Request>)>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -58,11 +60,18 @@ impl Receiver {
         stream.read_exact(&mut body).await?;
         let status = {
             let (status, requests) = &mut *state.lock().expect("no panic under the lock");
-            requests.push(Request { line, headers, body: String::from_utf8(body)?, status: *status });
+            requests.push(Request {
+                line,
+                headers,
+                body: String::from_utf8(body)?,
+                status: *status,
+                at: Instant::now(),
+            });
             *status
         };
+        let answer = if status == 202 { r#"{"errcode":0}"# } else { PATH };
         let response =
-            format!("HTTP/1.1 {status} X\r\nlocation: /elsewhere\r\ncontent-length: {}\r\n\r\n{PATH}", PATH.len());
+            format!("HTTP/1.1 {status} X\r\nlocation: /elsewhere\r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
         Ok(stream.write_all(response.as_bytes()).await?)
     }
 
@@ -190,5 +199,51 @@ async fn events_are_delivered_at_least_once_across_a_fail_over() -> Outcome {
     ensure!(unlisted.requests().is_empty());
     sql.run("DROP NOTIFICATION moved").await?;
     ensure!(sql.query("SHOW NOTIFICATIONS").await?.len() == 1);
+    Ok(())
+}
+
+async fn with_bot(bot: &Receiver) -> anyhow::Result<Cluster> {
+    let hosts = format!("notification_hosts = ['{}']", bot.address);
+    let cluster = Cluster::builder().backends(1).config("fe", &hosts).start().await?;
+    let properties = "'format' = 'dingtalk', 'events' = 'finished'";
+    cluster
+        .sql()
+        .run(&format!("CREATE NOTIFICATION bot URL 'http://{}' PROPERTIES ({properties})", bot.address))
+        .await?;
+    Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_result_of_a_test_is_the_state_of_its_notification() -> Outcome {
+    let bot = Receiver::start(503).await?;
+    let cluster = with_bot(&bot).await?;
+    for (status, state) in [(503, "FAILING"), (202, "OK")] {
+        bot.answer(status);
+        assert_eq!(cluster.sql().run("TEST NOTIFICATION bot").await.is_ok(), state == "OK");
+        let row = &cluster.sql().query("SHOW NOTIFICATIONS").await?[0];
+        assert_eq!([row.get("State"), row.get("Delivered")], [state, "0"]);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chat_bot_gets_waiting_events_in_one_message_after_a_pause() -> Outcome {
+    let bot = Receiver::start(503).await?;
+    let cluster = with_bot(&bot).await?;
+    let mut sql = cluster.sql();
+    sql.run("CREATE DATABASE d").await?;
+    sql.run(&create("d.t", 1, 1)).await?;
+    sql.run(&format!("CREATE REPOSITORY r WITH BROKER {BROKER} ON LOCATION '{}'", cluster.location("r"))).await?;
+    for label in ["a", "b", "c"] {
+        sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r")).await?;
+        sql.job_finished("SHOW BACKUP FROM d").await?;
+    }
+    until_shown(&cluster, "bot", "FAILING", "3").await?;
+    bot.answer(202);
+    assert_eq!(until_shown(&cluster, "bot", "OK", "0").await?.get("Delivered"), "3");
+    let requests = bot.requests();
+    ensure!(requests.windows(2).all(|pair| pair[1].at - pair[0].at >= Duration::from_secs(3)), "{requests:?}");
+    let accepted = requests.iter().find(|request| request.status == 202).context("a message")?;
+    ensure!(accepted.body.contains("Backup a of database d to repository r finished\\nBackup b"), "{accepted:?}");
     Ok(())
 }

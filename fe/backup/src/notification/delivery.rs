@@ -14,6 +14,9 @@ use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 
+/// Events are numbered from 1.
+const NO_EVENT: u64 = 0;
+
 #[derive(Clone)]
 pub(crate) struct Deliveries(pub(crate) Context);
 
@@ -32,10 +35,9 @@ impl Duty for Deliveries {
         let Self(context) = self;
         let mut has_delivered = false;
         while let Some(hook) = context.meta.view(|state| state.notifications.hooks.get(&id).cloned())
-            && let Some((sequence, event)) = hook.outbox.iter().next()
+            && !hook.outbox.is_empty()
         {
-            let message = context.meta.view(|state| Message::of_event(&state.cluster_id, &hook, *sequence, event));
-            match deliver(&context, &hook, *sequence, &message).await {
+            match deliver(&context, &hook).await {
                 Ok(()) => has_delivered = true,
                 Err(_) if has_delivered => break,
                 Err(error) => return Err(error.while_doing(&format!("notify {}", hook.name))),
@@ -45,18 +47,56 @@ impl Duty for Deliveries {
     }
 }
 
-/// Makes one attempt and records its result. A failure is recorded only if it differs from the last one.
-async fn deliver(context: &Context, hook: &Notification, sequence: u64, message: &Message) -> Result<()> {
-    let sent = async {
-        let endpoint = Endpoint::open(&hook.secrets, context.backends.keyring(), &context.config)?;
-        http::post(&endpoint, message).await
+/// Makes one attempt with the oldest events, and then waits as long as the receiver needs.
+async fn deliver(context: &Context, hook: &Notification) -> Result<()> {
+    let endpoint = open(context, hook).await?;
+    let cluster_id = context.meta.view(|state| state.cluster_id.clone());
+    let Some((message, count)) = endpoint
+        .format
+        .join(hook.outbox.iter().map(|(sequence, event)| Message::of_event(&cluster_id, hook, *sequence, event)))
+    else {
+        return Ok(());
     };
-    let (sent, id) = (sent.await, hook.id.clone());
-    let change = match &sent {
-        Ok(()) => NotificationChange::Delivered { id, sequence, dropped: hook.dropped, now_ms: now_ms() },
-        Err(error) if hook.error.as_ref().is_some_and(|last| last.message == error.message()) => return sent,
-        Err(error) => NotificationChange::Undelivered { id, error: error.message().to_owned(), now_ms: now_ms() },
-    };
-    context.meta.propose(Command::Notification(change)).await?;
+    let sequences = hook.outbox.keys().take(count).copied().collect();
+    let sent = send(context, hook, &endpoint, &message, sequences, hook.dropped).await;
+    if let Some(pause) = endpoint.format.pause() {
+        tokio::time::sleep(pause).await;
+    }
     sent
+}
+
+/// Sends a message past the outbox, and records the result like that of a delivery.
+pub(super) async fn test(context: &Context, hook: &Notification, message: &Message) -> Result<()> {
+    send(context, hook, &open(context, hook).await?, message, vec![NO_EVENT], hook.dropped_reported).await
+}
+
+async fn open(context: &Context, hook: &Notification) -> Result<Endpoint> {
+    record_failure(context, hook, Endpoint::open(&hook.secrets, context.backends.keyring(), &context.config)).await
+}
+
+/// Posts `message`, which tells of the events with these `sequences` and of all `dropped` ones.
+async fn send(
+    context: &Context,
+    hook: &Notification,
+    endpoint: &Endpoint,
+    message: &Message,
+    sequences: Vec<u64>,
+    dropped: u64,
+) -> Result<()> {
+    record_failure(context, hook, http::post(endpoint, message).await).await?;
+    for sequence in sequences {
+        let change = NotificationChange::Delivered { id: hook.id.clone(), sequence, dropped, now_ms: now_ms() };
+        context.meta.propose(Command::Notification(change)).await?;
+    }
+    Ok(())
+}
+
+/// Records the error of `result`, unless it repeats the last one.
+async fn record_failure<T>(context: &Context, hook: &Notification, result: Result<T>) -> Result<T> {
+    let error = result.as_ref().err().map(|error| error.message().to_owned());
+    if let Some(error) = error.filter(|error| hook.error.as_ref().is_none_or(|last| last.message != *error)) {
+        let change = NotificationChange::Undelivered { id: hook.id.clone(), error, now_ms: now_ms() };
+        context.meta.propose(Command::Notification(change)).await?;
+    }
+    result
 }

@@ -5,10 +5,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use serde_json::{Value, json};
+use std::time::Duration;
 use url::Url;
 
 /// WeCom refuses a text of more than 2,048 bytes.
 const MAX_BOT_TEXT_BYTES: usize = 2_000;
+/// DingTalk blocks a bot for ten minutes after 20 messages in a minute. This leaves room for two test messages.
+const CHAT_PAUSE: Duration = Duration::from_millis(3_400);
+const PREFIX: &str = "Coffer: ";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -46,9 +50,28 @@ impl Format {
         }
     }
 
+    /// How long to wait after an attempt.
+    pub(super) fn pause(self) -> Option<Duration> {
+        (self != Format::Generic).then_some(CHAT_PAUSE)
+    }
+
+    /// Joins as many of the first `messages` as fit into one uncut text, and counts them. The generic format joins none.
+    pub(super) fn join(self, mut messages: impl Iterator<Item = Message>) -> Option<(Message, usize)> {
+        let (mut joined, mut count) = (messages.next()?, 1);
+        for next in messages.take_while(|_| self != Format::Generic) {
+            let text = format!("{}\n{}", joined.text, next.text);
+            if PREFIX.len() + for_bot(&text).len() > MAX_BOT_TEXT_BYTES {
+                break;
+            }
+            // With the first id, a retry that has gained events would look like a duplicate.
+            (joined.text, joined.id, count) = (text, next.id, count + 1);
+        }
+        Some((joined, count))
+    }
+
     /// The URL and the body of one attempt, with the service's own signature if there is a `secret`.
     pub(super) fn request(self, url: &Url, message: &Message, secret: Option<&str>, now_ms: u64) -> (Url, String) {
-        let (mut url, text) = (url.clone(), format!("Coffer: {}", message.text));
+        let (mut url, text) = (url.clone(), format!("{PREFIX}{}", message.text));
         let mut body = match self {
             Format::Generic => return (url, message.body.clone()),
             Format::Slack => json!({ "text": inert(&text), "mrkdwn": false }),
@@ -149,5 +172,18 @@ mod tests {
         ] {
             assert_eq!(format.refusal(body.as_bytes()).is_none(), is_accepted, "{format:?} {body}");
         }
+    }
+
+    #[test]
+    fn joining_cuts_no_event() {
+        let events = |text: String| {
+            (0..100).map(move |n| Message { id: n.to_string(), text: text.clone(), body: String::new() })
+        };
+        let text = "@".repeat(20);
+        let (joined, count) = Format::WeCom.join(events(text.clone())).unwrap();
+        let sent = request(Format::WeCom, &joined.text).1["text"]["content"].as_str().unwrap().replace('\u{200b}', "");
+        assert_eq!((count, sent.matches(&text).count(), joined.id.as_str()), (24, 24, "23"));
+        assert_eq!(Format::WeCom.join(events("数".repeat(1_000))).unwrap().1, 1);
+        assert_eq!(Format::Generic.join(events(text)).unwrap().1, 1);
     }
 }

@@ -1,7 +1,7 @@
 //! CREATE, DROP and TEST NOTIFICATION.
 
+use super::delivery;
 use super::endpoint::{Endpoint, FORMAT, SECRET};
-use super::http;
 use super::message::Message;
 use crate::context::Context;
 use coffer_fe_meta::catalog::notification::EventKind;
@@ -42,13 +42,13 @@ pub async fn drop(context: &Context, name: &str) -> Result<()> {
     context.meta.propose(Command::Notification(NotificationChange::Drop { name: name.to_owned() })).await.map(|_| ())
 }
 
-/// Sends one test message, past the outbox, and fails unless the receiver accepts it.
+/// Sends one test message, past the outbox, and fails unless the receiver accepts it. The result becomes the
+/// notification's state.
 pub async fn test(context: &Context, name: &str) -> Result<()> {
     let (cluster_id, hook) =
         context.meta.view(|state| (state.cluster_id.clone(), state.notifications.find(name).cloned()));
     let hook = hook.ok_or_else(|| unknown_notification(name))?;
-    let endpoint = Endpoint::open(&hook.secrets, context.backends.keyring(), &context.config)?;
-    http::post(&endpoint, &Message::test(&cluster_id, &hook, &nonce(), now_ms())).await
+    delivery::test(context, &hook, &Message::test(&cluster_id, &hook, &nonce(), now_ms())).await
 }
 
 fn nonce() -> String {

@@ -16,7 +16,8 @@ impl Message {
     pub(super) fn of_event(cluster_id: &str, hook: &Notification, sequence: u64, event: &Event) -> Message {
         let mut text = event.text.clone();
         let dropped = hook.dropped - hook.dropped_reported;
-        if dropped > 0 {
+        // Say it once in a text of several events.
+        if dropped > 0 && hook.outbox.keys().next().is_none_or(|first| *first == sequence) {
             text += &format!(" ({dropped} other event(s) were dropped because too many were undelivered)");
         }
         let mut body = body(event.kind.name(), event.at_ms, &text, &event.subject, cluster_id, hook);
