@@ -296,3 +296,28 @@ async fn names_in_the_url_and_in_headers_may_be_non_ascii() -> Outcome {
     assert_eq!(sql.table("SELECT * FROM `商店`.`städte`").await?, [["1", "Köln"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_computed_decimal_keeps_its_scale_as_text() -> Outcome {
+    let cluster = with_table().await?;
+    let cases = [
+        ("#", "1.50"),
+        ("-# * 2.0", "-3.000"),
+        ("concat(abs(#), '$')", "1.50$"),
+        ("CAST(# + 1 AS CHAR)", "2.50"),
+        ("round(# * 2, 1)", "3.0"),
+        ("if(x > 9, #, 0)", "0.00"),
+        ("x * 2.0", "3"),
+    ];
+    for (k, (expression, wanted)) in cases.into_iter().enumerate() {
+        let expression = expression.replace('#', "CAST(x AS DECIMAL(5,2))");
+        let columns = format!("x, k = {k}.00, v = {expression}");
+        StreamLoad::new(cluster.frontend(), "d", "small").header("columns", &columns).must_succeed("1.5\n").await?;
+        assert_eq!(
+            cluster.sql().scalar(&format!("SELECT v FROM d.small WHERE k = {k}")).await?,
+            wanted,
+            "{expression}"
+        );
+    }
+    Ok(())
+}

@@ -106,14 +106,15 @@ pub(super) struct Rules {
     lenient: bool,
     /// Per table column, whether an empty field is NULL: in nullable non-text, non-binary columns, unless strict.
     blank_is_null: Vec<bool>,
+    /// Per table column, whether it is of a text or binary type.
+    is_text: Vec<bool>,
 }
 
 impl Rules {
     pub(super) fn new(schema: &Schema, options: &Options, names: &[String]) -> Result<Rules> {
-        let blank = |column: &coffer_table::Column| {
-            let takes_blanks = column.kind.is_text() || matches!(column.kind, ColumnType::Binary { .. });
-            column.nullable && !takes_blanks && options.strict != Some(true)
-        };
+        let is_text = |kind: ColumnType| kind.is_text() || matches!(kind, ColumnType::Binary { .. });
+        let blank =
+            |column: &coffer_table::Column| column.nullable && !is_text(column.kind) && options.strict != Some(true);
         let needs: Vec<Need> = (0..schema.columns.len()).map(|at| delete_sign::need(schema, options, at)).collect();
         let unsupplied = schema.columns.iter().zip(&needs).position(|(column, need)| {
             *need == Need::Supplied && matches!(source_of(&column.name, names, options), Ok(None))
@@ -127,6 +128,7 @@ impl Rules {
             width: names.len(),
             lenient: options.strict == Some(false),
             blank_is_null: schema.columns.iter().map(blank).collect(),
+            is_text: schema.columns.iter().map(|column| is_text(column.kind)).collect(),
         })
     }
 
@@ -403,6 +405,7 @@ pub(super) fn push_row<'f>(
     }
     for (slot, column) in columns.enumerate() {
         let blank = |text: &&[u8]| rules.blank_is_null[column] && text.trim_ascii().is_empty();
+        let compute = if rules.is_text[column] { Expression::text } else { Expression::value };
         let refusal = match &rules.sources[column] {
             Source::Field(field) => {
                 let pushed = builder.push(slot, field_of(*field).filter(|text| !blank(text)));
@@ -412,7 +415,7 @@ pub(super) fn push_row<'f>(
                 let pushed = builder.push(slot, default.as_deref().map(str::as_bytes));
                 pushed.err().map(|misfit| Refusal::Field { column, source: None, misfit })
             }
-            Source::Computed(expression) => match expression.value(&|at| field_of(at).map(Cow::Borrowed)) {
+            Source::Computed(expression) => match compute(expression, &|at| field_of(at).map(Cow::Borrowed)) {
                 Err(problem) => Some(Refusal::Computation { column, problem }),
                 Ok(made) => {
                     let pushed = builder.push(slot, made.as_deref().map(str::as_bytes).filter(|text| !blank(text)));

@@ -88,6 +88,11 @@ fn text(value: &Value) -> String {
     value.as_text().unwrap_or_default()
 }
 
+/// A number that spells a date must not end in `.0`.
+fn date_text(value: &Value) -> String {
+    if let Value::Number(number) = value { number.trim_zeros().to_string() } else { text(value) }
+}
+
 fn text_or_null(text: Option<String>) -> Value {
     text.map_or(Value::Null, Value::Text)
 }
@@ -186,7 +191,7 @@ fn substring(args: &[Value], _: &Clock) -> Answer {
 }
 
 fn time(value: &Value, clock: &Clock) -> Result<i64, Problem> {
-    let text = text(value);
+    let text = date_text(value);
     instant::parse_datetime(text.trim().as_bytes(), 6, Some(clock.zone))
         .ok_or_else(|| Problem(format!("'{text}' is no date or time")))
 }
@@ -212,7 +217,7 @@ fn part(value: &Value, clock: &Clock, of: fn((i32, u32, u32), i64) -> i64) -> An
 }
 
 fn str_to_date(args: &[Value], _: &Clock) -> Answer {
-    let (text, form) = (text(&args[0]), text(&args[1]));
+    let (text, form) = (date_text(&args[0]), text(&args[1]));
     let found = date_format::parse(&text, &form);
     found.map(datetime_value).ok_or_else(|| Problem(format!("'{text}' is no date in the form '{form}'")))
 }

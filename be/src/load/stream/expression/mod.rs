@@ -92,6 +92,43 @@ enum Part {
     NullIf([Box<Part>; 2]),
 }
 
+impl Part {
+    /// The fractional digits of this number as a DECIMAL. `None` for a floating-point number, which includes arithmetic
+    /// on text, and for a quotient.
+    fn scale(&self) -> Option<u32> {
+        match self {
+            Part::Value(Value::Number(Number::Exact { scale, .. })) => Some(*scale),
+            Part::Cast(_, ColumnType::Decimal { scale, .. }) => Some(u32::from(*scale)),
+            Part::Value(Value::Text(_) | Value::Number(_))
+            | Part::Column(_)
+            | Part::Cast(_, ColumnType::Float | ColumnType::Double)
+            | Part::Calculate(Operation::Divide, _) => None,
+            Part::Cast(_, kind) if kind.is_text() => None,
+            Part::Calculate(Operation::DivideWhole, _) => Some(0),
+            Part::Calculate(Operation::Multiply, [left, right]) => Some(left.scale()? + right.scale()?),
+            Part::Calculate(_, [left, right]) => Some(left.scale()?.max(right.scale()?)),
+            Part::Choose(cases, last) => widest_scale(cases.iter().map(|(_, then)| then).chain([&**last])),
+            Part::Coalesce(parts) => widest_scale(parts),
+            Part::NullIf([value, _]) => value.scale(),
+            Part::Call(function, parts) => match (function.name, &parts[..]) {
+                ("abs" | "mod", _) => widest_scale(parts),
+                ("round", [value, Part::Value(Value::Number(digits))]) => {
+                    Some(value.scale()?.min(u32::try_from(digits.to_whole()?).ok()?))
+                }
+                ("round" | "ceil" | "floor", [value, ..]) => value.scale().and(Some(0)),
+                ("length" | "char_length" | "unix_timestamp", _) => Some(0),
+                ("year" | "month" | "day" | "hour" | "minute" | "second", _) => Some(0),
+                _ => None,
+            },
+            _ => Some(0),
+        }
+    }
+}
+
+fn widest_scale<'p>(parts: impl IntoIterator<Item = &'p Part>) -> Option<u32> {
+    parts.into_iter().try_fold(0, |widest, part| Some(part.scale()?.max(widest)))
+}
+
 impl Expression {
     /// Parse an expression; `names` are the columns of the file.
     pub fn parse(text: &str, names: &[String], clock: Clock) -> Result<Expression> {
@@ -110,7 +147,20 @@ impl Expression {
 
     /// Evaluates the expression for a row. Returns the result as the text of a CSV field; `None` is NULL.
     pub fn value<'f>(&self, field: &dyn Fn(usize) -> Field<'f>) -> Result<Option<String>, Problem> {
-        self.evaluate(&self.root, field).map(|value| value.as_text())
+        self.evaluate(&self.root, field).map(|value| value.trimmed().as_text())
+    }
+
+    /// [`Expression::value`] for a text column, in which a DECIMAL keeps its trailing zeros.
+    pub(super) fn text<'f>(&self, field: &dyn Fn(usize) -> Field<'f>) -> Result<Option<String>, Problem> {
+        self.scaled(&self.root, field).map(|value| value.as_text())
+    }
+
+    /// Evaluates a part that may become text.
+    fn scaled<'f>(&self, part: &Part, field: &dyn Fn(usize) -> Field<'f>) -> Result<Value, Problem> {
+        Ok(match self.evaluate(part, field)? {
+            Value::Number(number) => Value::Number(number.padded(part.scale().unwrap_or(0))),
+            other => other,
+        })
     }
 
     /// The file columns that the expression reads.
@@ -156,7 +206,7 @@ impl Expression {
                 }
             },
             Part::Call(function, parts) => {
-                let values = parts.iter().map(|part| self.evaluate(part, field)).collect::<Result<Vec<Value>, _>>()?;
+                let values = parts.iter().map(|part| self.scaled(part, field)).collect::<Result<Vec<Value>, _>>()?;
                 if values.iter().any(|value| matches!(value, Value::Null)) {
                     return Ok(Value::Null);
                 }
@@ -180,7 +230,8 @@ impl Expression {
                     value
                 }
             }
-            Part::Cast(part, kind) => cast::cast(&self.evaluate(part, field)?, *kind, &self.clock)?,
+            Part::Cast(part, kind) if kind.is_text() => cast::cast(&self.scaled(part, field)?, *kind, &self.clock)?,
+            Part::Cast(part, kind) => cast::cast(&self.evaluate(part, field)?.trimmed(), *kind, &self.clock)?,
             Part::IsNull(part) => of_truth(Some(matches!(self.evaluate(part, field)?, Value::Null))),
             Part::Not(part) => of_truth(self.truth(part, field)?.map(|holds| !holds)),
             Part::And([left, right]) => of_truth(match self.truth(left, field)? {
@@ -215,12 +266,16 @@ impl Expression {
 }
 
 impl Value {
+    /// Drops trailing zeros, so that an integral number parses as an integer or a date.
+    fn trimmed(self) -> Value {
+        if let Value::Number(number) = self { Value::Number(number.trim_zeros()) } else { self }
+    }
+
     fn as_text(&self) -> Option<String> {
         match self {
             Value::Null => None,
             Value::Text(text) => Some(text.clone()),
-            // Drop trailing zeros, so that an integral result prints as an integer.
-            Value::Number(number) => Some(number.trim_zeros().to_string()),
+            Value::Number(number) => Some(number.to_string()),
         }
     }
 }

@@ -92,6 +92,12 @@ impl Number {
         }
     }
 
+    /// The same value with trailing zeros up to `digits` fractional digits, and none beyond.
+    pub(super) fn padded(self, digits: u32) -> Number {
+        let trimmed = self.trim_zeros();
+        exactly(trimmed, Operation::Add, Number::Exact { units: 0, scale: digits.min(MAX_DIGITS) }).unwrap_or(trimmed)
+    }
+
     /// Round to `digits` fractional digits, with halves away from zero.
     pub(super) fn rounded(self, digits: u32) -> Number {
         match self {
