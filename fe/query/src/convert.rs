@@ -12,7 +12,8 @@ use datafusion::arrow::array::{
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::compute::kernels::cast_utils::{parse_decimal, string_to_datetime};
 use datafusion::arrow::datatypes::{
-    DataType, Date32Type, Decimal128Type, Decimal256Type, Int64Type, TimeUnit, TimestampMicrosecondType, i256,
+    DataType, Date32Type, Decimal128Type, Decimal256Type, Float32Type, Float64Type, Int64Type, TimeUnit,
+    TimestampMicrosecondType, i256,
 };
 use datafusion::common::{Result, exec_err};
 use std::sync::Arc;
@@ -98,6 +99,16 @@ pub(super) fn to_exact(values: &ArrayRef, precision: u8) -> Result<Decimal256Arr
     };
     let numbers: Decimal256Array = to_text(values, None)?.iter().map(|text| text.map(exact)).collect();
     Ok(numbers.with_precision_and_scale(precision, EXACT_SCALE)?)
+}
+
+/// Narrows DOUBLE values to FLOAT. One that is out of range is an error if `strict`, else NULL.
+pub(super) fn to_float(values: &ArrayRef, strict: bool) -> Result<ArrayRef> {
+    let values = values.as_primitive::<Float64Type>();
+    let narrow = |value: f64| Some(value as f32).filter(|narrow| narrow.is_finite() || !value.is_finite());
+    if strict && let Some(value) = values.iter().flatten().find(|value| narrow(*value).is_none()) {
+        return exec_err!("cannot cast {value:e} to FLOAT: it is out of range; use DOUBLE, or TRY_CAST to get NULL");
+    }
+    Ok(Arc::new(values.unary_opt::<_, Float32Type>(narrow)))
 }
 
 /// Converts values to booleans: true for the text `true` and for any value that is non-zero as a number.

@@ -91,3 +91,45 @@ async fn the_smallest_largeint_of_doris_is_an_open_bound() -> Outcome {
     assert_eq!(sql.scalar("SELECT k FROM t").await?, smallest);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cast_does_not_overflow_to_infinity() -> Outcome {
+    let (_cluster, mut sql) = start().await?;
+    sql.run("CREATE TABLE t (k INT, s STRING, d DOUBLE)").await?;
+    sql.run("INSERT INTO t VALUES (1, '1e40', -1e40), (2, '1.5', 2.5)").await?;
+    for cast in ["'1e40' AS FLOAT", "1e40 AS FLOAT", "s AS FLOAT", "d AS FLOAT", "'-1e400' AS DOUBLE"] {
+        assert!(
+            sql.error(&format!("INSERT INTO t (k, d) SELECT 3, CAST({cast}) FROM t"))
+                .await?
+                .message
+                .contains("cannot cast"),
+            "{cast}"
+        );
+        assert_eq!(sql.scalar(&format!("SELECT CAST({cast}) IS NULL FROM t WHERE k = 1")).await?, "1", "{cast}");
+    }
+    assert_eq!(sql.table("SELECT CAST(s AS FLOAT), CAST(d AS FLOAT) FROM t WHERE k = 2").await?, [["1.5", "2.5"]]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_is_not_rounded_for_comparison_with_a_datetime() -> Outcome {
+    let (_cluster, mut sql) = start().await?;
+    sql.run("CREATE TABLE t (k INT, d DATETIME(6), n DECIMAL(21,7))").await?;
+    sql.run("INSERT INTO t VALUES (1, '2024-03-05 10:00:00', 20240305100000.0000001)").await?;
+    for (number, wanted) in [
+        ("n", "<"),
+        ("20240305100000.0000001", "<"),
+        ("240305100000.0000001", "<"),
+        ("20240305095959.9999999", ">"),
+        ("240305100000.0000000", "="),
+        ("990305100000.5", ">"),
+        ("k + 240305", "<"),
+        ("k", ">"),
+    ] {
+        for operator in ["<", "=", ">"] {
+            let found = sql.table(&format!("SELECT k FROM t WHERE d {operator} {number}")).await?;
+            assert_eq!(found.len(), usize::from(operator == wanted), "d {operator} {number}");
+        }
+    }
+    Ok(())
+}

@@ -40,7 +40,8 @@ pub(crate) enum Target {
     Time,
     /// DATETIME(n), or with `None` a DATETIME whose fractional digits are not declared.
     DateTime(Option<u8>),
-    /// A value of `kind`, parsed from text as in a load. Invalid text is an error if `strict`, else NULL.
+    /// A value of `kind`, parsed from text as in a load. Invalid text is an error if `strict`, else NULL. So is a
+    /// DOUBLE that is too large for FLOAT.
     Parsed {
         kind: ColumnType,
         strict: bool,
@@ -168,6 +169,11 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Ex
             kind: ColumnType::Decimal { precision: *precision, scale: scale.cast_unsigned() },
             strict,
         }),
+        // Arrow turns a number that is out of range into infinity.
+        DataType::Float32 if source.is_string() || source == DataType::Float64 => {
+            Some(Target::Parsed { kind: ColumnType::Float, strict })
+        }
+        DataType::Float64 if source.is_string() => Some(Target::Parsed { kind: ColumnType::Double, strict }),
         _ if target.is_integer() && source.is_string() => {
             return finish(INTEGER_PART.function().call(vec![expr]), target.clone());
         }
@@ -256,6 +262,9 @@ impl ScalarUDFImpl for Conversion {
             Target::Exact(digits) => cast_array(&convert::to_exact(values, digits)?, args.return_type())?,
             Target::Bits => {
                 cast_with_options(&convert::to_number(values, 0)?, &DataType::Int64, &DEFAULT_CAST_OPTIONS)?
+            }
+            Target::Parsed { kind: ColumnType::Float, strict } if *values.data_type() == DataType::Float64 => {
+                convert::to_float(values, strict)?
             }
             Target::Parsed { kind, strict } => column_types::parse(&convert::to_text(values, None)?, kind, strict)?,
             Target::Condition => convert::to_condition(values)?,

@@ -20,6 +20,10 @@ use std::sync::Arc;
 
 /// Placeholder name for a subquery's column in the outer schema, where its real name may clash.
 const SUBQUERY_COLUMN: &str = "column of the subquery";
+/// A hundred years in the number `YYYYMMDDhhmmss`.
+const CENTURY: i64 = 1_000_000_000_000;
+/// Smaller numbers spell only a date.
+const LEAST_WITH_TIME: i64 = 100_000_000;
 
 /// Converts the operands of comparisons that DataFusion would refuse to plan. The operands of all other comparisons are
 /// converted later, once their types are final.
@@ -175,8 +179,13 @@ fn datetime_digits(value: Expr, kind: &DataType, schema: &DFSchema) -> Result<Ex
         DataType::Date32 => Ok(digits(value, 0)),
         // Types are not final yet, so an apparent integer may turn out to have a fraction.
         _ if kind.is_numeric() => {
-            let exact = digits(value.clone(), MAX_FRACTION);
-            when(exact.clone().is_null(), number(value)).otherwise(exact)
+            let (rounded, value) = (digits(value.clone(), MAX_FRACTION), number(value));
+            let from = |least: i64| value.clone().gt_eq(lit(least));
+            // A number with a time lacks at most its century. Adding that keeps digits beyond microseconds.
+            when(rounded.clone().is_null().or(from(CENTURY)), value.clone())
+                .when(from(CENTURY / 100 * 70), value.clone() + lit(19 * CENTURY))
+                .when(from(LEAST_WITH_TIME), value.clone() + lit(20 * CENTURY))
+                .otherwise(rounded)
         }
         _ => Ok(number(value)),
     }
@@ -212,6 +221,7 @@ fn literal(value: &ScalarValue, other: &DataType) -> Result<Option<ScalarValue>>
         },
         &SPAN => span(text).map(|micros| ScalarValue::DurationMicrosecond(Some(micros))),
         DataType::Boolean => Some(value.cast_to(other).unwrap_or_else(|_| number(text))),
+        DataType::Float32 if (leading_number(text) as f32).is_infinite() => Some(leading_number(text).into()),
         _ if other.is_floating() => Some(value.cast_to(other).unwrap_or_else(|_| number(text))),
         _ if other.is_numeric() => Some(number(text)),
         _ => None,
