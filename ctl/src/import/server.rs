@@ -127,16 +127,20 @@ pub(super) fn cell(row: &Row, at: usize) -> &str {
 }
 
 pub(super) async fn show_create(session: &mut Session, table: &str) -> Result<String> {
+    table_definition(session, table).await?.ok_or_else(|| {
+        Error::not_supported("it is a materialized view, not an ordinary table; copy the tables that it reads")
+    })
+}
+
+/// The CREATE statement of `table`; `None` for a materialized view, which servers may list as a table.
+pub(super) async fn table_definition(session: &mut Session, table: &str) -> Result<Option<String>> {
     let rows = match session.query(&format!("SHOW CREATE TABLE {table}")).await {
-        // Doris lists an asynchronous materialized view as a table.
-        Err(error) if error.message().contains("async materialized view") => {
-            return Err(Error::not_supported(
-                "it is a materialized view, not an ordinary table; copy the tables that it reads",
-            ));
-        }
+        // Doris refuses the statement.
+        Err(error) if error.message().contains("async materialized view") => return Ok(None),
         rows => rows?,
     };
-    Ok(rows.first().map_or("", |row| cell(row, 1)).to_owned())
+    let create = rows.first().map_or("", |row| cell(row, 1));
+    Ok((!create.starts_with("CREATE MATERIALIZED VIEW")).then(|| create.to_owned()))
 }
 
 /// Count a table's rows. `table` may be followed by a PARTITION clause.

@@ -7,7 +7,7 @@ use super::state::TableState;
 use super::status::{Condition, Status, TableStatus};
 use super::update::Update;
 use crate::import::endpoints;
-use crate::import::server::{Server, cell};
+use crate::import::server::{Server, cell, table_definition};
 use crate::screen;
 use crate::sql::properties_clause;
 use coffer_mysql::quote_identifier;
@@ -57,12 +57,19 @@ impl Follower<'_> {
                 status.status = Condition::Ignored;
                 continue;
             }
-            followed.insert(&listed.target_name);
             let state = self.states.entry(listed.target_name.clone()).or_default();
             state.source_name.clone_from(&listed.name);
             state.target_name.clone_from(&listed.target_name);
             let exists = existing.contains(&listed.target_name);
             let result = Update { link: &mut self.link, listed, exists, state, status }.run().await;
+            let name = self.link.source.qualified(&listed.name);
+            if result.as_ref().is_err_and(|error| !error.kind().is_transient())
+                && matches!(table_definition(&mut self.link.at_source, &name).await, Ok(None))
+            {
+                (status.status, status.reason) = (Condition::Ignored, Some("it is a materialized view".to_owned()));
+                continue;
+            }
+            followed.insert(&listed.target_name);
             status.finish(state, &result);
             status.text(&listed.name).inspect(|text| screen::line(text));
         }

@@ -14,7 +14,7 @@ pub(super) enum Condition {
     /// Copied, but some partitions changed while they were read.
     Unsettled,
     Dropped,
-    /// A view.
+    /// A view, materialized or not.
     Ignored,
     Refused,
     #[default]

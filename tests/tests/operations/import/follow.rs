@@ -274,3 +274,23 @@ async fn a_column_that_was_dropped_and_added_again_loses_its_values() -> Outcome
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn materialized_views_are_ignored() -> Outcome {
+    let mut pair = Pair::start(1).await?;
+    run_all(&mut pair.from.sql(), &["CREATE TABLE d.m1 (k INT)", "CREATE TABLE d.m2 (k INT)"]).await?;
+    let answer = |sql: &str| match sql {
+        "SHOW CREATE TABLE `d`.`m1`" => Answer::Error("not support async materialized view"),
+        "SHOW CREATE TABLE `d`.`m2`" => double::rows("View Create", &[&["m2", "CREATE MATERIALIZED VIEW m2 (k)"]]),
+        _ => Answer::Relay,
+    };
+    pair.source = Double::start(&pair.from.frontend().mysql, answer).await?;
+    pair.importer = Importer::new(&pair.source.address, &pair.to)?;
+    // A view that stands in for one at the target stays.
+    for statement in ["CREATE VIEW d.m1 AS SELECT k FROM d.t", "SELECT * FROM d.m1"] {
+        let report = pair.importer.run(ONCE, 0).await?;
+        assert_eq!(["m1", "m2", "t"].map(|name| report[name]["status"].clone()), ["ignored", "ignored", "current"]);
+        pair.to.sql().run(statement).await?;
+    }
+    Ok(())
+}
