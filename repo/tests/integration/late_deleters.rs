@@ -1,5 +1,7 @@
 //! Races in which a deleter cannot be stopped in time. Each must end with the loss reported.
 
+mod interrupted_writers;
+
 use crate::verify::fixture::{Fixture, Objects, everything, id, objects_of, store_of};
 use crate::verify::layers;
 use coffer_repo::verify::{Request, Scope};
